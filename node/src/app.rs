@@ -6,6 +6,7 @@
 //! ```
 
 mod abandoned_runs;
+mod compat;
 pub(crate) mod dictionary;
 pub(crate) mod features;
 pub mod gossip;
@@ -20,6 +21,7 @@ mod standby;
 mod systemd;
 mod tickets;
 
+pub use compat::run;
 pub use logging::start_tracing;
 pub use node_storage::folder::{DataFolder, FolderError};
 pub(crate) use parts::version;
@@ -35,7 +37,7 @@ use node_api::auth::ApiKey;
 use node_api::node_file::{NodeFile, Published};
 use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
-use node_config::{AddedKeys, NodeConfig};
+use node_config::internal::Config;
 use node_http::server::HttpServer;
 use node_http::state::ReadinessCheck;
 use node_http::state::{AppState, Services};
@@ -78,7 +80,7 @@ type StopHook = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A running node.
 pub struct Node {
-    config: NodeConfig,
+    config: Config,
     mesh: MeshHandle,
     registry: RegistryHandle,
     http: HttpServer,
@@ -102,8 +104,7 @@ const SWITCH_GRACE: Duration = Duration::from_millis(200);
 
 /// A starting node: what every feature builds on, and what the features before it have added.
 struct App {
-    config: NodeConfig,
-    added_keys: AddedKeys,
+    config: Config,
     me: MemberId,
     membership: Membership,
     identity: Identity,
@@ -185,30 +186,16 @@ impl LateHandlers {
 }
 
 impl Node {
-    /// Starts all parts in dependency order. The error names the part that failed.
-    pub async fn start(config: NodeConfig) -> anyhow::Result<Self> {
-        anyhow::ensure!(
-            !Standby::is_paired(&config)?,
-            "this data folder belongs to a pair of nodes; use `causeway node`"
-        );
-        Self::start_with(config, AddedKeys::default(), None).await
-    }
-
-    /// A node of a pair has locked its folder and opened its part of the pair before.
-    async fn start_with(
-        config: NodeConfig,
-        added_keys: AddedKeys,
-        paired: Option<(Arc<DataFolder>, Standby)>,
-    ) -> anyhow::Result<Self> {
+    /// Starts all parts in dependency order. A node of a pair has locked its folder and opened its part before.
+    async fn start_with(config: Config, paired: Option<(Arc<DataFolder>, Standby)>) -> anyhow::Result<Self> {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let supervisor = Supervisor::new(stop.clone(), tasks.clone());
-        let start = Self::start_supervised(config, added_keys, paired, supervisor.clone(), stop, tasks);
+        let start = Self::start_supervised(config, paired, supervisor.clone(), stop, tasks);
         supervisor.scope(Box::pin(start)).await
     }
 
     async fn start_supervised(
-        config: NodeConfig,
-        added_keys: AddedKeys,
+        config: Config,
         paired: Option<(Arc<DataFolder>, Standby)>,
         supervisor: Supervisor,
         stop: CancellationToken,
@@ -222,7 +209,7 @@ impl Node {
         ballast.look();
         let (folder, standby) = match paired {
             Some(paired) => paired,
-            None => open_folder(&config, &added_keys)?,
+            None => open_folder(&config)?,
         };
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
         let mut membership = Membership::load(folder.path())?;
@@ -242,7 +229,6 @@ impl Node {
             me: membership.member,
             services: Services { records: Some(records.clone()), disk: Some(disk.clone()), ..Services::default() },
             config,
-            added_keys,
             membership,
             identity,
             signer,
@@ -267,7 +253,7 @@ impl Node {
         app.mesh.finish_start();
 
         let (access, tickets, plugins) = (app.get::<Access>()?, app.get::<Arc<Tickets>>()?, app.get()?);
-        let (gateway, gateway_listen) = (app.get()?, app.added_keys.gateway.listen.clone());
+        let (gateway, gateway_listen) = (app.get()?, app.config.gateway.listen.clone());
         let App { config, membership, mesh, registry, metrics, services, stop, restart: again, tasks, .. } = app;
         let key = ApiKey::open_or_create(&config.api_key_file())?;
         access.end_sessions_of_replaced_keys(&key).await.map_err(|error| anyhow::anyhow!(error.detail))?;
@@ -347,9 +333,9 @@ impl Node {
     }
 }
 
-fn open_folder(config: &NodeConfig, added_keys: &AddedKeys) -> anyhow::Result<(Arc<DataFolder>, Standby)> {
+fn open_folder(config: &Config) -> anyhow::Result<(Arc<DataFolder>, Standby)> {
     let folder = Arc::new(DataFolder::open(&config.data.dir)?);
-    Ok((folder, Standby::open(config, &added_keys.standby, parts::version())?))
+    Ok((folder, Standby::open(&config.released(), &config.standby, parts::version())?))
 }
 
 /// Starts the listener for services without a model, if one is configured.
@@ -369,7 +355,7 @@ fn serve_services(
 }
 
 async fn start_mesh(
-    config: &NodeConfig,
+    config: &Config,
     identity: &Identity,
     membership: &Membership,
     late: &LateHandlers,
@@ -383,7 +369,7 @@ async fn start_mesh(
 }
 
 async fn start_registry(
-    config: &NodeConfig,
+    config: &Config,
     identity: &Identity,
     signer: &Signer,
     membership: &mut Membership,
@@ -425,7 +411,7 @@ async fn start_registry(
 
 /// The addresses that other members dial: `mesh.announce` if set, otherwise the listen addresses, preferring
 /// non-loopback ones.
-fn announced(config: &NodeConfig, listening: &[String]) -> Vec<String> {
+fn announced(config: &Config, listening: &[String]) -> Vec<String> {
     if !config.mesh.announce.is_empty() {
         return config.mesh.announce.clone();
     }
@@ -434,7 +420,7 @@ fn announced(config: &NodeConfig, listening: &[String]) -> Vec<String> {
 }
 
 fn publish(
-    config: &NodeConfig,
+    config: &Config,
     http: &HttpServer,
     mesh: Vec<String>,
     ca_file: Option<PathBuf>,
@@ -461,11 +447,7 @@ fn publish(
 
 /// Maintains a copy of the certificate being served, for local clients. The configured file may already hold one that
 /// is not loaded yet or is invalid.
-fn shown_certificate(
-    config: &NodeConfig,
-    http: &HttpServer,
-    stop: &CancellationToken,
-) -> anyhow::Result<Option<PathBuf>> {
+fn shown_certificate(config: &Config, http: &HttpServer, stop: &CancellationToken) -> anyhow::Result<Option<PathBuf>> {
     let Some(certificate) = http.certificate() else { return Ok(None) };
     let copy = std::path::absolute(config.data.dir.join("http.pem"))?;
     certificate.copy_to(&copy).context("writing http.pem")?;
@@ -474,23 +456,15 @@ fn shown_certificate(
 }
 
 /// Runs a node until SIGTERM or SIGINT, or until it must restart.
-///
-/// # Errors
-/// A part cannot start, or a fatal error stops the node.
-pub async fn run(config: NodeConfig) -> anyhow::Result<Ended> {
-    run_with(config, AddedKeys::default()).await
-}
-
-/// Like [`run`], with the keys that `config` has no field for.
-pub(crate) async fn run_with(config: NodeConfig, added_keys: AddedKeys) -> anyhow::Result<Ended> {
+pub(crate) async fn run_with(config: Config) -> anyhow::Result<Ended> {
     let mut signals = parts::ShutdownSignals::new()?;
     let mut paired = None;
-    if Standby::is_paired(&config)? {
+    if Standby::is_paired(&config.released())? {
         let disk = DiskSpace::new(&config.data.dir, config.data.free_bytes_min);
         Ballast::new(&config.data.dir, config.data.ballast_bytes, disk).look();
-        let (folder, standby) = open_folder(&config, &added_keys)?;
+        let (folder, standby) = open_folder(&config)?;
         tokio::select! {
-            active = Box::pin(standby::until_active(&config, &added_keys, &standby)) => active?,
+            active = Box::pin(standby::until_active(&config, &standby)) => active?,
             signal = signals.stopped_by() => {
                 tracing::info!(signal, "received shutdown signal");
                 standby.leave().await;
@@ -507,7 +481,7 @@ pub(crate) async fn run_with(config: NodeConfig, added_keys: AddedKeys) -> anyho
         }
     };
     let started = tokio::select! {
-        node = systemd::notify_after(Box::pin(Node::start_with(config, added_keys, paired))) => node,
+        node = systemd::notify_after(Box::pin(Node::start_with(config, paired))) => node,
         () = demoted => Err(anyhow::anyhow!("the other node has taken over")),
         signal = signals.stopped_by() => {
             tracing::info!(signal, "received shutdown signal during startup");

@@ -6,7 +6,7 @@
 use adapter_builtin::local::LocalAdapter;
 use adapter_contract::contract::{Adapter as _, RunState};
 use adapter_contract::run_key::key_of;
-use node_config::NodeConfig;
+use node_config::internal::Config;
 use node_standby::Standby;
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ENDING_MAX: Duration = Duration::from_secs(120);
 
 /// Waits until this standby is in sync, because until then it may take the region back with its runs. Cancel-safe.
-pub(super) async fn remove(config: &NodeConfig, standby: &Standby) {
+pub(super) async fn remove(config: &Config, standby: &Standby) {
     let mut entries = std::fs::read_dir(config.runs_dir()).into_iter().flatten().flatten();
     if !entries.any(|entry| entry.file_name().to_str().and_then(key_of).is_some()) {
         return;
@@ -29,7 +29,7 @@ pub(super) async fn remove(config: &NodeConfig, standby: &Standby) {
     }
 }
 
-async fn end_all(config: &NodeConfig) -> anyhow::Result<()> {
+async fn end_all(config: &Config) -> anyhow::Result<()> {
     let settings = config.local_backend(&std::env::current_exe()?);
     let (local, began) = (LocalAdapter::with_options(settings, config.local_options()).await?, Instant::now());
     loop {

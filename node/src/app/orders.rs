@@ -1,12 +1,12 @@
 //! Opens the work orders, which the manual backend needs before placement starts.
 
 use consensus_store::Records;
-use node_config::NodeConfig;
+use node_config::internal::Config;
 use node_orders::{OpenError, Orders, OrdersParts};
 use node_supply::plugins::Plugins;
 use std::sync::Arc;
 
-pub(super) fn open(config: &NodeConfig, records: &Records, plugins: &Arc<Plugins>) -> Result<Orders, OpenError> {
+pub(super) fn open(config: &Config, records: &Records, plugins: &Arc<Plugins>) -> Result<Orders, OpenError> {
     // A backend holds the orders, so a strong reference would keep the records open after the node has stopped.
     let pools = Arc::downgrade(plugins);
     Orders::open(OrdersParts {

@@ -2,14 +2,15 @@
 //! record.
 
 use async_trait::async_trait;
+use consensus_core::registry::Standing;
 use consensus_core::registry::command::MemberUpdate;
+use consensus_core::registry::internal::Command;
 use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{Command, Standing};
 use consensus_core::time::Timestamp;
 use consensus_raft::{RegistryHandle, RegistryStatus};
 use cpi::ids::MemberId;
 use node_api::system::Check;
-use node_config::NodeConfig;
+use node_config::internal::Config;
 use node_http::state::ReadinessCheck;
 use node_identity::Signer;
 use node_membership::join::{Membership, RosterSeed};
@@ -43,7 +44,7 @@ pub(super) fn wall() -> Timestamp {
 
 /// This program's version as other members see it. The commit follows a plus sign if the build knows it.
 pub(crate) fn version() -> String {
-    match env!("CAUSEWAY_COMMIT") {
+    match crate::commit() {
         "" | "unknown" => env!("CARGO_PKG_VERSION").to_owned(),
         commit => format!("{}+{commit}", env!("CARGO_PKG_VERSION")),
     }
@@ -121,7 +122,7 @@ pub(super) async fn announce(
 /// # Errors
 /// No other member is known, or the registry refuses.
 pub(super) async fn renew_raft_id(
-    config: &NodeConfig,
+    config: &Config,
     signer: &Signer,
     membership: &Membership,
     mesh: &MeshHandle,
@@ -146,7 +147,7 @@ pub(super) async fn renew_raft_id(
     // restore of the same backup may have voted with. Giving up that one too yields an id that was never used.
     let current = tokio::select! {
         current = replace_raft_id(membership.raft_id, signer, transport, &others) => current?,
-        never = Box::pin(reclaim_transport_key(Witness::new(config.clone()))) => match never {},
+        never = Box::pin(reclaim_transport_key(Witness::new(config.released()))) => match never {},
     };
     replace_raft_id(current, signer, transport, &others).await
 }

@@ -21,6 +21,7 @@ use cpi::ids::{ContentDigest, MemberId, StableKey};
 use ed25519_dalek::SigningKey;
 use node_artifacts::port::Artifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, Retention};
+use node_config::internal::Config;
 use node_config::{AwardMode, NegotiationSection, NodeConfig};
 use node_credit::EvidenceQueue;
 use node_datasets::{DatasetParts, Datasets};
@@ -51,7 +52,7 @@ use node_tasks::service::arrivals::Arrivals;
 use node_tasks::service::retention::{TaskRetention, keep_swept};
 use node_tasks::service::storage::{chunk_project, delete_copies};
 use node_tasks::service::{TaskParts, TaskService};
-use node_telemetry::background::{self, Supervisor};
+use node_telemetry::background;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -169,12 +170,6 @@ fn owner_of(federation: Federation, me: MemberId) -> String {
 }
 
 impl Placement {
-    /// Starts all parts and spawns their background tasks.
-    pub async fn start(parts: PlacementParts) -> Result<Self, StartPlacementError> {
-        let supervisor = Supervisor::new(parts.stop.clone(), parts.tasks.clone());
-        supervisor.scope(Self::start_observed(parts, &Default::default(), None, Vec::new())).await
-    }
-
     /// The service that changes `policy`, with which the parts were started.
     pub(super) fn scheduling(&self, policy: StoredPolicy) -> Scheduling {
         let (negotiation, members) = (self.negotiation.clone(), self.members.clone());
@@ -182,24 +177,25 @@ impl Placement {
     }
 
     /// Like [`Self::start`], and reports leases and tasks to `observer`. The negotiator starts with `settings`.
+    /// `config` is the complete form of `parts.config`.
     pub(crate) async fn start_observed(
         parts: PlacementParts,
-        added_keys: &node_config::AddedKeys,
+        config: &Config,
         observer: Option<Arc<dyn RunObserver>>,
         mut settings: Vec<Input>,
     ) -> Result<Self, StartPlacementError> {
-        let PlacementParts { config, me, mesh, stop, .. } = &parts;
-        let backends = Backends::new(config.pools.clone());
-        backends.offer(Models::features(&added_keys.models));
+        let PlacementParts { me, mesh, stop, .. } = &parts;
+        let backends = Backends::new(parts.config.pools.clone());
+        backends.offer(Models::features(&config.models));
         backends.add_folder_source(Arc::new(node_volumes::Mounts::new(parts.records.clone())));
         let (dictionary, owner) = (Arc::clone(&parts.dictionary), owner_of(parts.federation, *me));
-        let plugins = Plugins::open(config, parts.records.clone(), dictionary, backends.clone(), owner).await?;
-        plugins.require_chips_by_config(added_keys.require_chips.clone());
-        plugins.allow_root(added_keys.allow_root.clone()).await;
+        let plugins = Plugins::open(&parts.config, parts.records.clone(), dictionary, backends.clone(), owner).await?;
+        plugins.require_chips_by_config(config.pool_names(|pool| pool.require_chips));
+        plugins.allow_root(config.pool_names(|pool| pool.allow_root)).await;
         let orders = super::orders::open(config, &parts.records, &plugins)?;
         let manual = node_orders::backend::Manual::install(orders.clone(), &plugins);
         plugins.set_supervisor(parts.supervisor_exe.clone()).await;
-        plugins.set_local_devices(added_keys.local_devices.clone()).await;
+        plugins.set_local_devices(config.adapters.local.devices.clone()).await;
         node_intake::restore(&parts.records, &plugins).await.map_err(|error| match error {
             RestoreError::Backend(StoredPoolsError::Local(error)) => StartPlacementError::Local(error),
             error => StartPlacementError::Pools(error),
@@ -210,9 +206,9 @@ impl Placement {
                 .bounded(config.artifacts.object_bytes_max, config.artifacts.total_bytes_max);
         let fetcher =
             ArtifactFetcher::new(*me, store.clone(), Arc::new(mesh.clone())).bounded(config.artifacts.total_bytes_max);
-        store.set_transfers(added_keys.transfers.clone());
+        store.set_transfers(config.transfers.clone());
         store.serve_progress(mesh);
-        mesh.set_congestion_control(&added_keys.transfers.congestion_control);
+        mesh.set_congestion_control(&config.transfers.congestion_control);
         store.set_results_ms(config.artifacts.result_ttl_s.saturating_mul(1000));
         let cache_dir = config.data.dir.join("cache");
         let cache = RegionCache::open(&cache_dir, config.data.free_bytes_min)
@@ -285,7 +281,7 @@ impl Placement {
             secrets: Arc::clone(&run_services.secrets),
             negotiation: negotiation.clone(),
         };
-        let (models, cached) = (Arc::new(Models::new(&added_keys.models, model_parts)), cache.clone());
+        let (models, cached) = (Arc::new(Models::new(&config.models, model_parts)), cache.clone());
         backends.add_folder_source(models.clone());
         frames.report_held(Arc::new(move |_: MemberId, digest: &ContentDigest| cached.contains(digest)));
         let prune = |models: Arc<Models>| async move { models.prune().await };
@@ -532,7 +528,7 @@ struct Lookup {
 }
 
 impl Lookup {
-    fn new(config: &NodeConfig, registry: RegistryHandle) -> Self {
+    fn new(config: &Config, registry: RegistryHandle) -> Self {
         let texts = config.pools.iter().flat_map(|pool| &pool.identifiers);
         let own = texts.filter_map(|text| Cpi::parse(text).ok()).map(|cpi| (cpi.stable_key(), cpi)).collect();
         Self { own, registry }

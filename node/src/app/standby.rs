@@ -7,7 +7,7 @@ use consensus_core::negotiation::LeasePhase;
 use futures::FutureExt as _;
 use node_alerts::{Alerts, Fault};
 use node_api::system::Check;
-use node_config::{AddedKeys, NodeConfig};
+use node_config::internal::Config;
 use node_http::state::ReadinessCheck;
 use node_standby::{Addresses, Region, Standby};
 use node_telemetry::background;
@@ -21,10 +21,10 @@ const SERVE_AFTER: Duration = Duration::from_millis(500);
 const POLL_PERIOD: Duration = Duration::from_secs(2);
 
 /// Fails if another program holds a port that the region needs here. Otherwise that would show only after a takeover.
-fn check_ports(config: &NodeConfig, added_keys: &AddedKeys) -> anyhow::Result<()> {
+fn check_ports(config: &Config) -> anyhow::Result<()> {
     let is_taken = |error: Option<io::Error>| error.is_some_and(|error| error.kind() == io::ErrorKind::AddrInUse);
     let listeners = [
-        ("gateway.listen", &added_keys.gateway.listen),
+        ("gateway.listen", &config.gateway.listen),
         ("tickets.listen", &config.tickets.listen),
         ("adapters.remote.listen", &config.adapters.remote.listen),
         ("adapters.desk.listen", &config.adapters.desk.listen),
@@ -49,9 +49,9 @@ fn check_ports(config: &NodeConfig, added_keys: &AddedKeys) -> anyhow::Result<()
 }
 
 /// Serves the standby's API until the region may start here.
-pub(super) async fn until_active(config: &NodeConfig, added_keys: &AddedKeys, standby: &Standby) -> anyhow::Result<()> {
+pub(super) async fn until_active(config: &Config, standby: &Standby) -> anyhow::Result<()> {
     if standby.is_demoted()
-        && let Err(error) = check_ports(config, added_keys)
+        && let Err(error) = check_ports(config)
     {
         standby.leave().await;
         return Err(error);
@@ -70,7 +70,8 @@ pub(super) async fn until_active(config: &NodeConfig, added_keys: &AddedKeys, st
     standby.set_http_address(http.address());
     let own_host = standby.subscribe().borrow().hosts.first().cloned();
     if let Some(host) = own_host.filter(|_| standby.is_demoted()) {
-        node_supply::plugins::serve_added_gateway_at(config, &host).context("recording this machine's host")?;
+        node_supply::plugins::serve_added_gateway_at(&config.released(), &host)
+            .context("recording this machine's host")?;
     }
     let published = publish(config, &http, Vec::new(), shown_certificate(config, &http, &stop)?)?;
     tracing::info!(region = %config.region.name, http = http.url(), role = standby.status().role, "the node is waiting");

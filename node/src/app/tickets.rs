@@ -1,7 +1,7 @@
 //! Starts the listener for tickets, if there is one, and gives the ticket service this node's public endpoint.
 
 use anyhow::Context as _;
-use node_config::NodeConfig;
+use node_config::internal::Config;
 use node_http::server::HttpServer;
 use node_http::state::AppState;
 use node_http::ticket_listener;
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 /// `api` is the main listener, and `certificate` the file with the chain that it serves. Returns the second listener.
 pub(super) async fn serve(
-    config: &NodeConfig,
+    config: &Config,
     state: &AppState,
     tickets: &Tickets,
     (api, certificate): (&HttpServer, Option<PathBuf>),

@@ -9,7 +9,7 @@ use node_backup::{Backup, BackupError, CheckpointView, Manifest, Sources, Summar
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_cli::{Context, Reply};
-use node_config::{ConfigLoader, NodeConfig};
+use node_config::internal::Config;
 use node_storage::folder::DataFolder;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -100,7 +100,7 @@ pub async fn backup(arguments: BackupArgs, context: &Context) -> Result<Exit, Cl
     let summary = match &arguments.config {
         None => online(&arguments, context).await?,
         Some(file) => {
-            let config = ConfigLoader::load(Some(file), &arguments.set)?.config;
+            let config = node_config::internal::load(Some(file), &arguments.set)?.config;
             if NodeFile::read(&config.node_file()).is_ok_and(|node| node.is_alive()) {
                 online(&arguments, &context.on(&config.data.dir)).await?
             } else {
@@ -163,7 +163,7 @@ async fn online(arguments: &BackupArgs, context: &Context) -> Result<Summary, Cl
     written
 }
 
-fn offline(arguments: &BackupArgs, file: &Path, config: &NodeConfig) -> Result<Summary, CliError> {
+fn offline(arguments: &BackupArgs, file: &Path, config: &Config) -> Result<Summary, CliError> {
     if !config.registry_dir().exists() {
         return Err(CliError::NotFound(format!("no node has run on the data folder {}", config.data.dir.display())));
     }
@@ -268,8 +268,8 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
         from_backup = Some(partial);
     }
     let source = from_backup.as_ref().map_or(config_file.as_path(), |partial| partial.path());
-    let config = ConfigLoader::load(Some(source), &arguments.set)?.config;
-    let restored = backup.restore(&config).map_err(failed)?;
+    let config = node_config::internal::load(Some(source), &arguments.set)?.config;
+    let restored = backup.restore(&config.released()).map_err(failed)?;
     if let Some(partial) = from_backup {
         let owner = config.data.dir.metadata().with_context(cannot_write)?;
         std::os::unix::fs::fchown(partial.as_file(), Some(std::os::unix::fs::MetadataExt::uid(&owner)), None)

@@ -10,7 +10,8 @@ pub(crate) use node_api::time::now;
 use node_cli::Context;
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
-use node_config::{ConfigLoader, LoadedConfig, NodeConfig};
+use node_config::NodeConfig;
+use node_config::internal::{Config, Loaded};
 use node_membership::join::{
     Founding, InitError, InvitationError, JoinError, JoinProgress, Joiner, found_with_approvals, join as join_by_token,
 };
@@ -76,17 +77,17 @@ pub struct JoinArgs {
 impl NodeArgs {
     /// Loads and validates the configuration.
     pub fn load(&self) -> Result<NodeConfig, CliError> {
-        Ok(self.load_all()?.config)
+        Ok(self.load_all()?.config.released())
     }
 
     /// Like `load`, with the keys that [`NodeConfig`] has no field for.
-    pub(super) fn load_all(&self) -> Result<LoadedConfig, CliError> {
-        Ok(ConfigLoader::load(self.config.as_deref(), &self.set)?)
+    pub(super) fn load_all(&self) -> Result<Loaded, CliError> {
+        Ok(node_config::internal::load(self.config.as_deref(), &self.set)?)
     }
 
     /// Like `load`, and refuses a country that is not the city's, because admission fixes it in the registry.
-    fn load_for_admission(&self) -> Result<NodeConfig, CliError> {
-        let loaded = ConfigLoader::load(self.config.as_deref(), &self.set)?;
+    fn load_for_admission(&self) -> Result<Config, CliError> {
+        let loaded = self.load_all()?;
         match loaded.country_problem() {
             Some(problem) => Err(node_config::ConfigError::Refused { problems: vec![problem] }.into()),
             None => Ok(loaded.config),
@@ -111,10 +112,9 @@ impl JoinArgs {
 
 /// Runs the node.
 pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
-    let loaded = ConfigLoader::load(arguments.config.as_deref(), &arguments.set)?;
+    let loaded = arguments.load_all()?;
     let unchosen = unchosen_folder(&loaded);
     let mismatch = loaded.country_problem();
-    let added_keys = loaded.added_keys().clone();
     let mut config = loaded.config;
     config.source_file = loaded.file;
     app::start_tracing(&config.log)?;
@@ -132,7 +132,7 @@ pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
         runtime.worker_threads(config.node.worker_threads);
     }
     let runtime = runtime.enable_all().thread_name("causeway").build().context("starting the runtime")?;
-    let ended = runtime.block_on(app::run_with(config, added_keys));
+    let ended = runtime.block_on(app::run_with(config));
     runtime.shutdown_timeout(Duration::from_secs(1));
     match ended? {
         Ended::Told => Ok(Exit::Ok),
@@ -141,7 +141,7 @@ pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
 }
 
 /// If `data.dir` was not set, returns a notice that names the default and explains how to change it.
-fn unchosen_folder(loaded: &LoadedConfig) -> Option<String> {
+fn unchosen_folder(loaded: &Loaded) -> Option<String> {
     let dir = &loaded.config.data.dir;
     let takes = if dir.exists() { "uses" } else { "creates" };
     (loaded.source_of("data.dir") == "default").then(|| {
@@ -175,7 +175,7 @@ pub(crate) fn folder(error: FolderError) -> CliError {
 }
 
 /// The dialable addresses known before the node runs. Wildcards and port 0 are announced later, once bound.
-pub(crate) fn announced(config: &NodeConfig) -> Vec<String> {
+pub(crate) fn announced(config: &Config) -> Vec<String> {
     let known = |address: &&String| {
         !address.contains("/ip4/0.0.0.0/")
             && !address.contains("/ip6/::/")
@@ -186,7 +186,7 @@ pub(crate) fn announced(config: &NodeConfig) -> Vec<String> {
 }
 
 /// Enterprise codes of the identifiers in the pools.
-fn enterprises_of(config: &NodeConfig) -> Vec<String> {
+fn enterprises_of(config: &Config) -> Vec<String> {
     let texts = config.pools.iter().flat_map(|pool| &pool.identifiers);
     let codes: BTreeSet<String> =
         texts.filter_map(|text| Cpi::parse(text).ok()).map(|cpi| cpi.enterprise().to_owned()).collect();
@@ -298,7 +298,7 @@ mod tests {
         let notice_for = |flags: &[&str]| {
             let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
             let input = ConfigInput { file: None, env: Vec::new(), flags };
-            unchosen_folder(&ConfigLoader::load_from(&input).expect("loads"))
+            unchosen_folder(&node_config::internal::load_from(&input).expect("loads"))
         };
         let by_default = notice_for(&[]).expect("there is a notice");
         assert!(by_default.contains("/var/lib/causeway") && by_default.contains("--set data.dir="), "{by_default}");

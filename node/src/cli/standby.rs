@@ -46,7 +46,8 @@ pub(super) fn run(command: StandbyCommand, context: &Context) -> Result<Exit, Cl
 
 fn join(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliError> {
     let loaded = arguments.node.load_all()?;
-    let (config, section) = (&loaded.config, &loaded.added_keys().standby);
+    let config = &loaded.config.released();
+    let section = &loaded.config.standby;
     let admission = match (&arguments.from, arguments.token.as_deref(), arguments.token_file.as_deref()) {
         (Some(address), ..) => Admission::unattended(address, section),
         (None, Some(token), _) if token != "-" => Admission::invited(token),

@@ -1,9 +1,10 @@
 //! The `[adapters.*]` sections, and their conversion to backend settings.
 
-use crate::NodeConfig;
+use crate::config::Config;
+use crate::pool::Pool;
 use crate::section::section;
-use adapter_builtin::local::{LocalConfig as LocalBackend, UidRange};
-use adapter_host::Limits;
+use adapter_contract::internal::Limits;
+use adapter_machine::internal::{DeviceOptions, LocalConfig as LocalBackend, UidRange};
 use cpi::ids::ContentDigest;
 use cpi::resource::PoolSpec;
 use serde::{Deserialize, Serialize};
@@ -13,9 +14,9 @@ use std::path::{Path, PathBuf};
 /// The `[adapters]` table.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct AdaptersConfig {
+pub struct AdaptersSection {
     /// Runs tasks as processes on this machine.
-    pub local: LocalConfig,
+    pub local: LocalSection,
     /// Scripted runs.
     pub fake: FakeConfig,
     /// The plugin host.
@@ -42,7 +43,7 @@ pub enum Isolation {
 
 section! {
     /// The `local` backend runs tasks as processes on this machine.
-    pub struct LocalConfig {
+    pub struct LocalSection {
         /// Whether pools with `backend = "local"` may be declared.
         pub enabled: bool = true,
         /// `auto`: use the strongest isolation available on this machine. `required`: refuse runs unless separate user
@@ -87,6 +88,7 @@ section! {
         pub image_registries: Vec<String> = Vec::new(),
         /// Bytes of unpacked images to keep. The least recently used are deleted first; a larger image is refused.
         pub image_cache_bytes: u64 = 100 << 30,
+        section devices: DeviceOptions,
     }
 }
 
@@ -248,20 +250,20 @@ fn one_replica() -> u8 {
     1
 }
 
-impl NodeConfig {
+impl Config {
     /// The pools that `backend` drives.
     pub fn pools_of(&self, backend: &str) -> Vec<PoolSpec> {
-        self.pools.iter().filter(|pool| pool.backend == backend).cloned().collect()
+        self.pools.iter().filter(|pool| pool.backend == backend).map(Pool::spec).collect()
     }
 
     /// Builds the `local` backend's settings. `supervisor_exe` is the path of the running executable.
     pub fn local_backend(&self, supervisor_exe: &Path) -> LocalBackend {
-        let AdaptersConfig { local, .. } = &self.adapters;
+        let AdaptersSection { local, .. } = &self.adapters;
         local.backend(&self.runs_dir(), supervisor_exe, self.pools_of("local"))
     }
 }
 
-impl LocalConfig {
+impl LocalSection {
     fn backend(&self, runs_dir: &Path, supervisor_exe: &Path, pools: Vec<PoolSpec>) -> LocalBackend {
         let mut backend = LocalBackend::new(runs_dir, supervisor_exe, pools);
         backend.uids = (self.uid_base != 0).then_some(UidRange { first: self.uid_base, count: self.uid_count });

@@ -1,6 +1,6 @@
 //! The `[audit]` section and its validation.
 
-use crate::NodeConfig;
+use crate::config::Config;
 use crate::section::section;
 use crate::validate::Check;
 
@@ -22,7 +22,7 @@ section! {
 }
 
 impl Check {
-    pub(super) fn audit(&mut self, config: &NodeConfig) {
+    pub(super) fn audit(&mut self, config: &Config) {
         let audit = &config.audit;
         self.range("audit.file_bytes_max", audit.file_bytes_max, 4096..=4 << 30);
         self.range("audit.files_max", audit.files_max, 2..=100);

@@ -1,6 +1,6 @@
 //! The `[billing]` section and its validation.
 
-use crate::NodeConfig;
+use crate::config::Config;
 use crate::section::section;
 use crate::validate::Check;
 use jiff::tz::TimeZone;
@@ -48,7 +48,7 @@ impl BillingSection {
 }
 
 impl Check {
-    pub(super) fn billing(&mut self, config: &NodeConfig) {
+    pub(super) fn billing(&mut self, config: &Config) {
         let billing = &config.billing;
         self.range("billing.interim_every_s", billing.interim_every_s, 1..=86_400);
         self.range("billing.tolerance_ms", billing.tolerance_ms, 0..=600_000);

@@ -1,44 +1,25 @@
 //! The `chip_names` key of `[[pools]]`: the model that each of a platform's accelerator names means.
 
-use crate::pool_keys::Setting;
+use crate::PluginSection;
+use crate::config::Config;
 use crate::validate::Check;
-use crate::{ConfigProblem, NodeConfig, PluginSection};
 use adapter_contract::chips::{ChipNames, model_code};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 /// The key, in a pool and in a plugin's configuration.
-pub(crate) const KEY: &str = "chip_names";
-
-/// Stores the settings in `config`, and returns a problem for each that is not a table of texts.
-pub(crate) fn apply(settings: Vec<Setting>, config: &mut NodeConfig) -> Vec<ConfigProblem> {
-    let mut problems = Vec::new();
-    for Setting { index, pool, value } in settings {
-        match value.clone().try_into::<BTreeMap<String, String>>() {
-            Ok(names) if names.is_empty() => {}
-            Ok(names) => drop(config.pool_chip_names.insert(pool, names)),
-            Err(_) => problems.push(ConfigProblem {
-                place: String::new(),
-                key: format!("pools.{index}.{KEY}"),
-                message: format!("{value} is not a table of names and models"),
-                hint: Some(r#"quote names that contain dots, as in { "nvidia.com/gpu" = "H100 SXM" }"#.to_owned()),
-            }),
-        }
-    }
-    problems
-}
+const KEY: &str = "chip_names";
 
 impl Check {
-    pub(super) fn chip_names(&mut self, config: &NodeConfig) {
-        for (index, pool) in config.pools.iter().enumerate() {
-            let Some(names) = config.pool_chip_names.get(&pool.name) else { continue };
+    pub(super) fn chip_names(&mut self, config: &Config) {
+        for (index, pool) in config.pools.iter().enumerate().filter(|(_, pool)| !pool.chip_names.is_empty()) {
             let key = format!("pools.{index}.{KEY}");
             let is_plugin = config.adapters.plugin.iter().any(|plugin| plugin.name == pool.backend);
             if !is_plugin && matches!(pool.backend.as_str(), "fake" | "manual" | "workers") {
                 let message = format!("the `{}` backend does not use this key", pool.backend);
                 self.refuse(&key, message, Some("remove it; only `local` pools and those of plugins have it"));
             }
-            self.models(&key, &pool.name, names);
+            self.models(&key, &pool.name, &pool.chip_names);
         }
         for (index, plugin) in config.adapters.plugin.iter().enumerate() {
             // A value of another form is the plugin's to judge.
@@ -59,14 +40,13 @@ impl Check {
     }
 }
 
-impl NodeConfig {
+impl Config {
     /// A plugin's configuration, with the `chip_names` of its pools added.
     pub fn plugin_config(&self, plugin: &PluginSection) -> Value {
         let mut config = plugin.config.clone();
-        for pool in self.pools.iter().filter(|pool| pool.backend == plugin.name) {
-            let Some(names) = self.pool_chip_names.get(&pool.name) else { continue };
+        for pool in self.pools.iter().filter(|pool| pool.backend == plugin.name && !pool.chip_names.is_empty()) {
             if let Some(own) = object_at(&mut config, KEY).and_then(|by_pool| object_at(by_pool, &pool.name)) {
-                own.extend(names.iter().map(|(name, model)| (name.clone(), Value::from(model.as_str()))));
+                own.extend(pool.chip_names.iter().map(|(name, model)| (name.clone(), Value::from(model.as_str()))));
             }
         }
         Value::Object(config)
@@ -75,7 +55,7 @@ impl NodeConfig {
     /// The `chip_names` of the `local` pools and `adapters.local.chip_models`, each as `NAME=CODE`.
     pub(crate) fn local_chip_models(&self) -> Vec<String> {
         let local = self.pools.iter().filter(|pool| pool.backend == "local");
-        let names = local.filter_map(|pool| self.pool_chip_names.get(&pool.name)).flatten();
+        let names = local.flat_map(|pool| &pool.chip_names);
         let models = names.filter_map(|(name, model)| Some(format!("{name}={}", model_code(model).ok()?)));
         models.chain(self.adapters.local.chip_models.iter().cloned()).collect()
     }
@@ -120,15 +100,15 @@ mod tests {
     fn invalid_chip_names_are_refused() {
         for (backend, names, expected) in [
             ("east", "{ gpu = 'no such chip' }", "not in the dictionary"),
-            ("east", "{ nvidia.com = 'NVH800S80' }", "not a table of names"),
-            ("east", "'NVH800S80'", "not a table of names"),
+            ("east", "{ nvidia.com = 'NVH800S80' }", "quote names that contain dots"),
+            ("east", "'NVH800S80'", "expected a map"),
             ("workers", "{ gpu = 'NVH800S80' }", "does not use this key"),
         ] {
             let Err(ConfigError::Refused { problems }) = load(&file(backend, names)) else {
                 panic!("{names} is valid")
             };
-            let mut of_key = problems.iter().filter(|problem| problem.key == "pools.0.chip_names");
-            assert!(of_key.any(|problem| problem.message.contains(expected)), "{problems:?}");
+            let mut of_key = problems.iter().filter(|problem| problem.key.starts_with("pools.0.chip_names"));
+            assert!(of_key.any(|problem| problem.to_string().contains(expected)), "{problems:?}");
         }
     }
 }

@@ -3,7 +3,9 @@
 //! These problems do not stop a node from starting. Its country is fixed in the registry at admission, and its
 //! federation may publish a model later.
 
-use crate::{ConfigProblem, LoadedConfig, NodeConfig, RegionConfig};
+use crate::config::Config;
+use crate::load::Loaded;
+use crate::{ConfigProblem, RegionConfig};
 use cpi::dictionary::{Dictionary, generic_model};
 use cpi::resource::ChipKind;
 
@@ -21,7 +23,7 @@ impl RegionConfig {
     }
 }
 
-impl NodeConfig {
+impl Config {
     /// Whether the configuration uses codes that release 1 lacks and the newest built-in release has. Derived
     /// identifiers do, because they fall back to generic codes.
     pub fn needs_latest_dictionary(&self) -> bool {
@@ -43,7 +45,7 @@ impl NodeConfig {
     }
 }
 
-impl LoadedConfig {
+impl Loaded {
     /// Returns a problem if `region.country` is not the country of `region.city`.
     pub fn country_problem(&self) -> Option<ConfigProblem> {
         let RegionConfig { city, country, .. } = &self.config.region;

@@ -1,8 +1,9 @@
 //! The `[proxy]`, `[rate_limits]` and `[alerts]` sections and their validation.
 
+use crate::config::Config;
+use crate::is_guarded;
 use crate::section::section;
 use crate::validate::Check;
-use crate::{NodeConfig, is_guarded};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
@@ -80,8 +81,8 @@ section! {
 }
 
 impl Check {
-    pub(super) fn guard(&mut self, config: &NodeConfig) {
-        let NodeConfig { proxy, rate_limits: limits, alerts, .. } = config;
+    pub(super) fn guard(&mut self, config: &Config) {
+        let Config { proxy, rate_limits: limits, alerts, .. } = config;
         for text in &proxy.trusted {
             let problem = match network(text) {
                 None => "is not an address or a network such as 10.0.0.0/24",
@@ -121,7 +122,7 @@ impl Check {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::NodeConfig;
 
     #[test]
     fn invalid_proxies_limits_and_webhooks_are_refused() {

@@ -1,6 +1,6 @@
 //! The `[identifiers]` section and its validation.
 
-use crate::NodeConfig;
+use crate::config::Config;
 use crate::section::section;
 use crate::validate::Check;
 use cpi::identifier::check_enterprise;
@@ -24,7 +24,7 @@ section! {
 }
 
 impl Check {
-    pub(super) fn identifiers(&mut self, config: &NodeConfig) {
+    pub(super) fn identifiers(&mut self, config: &Config) {
         let IdentifiersSection { enterprise, industry, zone, settle_ms, .. } = &config.identifiers;
         let is_code = |text: &str, length| {
             text.len() == length && text.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit())

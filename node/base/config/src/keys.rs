@@ -1,12 +1,8 @@
 //! The tree of known keys, and suggestions for misspelled ones.
 
-use crate::section::{KeyDoc, Section};
-use crate::{
-    ArtifactsConfig, ContainersSection, DataConfig, FakeConfig, GatewaySection, HostSection, HttpConfig, LocalConfig,
-    LogConfig, MeshConfig, NegotiationSection, NodeSection, RegionConfig, RegistryConfig, RemoteSection, ScorerSection,
-    WeightsSection,
-};
-use cpi::resource::PoolSpec;
+use crate::adapters::LocalSection;
+use crate::pool::Pool;
+use crate::section::SectionDoc;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -21,100 +17,78 @@ pub enum KeyTree {
     List(Box<KeyTree>),
 }
 
-/// A section as the reference prints it.
-#[derive(Debug, Clone, Copy)]
-pub struct SectionDoc {
-    /// Its dotted name.
-    pub name: &'static str,
-    /// The section's description, one entry per line.
-    pub doc: &'static [&'static str],
-    /// Its keys.
-    pub keys: &'static [KeyDoc],
-}
-
-const fn doc_of<S: Section>(name: &'static str) -> SectionDoc {
-    SectionDoc { name, doc: S::DOC, keys: S::KEYS }
-}
-
 /// The keys of one `[[adapters.plugin]]`, and of its `limits`.
 pub const PLUGIN_KEYS: &[&str] =
     &["name", "path", "image", "mounts", "args", "sha256", "remote", "config", "credentials", "replicas", "limits"];
 pub const LIMIT_KEYS: &[&str] = &["memory_bytes", "cpu_milli", "files"];
 
-/// All sections in the order of the reference; `[[adapters.plugin]]` and `[[pools]]` follow them.
-pub const SECTIONS: &[SectionDoc] = &[
-    doc_of::<RegionConfig>("region"),
-    doc_of::<NodeSection>("node"),
-    doc_of::<DataConfig>("data"),
-    doc_of::<HttpConfig>("http"),
-    doc_of::<crate::PortalSection>("portal"),
-    doc_of::<crate::OidcSection>("oidc"),
-    doc_of::<crate::ProxySection>("proxy"),
-    doc_of::<crate::RateLimitsSection>("rate_limits"),
-    doc_of::<crate::AlertsSection>("alerts"),
-    doc_of::<crate::MailSection>("mail"),
-    doc_of::<crate::OrdersSection>("orders"),
-    doc_of::<crate::TicketsSection>("tickets"),
-    doc_of::<crate::ProbesSection>("probes"),
-    doc_of::<MeshConfig>("mesh"),
-    doc_of::<RegistryConfig>("registry"),
-    doc_of::<NegotiationSection>("negotiation"),
-    doc_of::<WeightsSection>("negotiation.weights"),
-    doc_of::<ScorerSection>("negotiation.scorer"),
-    doc_of::<LocalConfig>("adapters.local"),
-    doc_of::<FakeConfig>("adapters.fake"),
-    doc_of::<HostSection>("adapters.host"),
-    doc_of::<GatewaySection>("adapters.desk"),
-    doc_of::<RemoteSection>("adapters.remote"),
-    doc_of::<ContainersSection>("adapters.containers"),
-    doc_of::<ArtifactsConfig>("artifacts"),
-    doc_of::<crate::BillingSection>("billing"),
-    doc_of::<LogConfig>("log"),
-    doc_of::<crate::TracesSection>("traces"),
-    doc_of::<crate::AuditSection>("audit"),
-    doc_of::<crate::IdentifiersSection>("identifiers"),
+/// All sections by dotted name, in the order of the reference; `[[adapters.plugin]]` and `[[pools]]` follow them.
+pub(crate) const SECTIONS: &[(&str, SectionDoc)] = &[
+    ("region", crate::RegionConfig::REFERENCE),
+    ("node", crate::NodeSection::REFERENCE),
+    ("data", crate::DataConfig::REFERENCE),
+    ("http", crate::HttpConfig::REFERENCE),
+    ("portal", crate::PortalSection::REFERENCE),
+    ("oidc", crate::OidcSection::REFERENCE),
+    ("proxy", crate::ProxySection::REFERENCE),
+    ("rate_limits", crate::RateLimitsSection::REFERENCE),
+    ("alerts", crate::AlertsSection::REFERENCE),
+    ("mail", crate::MailSection::REFERENCE),
+    ("orders", crate::OrdersSection::REFERENCE),
+    ("tickets", crate::TicketsSection::REFERENCE),
+    ("probes", crate::ProbesSection::REFERENCE),
+    ("mesh", crate::MeshConfig::REFERENCE),
+    ("registry", crate::RegistryConfig::REFERENCE),
+    ("negotiation", crate::NegotiationSection::REFERENCE),
+    ("negotiation.weights", crate::WeightsSection::REFERENCE),
+    ("negotiation.scorer", crate::ScorerSection::REFERENCE),
+    ("adapters.local", LocalSection::REFERENCE),
+    ("adapters.local.devices", crate::local_devices::REFERENCE),
+    ("adapters.fake", crate::FakeConfig::REFERENCE),
+    ("adapters.host", crate::HostSection::REFERENCE),
+    ("adapters.desk", crate::GatewaySection::REFERENCE),
+    ("adapters.remote", crate::RemoteSection::REFERENCE),
+    ("adapters.containers", crate::ContainersSection::REFERENCE),
+    ("artifacts", crate::ArtifactsConfig::REFERENCE),
+    ("billing", crate::BillingSection::REFERENCE),
+    ("log", crate::LogConfig::REFERENCE),
+    ("traces", crate::TracesSection::REFERENCE),
+    ("audit", crate::AuditSection::REFERENCE),
+    ("identifiers", crate::IdentifiersSection::REFERENCE),
+    ("transfers", crate::TransfersSection::REFERENCE),
+    ("models", crate::ModelsSection::REFERENCE),
+    ("gateway", crate::ServiceGatewaySection::REFERENCE),
+    ("standby", crate::StandbySection::REFERENCE),
 ];
 
 impl KeyTree {
     /// Builds the tree of all known keys.
     pub fn known() -> Self {
-        let mut root = BTreeMap::new();
-        for section in SECTIONS {
-            let keys = section.keys.iter().map(|key| (key.name.to_owned(), Self::Leaf)).collect();
-            match section.name.split_once('.') {
-                None => drop(root.insert(section.name.to_owned(), Self::Table(keys))),
-                Some((outer, inner)) => {
-                    let entry = root.entry(outer.to_owned()).or_insert_with(|| Self::Table(BTreeMap::new()));
-                    if let Self::Table(table) = entry {
-                        table.insert(inner.to_owned(), Self::Table(keys));
-                    }
-                }
-            }
+        let mut root = Self::table([]);
+        for (name, section) in SECTIONS {
+            root.insert(name, Self::table(section.keys.iter().map(|key| key.name)));
         }
-        if let Some(Self::Table(adapters)) = root.get_mut("adapters") {
-            if let Some(Self::Table(local)) = adapters.get_mut("local") {
-                local.insert(crate::local_devices::KEY.to_owned(), Self::Leaf);
-            }
-            let limits = LIMIT_KEYS.iter().map(|key| ((*key).to_owned(), Self::Leaf)).collect();
-            let mut plugin: BTreeMap<String, Self> =
-                PLUGIN_KEYS.iter().map(|key| ((*key).to_owned(), Self::Leaf)).collect();
-            plugin.insert("limits".to_owned(), Self::Table(limits));
-            adapters.insert("plugin".to_owned(), Self::List(Box::new(Self::Table(plugin))));
+
+        let mut plugin = Self::table(PLUGIN_KEYS.iter().copied());
+        plugin.insert("limits", Self::table(LIMIT_KEYS.iter().copied()));
+        root.insert("adapters.plugin", Self::List(Box::new(plugin)));
+
+        let schema = schemars::schema_for!(Pool).to_value();
+        root.insert("pools", Self::List(Box::new(Self::of_schema(&schema, &schema))));
+        root
+    }
+
+    fn table(keys: impl IntoIterator<Item = &'static str>) -> Self {
+        Self::Table(keys.into_iter().map(|key| (key.to_owned(), Self::Leaf)).collect())
+    }
+
+    /// Puts `tree` at a dotted path, and creates the tables above it.
+    fn insert(&mut self, path: &str, tree: Self) {
+        let Self::Table(keys) = self else { return };
+        match path.split_once('.') {
+            Some((outer, rest)) => keys.entry(outer.to_owned()).or_insert_with(|| Self::table([])).insert(rest, tree),
+            None => drop(keys.insert(path.to_owned(), tree)),
         }
-        root.insert(crate::transfers::KEY.to_owned(), Self::Leaf);
-        root.insert(crate::models::KEY.to_owned(), Self::Leaf);
-        root.insert(crate::gateway::KEY.to_owned(), Self::Leaf);
-        root.insert(crate::standby::KEY.to_owned(), Self::Leaf);
-        let schema = schemars::schema_for!(PoolSpec).to_value();
-        let mut pool = Self::of_schema(&schema, &schema);
-        if let Self::Table(keys) = &mut pool {
-            keys.insert(crate::pool_network::KEY.to_owned(), Self::Leaf);
-            keys.insert(crate::added_keys::REQUIRE_CHIPS.to_owned(), Self::Leaf);
-            keys.insert(crate::allow_root::KEY.to_owned(), Self::Leaf);
-            keys.insert(crate::chip_names::KEY.to_owned(), Self::Leaf);
-        }
-        root.insert("pools".to_owned(), Self::List(Box::new(pool)));
-        Self::Table(root)
     }
 
     /// The keys that a JSON Schema allows.

@@ -1,11 +1,14 @@
 //! Loading: defaults, then the file, then the environment, then flags; each value remembers where it came from.
 
+use crate::config::Config;
 use crate::error::{ConfigError, ConfigProblem};
 use crate::keys::{KeyTree, check_path};
-use crate::{NodeConfig, validate};
+use crate::validate::validate;
+use figment::error::{Actual, Kind};
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -20,21 +23,26 @@ pub struct ConfigInput {
     pub flags: Vec<String>,
 }
 
-/// A validated configuration that records the source of each value.
+impl ConfigInput {
+    /// `file`, the process's environment variables and `flags`.
+    pub(crate) fn of_process(file: Option<&Path>, flags: &[String]) -> Self {
+        let env = std::env::vars_os()
+            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+            .collect();
+        Self { file: file.map(Path::to_owned), env, flags: flags.to_vec() }
+    }
+}
+
+/// A configuration with the source of each value.
 #[derive(Debug, Clone)]
-pub struct LoadedConfig {
+pub struct Loaded {
     /// The values.
-    pub config: NodeConfig,
+    pub config: Config,
     /// The file it was read from.
     pub file: Option<PathBuf>,
     text: String,
     figment: Figment,
-    added: crate::AddedKeys,
 }
-
-/// Loads and validates configurations.
-#[derive(Debug)]
-pub struct ConfigLoader;
 
 /// One layer of values with the name of its source.
 struct Layer {
@@ -52,131 +60,86 @@ impl Provider for Layer {
     }
 }
 
-impl ConfigLoader {
-    /// Loads from `file`, the process's environment variables and `flags`.
-    ///
-    /// # Errors
-    /// [`ConfigError`] with every unknown key and wrong value.
-    pub fn load(file: Option<&Path>, flags: &[String]) -> Result<LoadedConfig, ConfigError> {
-        let env = std::env::vars_os()
-            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-            .collect();
-        Self::load_from(&ConfigInput { file: file.map(Path::to_owned), env, flags: flags.to_vec() })
-    }
-
-    /// Loads from `input` only, ignoring the process's environment.
-    ///
-    /// # Errors
-    /// [`ConfigError`] with every unknown key and wrong value.
-    pub fn load_from(input: &ConfigInput) -> Result<LoadedConfig, ConfigError> {
-        let tree = KeyTree::known();
-        let mut problems = Vec::new();
-        let mut transfers = None;
-        let mut models = None;
-        let mut gateway = None;
-        let mut standby = None;
-        let mut allow_root = Vec::new();
-        let mut text = String::new();
-        let (mut networks, mut chip_names, mut require_chips) = (Vec::new(), Vec::new(), Vec::new());
-        let mut local_devices = None;
-        let mut figment = Figment::from(figment::providers::Serialized::defaults(NodeConfig::default()));
-
-        if let Some(path) = &input.file {
-            text = std::fs::read(path)
-                .and_then(|bytes| crate::decode_text(&bytes))
-                .map_err(|source| ConfigError::Read { path: path.clone(), source })?;
-            let table = DeTable::parse(&text).map_err(|error| ConfigError::Syntax {
-                path: path.clone(),
-                line: error.span().map_or(1, |span| line_at(&text, span.start)),
-                message: error.message().to_owned(),
-            })?;
-            unknown_in_table(table.get_ref(), &tree, &mut Vec::new(), &text, path, &mut problems);
-            let mut values: toml::Table = toml::from_str(&text).map_err(|error| ConfigError::Syntax {
-                path: path.clone(),
-                line: error.span().map_or(1, |span| line_at(&text, span.start)),
-                message: error.message().to_owned(),
-            })?;
-            transfers = values.remove(crate::transfers::KEY);
-            models = values.remove(crate::models::KEY);
-            gateway = values.remove(crate::gateway::KEY);
-            standby = values.remove(crate::standby::KEY);
-            allow_root = crate::pool_keys::take(&mut values, crate::allow_root::KEY);
-            networks = crate::pool_keys::take(&mut values, crate::pool_network::KEY);
-            chip_names = crate::pool_keys::take(&mut values, crate::chip_names::KEY);
-            require_chips = crate::pool_keys::take(&mut values, crate::added_keys::REQUIRE_CHIPS);
-            local_devices = crate::local_devices::take(&mut values);
-            if let Ok(Value::Dict(_, values)) = Value::serialize(values) {
-                figment = figment.merge(Layer { source: path.display().to_string(), values });
-            }
-        }
-        for (name, value) in &input.env {
-            let Some(rest) = name.strip_prefix("CAUSEWAY_").filter(|rest| rest.contains("__")) else { continue };
-            let key = rest.split("__").map(str::to_ascii_lowercase).collect::<Vec<_>>().join(".");
-            if crate::transfers::set(&mut transfers, &key, value)
-                || crate::models::set(&mut models, &key, value)
-                || crate::gateway::set(&mut gateway, &key, value)
-                || crate::standby::set(&mut standby, &key, value)
-            {
-                continue;
-            }
-            figment = set(figment, name.clone(), &key, value, &tree, &mut problems);
-        }
-        for flag in &input.flags {
-            match flag.split_once('=') {
-                Some((key, value)) if crate::transfers::set(&mut transfers, key, value) => {}
-                Some((key, value)) if crate::models::set(&mut models, key, value) => {}
-                Some((key, value)) if crate::gateway::set(&mut gateway, key, value) => {}
-                Some((key, value)) if crate::standby::set(&mut standby, key, value) => {}
-                Some((key, value)) => {
-                    figment = set(figment, format!("--set {key}"), key, value, &tree, &mut problems);
-                }
-                None => problems.push(ConfigProblem {
-                    place: format!("--set {flag}"),
-                    key: flag.clone(),
-                    message: "expected `section.key=value`".to_owned(),
-                    hint: None,
-                }),
-            }
-        }
-        if !problems.is_empty() {
-            return Err(ConfigError::Refused { problems });
-        }
-        let mut loaded = LoadedConfig {
-            config: NodeConfig::default(),
-            file: input.file.clone(),
-            text,
-            figment,
-            added: Default::default(),
-        };
-        loaded.config = loaded.figment.extract().map_err(|error| ConfigError::Refused {
-            problems: error.into_iter().map(|one| loaded.problem_of(&one)).collect(),
-        })?;
-        if loaded.place_of("region.country").is_empty()
-            && let Some(country) = loaded.config.region.country_of_city()
-        {
-            loaded.config.region.country = country;
-        }
-        let problems: Vec<_> = crate::pool_network::apply(networks, &mut loaded.config)
-            .into_iter()
-            .chain(crate::transfers::apply(transfers, &mut loaded.added.transfers))
-            .chain(crate::models::apply(models, &mut loaded.added.models))
-            .chain(crate::gateway::apply(gateway, &mut loaded.added.gateway))
-            .chain(crate::standby::apply(standby, &mut loaded.added.standby))
-            .chain(crate::allow_root::apply(allow_root, &loaded.config, &mut loaded.added.allow_root))
-            .chain(crate::chip_names::apply(chip_names, &mut loaded.config))
-            .chain(loaded.added.apply(require_chips))
-            .chain(crate::local_devices::apply(local_devices, &mut loaded.added.local_devices))
-            .chain(validate::validate(&loaded.config))
-            .map(|problem| ConfigProblem { place: loaded.place_of(&problem.key), ..problem })
-            .collect();
-        if problems.is_empty() { Ok(loaded) } else { Err(ConfigError::Refused { problems }) }
-    }
+/// Loads and validates `file`, the process's environment variables and `flags`. The error lists every problem.
+pub fn load(file: Option<&Path>, flags: &[String]) -> Result<Loaded, ConfigError> {
+    load_from(&ConfigInput::of_process(file, flags))
 }
 
-impl LoadedConfig {
-    /// The values that `config` has no field for.
-    pub fn added_keys(&self) -> &crate::AddedKeys {
-        &self.added
+/// Like [`load`], from `input` only.
+pub fn load_from(input: &ConfigInput) -> Result<Loaded, ConfigError> {
+    let loaded = read(input)?;
+    loaded.refuse(validate(&loaded.config))?;
+    Ok(loaded)
+}
+
+/// Merges the sources. Checks keys and types, but not values.
+pub(crate) fn read(input: &ConfigInput) -> Result<Loaded, ConfigError> {
+    let tree = KeyTree::known();
+    let mut problems = Vec::new();
+    let mut text = String::new();
+    let mut figment = Figment::from(figment::providers::Serialized::defaults(Config::default()));
+
+    if let Some(path) = &input.file {
+        text = std::fs::read(path)
+            .and_then(|bytes| crate::decode_text(&bytes))
+            .map_err(|source| ConfigError::Read { path: path.clone(), source })?;
+        let table = DeTable::parse(&text).map_err(|error| ConfigError::Syntax {
+            path: path.clone(),
+            line: error.span().map_or(1, |span| line_at(&text, span.start)),
+            message: error.message().to_owned(),
+        })?;
+        unknown_in_table(table.get_ref(), &tree, &mut Vec::new(), &text, path, &mut problems);
+        let values: toml::Table = toml::from_str(&text).map_err(|error| ConfigError::Syntax {
+            path: path.clone(),
+            line: error.span().map_or(1, |span| line_at(&text, span.start)),
+            message: error.message().to_owned(),
+        })?;
+        if let Ok(Value::Dict(_, values)) = Value::serialize(values) {
+            figment = figment.merge(Layer { source: path.display().to_string(), values });
+        }
+    }
+
+    for (name, value) in &input.env {
+        let Some(rest) = name.strip_prefix("CAUSEWAY_").filter(|rest| rest.contains("__")) else { continue };
+        let key = rest.split("__").map(str::to_ascii_lowercase).collect::<Vec<_>>().join(".");
+        figment = set(figment, name.clone(), &key, value, &tree, &mut problems);
+    }
+    for flag in &input.flags {
+        match flag.split_once('=') {
+            Some((key, value)) => {
+                figment = set(figment, format!("--set {key}"), key, value, &tree, &mut problems);
+            }
+            None => problems.push(ConfigProblem {
+                place: format!("--set {flag}"),
+                key: flag.clone(),
+                message: "expected `section.key=value`".to_owned(),
+                hint: None,
+            }),
+        }
+    }
+    if !problems.is_empty() {
+        return Err(ConfigError::Refused { problems });
+    }
+
+    let mut loaded = Loaded { config: Config::default(), file: input.file.clone(), text, figment };
+    loaded.config = loaded.figment.extract().map_err(|error| ConfigError::Refused {
+        problems: error.into_iter().map(|one| loaded.problem_of(&one)).collect(),
+    })?;
+    if loaded.place_of("region.country").is_empty()
+        && let Some(country) = loaded.config.region.country_of_city()
+    {
+        loaded.config.region.country = country;
+    }
+    Ok(loaded)
+}
+
+impl Loaded {
+    /// Fails if there are `problems`, and adds the location of each.
+    pub(crate) fn refuse(&self, mut problems: Vec<ConfigProblem>) -> Result<(), ConfigError> {
+        for problem in &mut problems {
+            problem.place = self.place_of(&problem.key);
+        }
+        if problems.is_empty() { Ok(()) } else { Err(ConfigError::Refused { problems }) }
     }
 
     /// Where a key's value came from: `default`, `file:line`, a variable or a flag.
@@ -199,7 +162,13 @@ impl LoadedConfig {
 
     fn problem_of(&self, error: &figment::Error) -> ConfigProblem {
         let key = error.path.join(".");
-        ConfigProblem { place: self.place_of(&key), key, message: error.kind.to_string(), hint: None }
+
+        // TOML reads an unquoted name with a dot as a table.
+        let is_dotted = key.contains(".chip_names.") && matches!(error.kind, Kind::InvalidType(Actual::Map, _));
+        let hint = r#"quote names that contain dots, as in { "nvidia.com/gpu" = "H100 SXM" }"#;
+        let hint = is_dotted.then(|| hint.to_owned());
+
+        ConfigProblem { place: self.place_of(&key), key, message: error.kind.to_string(), hint }
     }
 }
 
@@ -216,8 +185,13 @@ fn set(
         problems.push(unknown_key(source, unknown, nearest));
         return figment;
     }
-    let parsed: Value = value.parse().expect("figment parses any text, falling back to a string");
-    let mut nested = parsed;
+
+    let mut nested: Value = value.parse().expect("figment parses any text, falling back to a string");
+    // Text stays text even if it looks like a number, as a file name or a client id may.
+    if matches!(nested, Value::Num(..) | Value::Bool(..)) && takes_text(key) {
+        nested = Value::from(value);
+    }
+
     for part in path.iter().rev() {
         nested = Value::from(Dict::from([((*part).to_owned(), nested)]));
     }
@@ -225,6 +199,12 @@ fn set(
         Value::Dict(_, values) => figment.merge(Layer { source, values }),
         _ => figment,
     }
+}
+
+fn takes_text(key: &str) -> bool {
+    static DEFAULTS: LazyLock<Value> =
+        LazyLock::new(|| Value::serialize(Config::default()).expect("a configuration has only plain fields"));
+    matches!(DEFAULTS.find_ref(key), Some(Value::String(..)))
 }
 
 fn unknown_key(place: String, key: String, nearest: Option<String>) -> ConfigProblem {

@@ -1,30 +1,19 @@
-//! The `[models]` section, which is kept in [`crate::AddedKeys`].
+//! The `[models]` section.
 
-use crate::ConfigProblem;
+use crate::section::section;
+use crate::validate::Check;
 use cpi::task::job::Hub;
-use serde::{Deserialize, Serialize};
-use toml::{Table, Value};
 
-pub(crate) const KEY: &str = "models";
 const OFF: &str = "off";
 
-/// The part of the reference configuration.
-pub(crate) const EXAMPLE: &str = r#"[models]                               # where this region gets hf:// and modelscope:// inputs; see docs/models.md
-hf_endpoint = "https://huggingface.co"  # the hub or a mirror, which also gets projects' tokens; "off" declines such tasks
-modelscope_endpoint = "https://modelscope.cn"
-"#;
-
-/// Where the region gets models.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct ModelsSection {
-    hf_endpoint: String,
-    modelscope_endpoint: String,
-}
-
-impl Default for ModelsSection {
-    fn default() -> Self {
-        Self { hf_endpoint: "https://huggingface.co".into(), modelscope_endpoint: "https://modelscope.cn".into() }
+section! {
+    /// Where this region gets `hf://` and `modelscope://` inputs. See docs/models.md.
+    #[derive(Eq)]
+    pub struct ModelsSection {
+        /// The URL of Hugging Face or of a mirror, which also gets projects' tokens. "off" declines such tasks.
+        pub(crate) hf_endpoint: String = "https://huggingface.co".to_owned(),
+        /// The same for ModelScope.
+        pub(crate) modelscope_endpoint: String = "https://modelscope.cn".to_owned(),
     }
 }
 
@@ -36,39 +25,18 @@ impl ModelsSection {
     }
 }
 
-/// Applies a variable or flag to `table`, and returns whether `key` belongs to this section.
-pub(crate) fn set(table: &mut Option<Value>, key: &str, text: &str) -> bool {
-    let Some(key) = key.strip_prefix("models.") else { return false };
-    if let Value::Table(table) = table.get_or_insert_with(|| Value::Table(Table::new())) {
-        table.insert(key.to_owned(), Value::String(text.to_owned()));
+impl Check {
+    pub(super) fn model_hubs(&mut self, section: &ModelsSection) {
+        for (key, hub) in [("models.hf_endpoint", Hub::HuggingFace), ("models.modelscope_endpoint", Hub::ModelScope)] {
+            let expected = "an https:// or http:// URL without credentials or a query, or \"off\"";
+            self.require(key, section.endpoint(hub).is_none_or(is_plain_url), expected);
+        }
     }
-    true
 }
 
-/// Stores the table in `section`, or returns its problem.
-pub(crate) fn apply(table: Option<Value>, section: &mut ModelsSection) -> Option<ConfigProblem> {
-    let problem = |key: String, message: String| ConfigProblem { place: String::new(), key, message, hint: None };
-    *section = match table?.try_into::<ModelsSection>() {
-        Ok(parsed) => parsed,
-        Err(error) => return Some(problem(KEY.to_owned(), error.to_string().trim().replace('\n', " "))),
-    };
-    let is_plain = |url: reqwest::Url| {
-        matches!(url.scheme(), "http" | "https")
-            && url.username().is_empty()
-            && url.password().or(url.query()).is_none()
-    };
-    let mut keys = [("hf_endpoint", Hub::HuggingFace), ("modelscope_endpoint", Hub::ModelScope)].into_iter();
-    let (key, _) = keys.find(|(_, hub)| section.endpoint(*hub).is_some_and(|url| !url.parse().is_ok_and(is_plain)))?;
-    let message = "expected an https:// or http:// URL without credentials or a query, or \"off\"";
-    Some(problem(format!("{KEY}.{key}"), message.to_owned()))
-}
-
-/// The section as text to append to a configuration file. Empty if it has the defaults.
-pub(crate) fn to_toml(section: &ModelsSection) -> String {
-    if *section == ModelsSection::default() {
-        return String::new();
-    }
-    format!("\n[{KEY}]\n{}", Table::try_from(section).expect("the section has only plain fields"))
+fn is_plain_url(text: &str) -> bool {
+    let Ok(url) = reqwest::Url::parse(text) else { return false };
+    matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().or(url.query()).is_none()
 }
 
 #[cfg(test)]
@@ -86,9 +54,8 @@ mod tests {
         for text in [crate::print(&loaded, Detail::Plain), loaded.config.to_toml_with(loaded.added_keys())] {
             assert_eq!(load_file(&text).unwrap().added_keys(), loaded.added_keys());
         }
-        assert_eq!(load_file(super::EXAMPLE).unwrap().added_keys(), &crate::AddedKeys::default());
         for (line, cause) in
-            [("mirror = 'a'", "unknown field `mirror`"), ("hf_endpoint = 'mirror.example'", "https://")]
+            [("mirror = 'a'", "`models.mirror`: there is no such key"), ("hf_endpoint = 'mirror.example'", "https://")]
         {
             let error = load_file(&format!("[models]\n{line}")).unwrap_err().to_string();
             assert!(error.contains(cause), "{error}");

@@ -1,8 +1,9 @@
 //! The `[oidc]` section and its validation.
 
+use crate::config::Config;
+use crate::is_guarded;
 use crate::section::section;
 use crate::validate::Check;
-use crate::{NodeConfig, is_guarded};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -34,7 +35,7 @@ section! {
 }
 
 impl Check {
-    pub(super) fn oidc(&mut self, config: &NodeConfig) {
+    pub(super) fn oidc(&mut self, config: &Config) {
         let oidc = &config.oidc;
         if oidc.issuer.is_empty() {
             if !oidc.client_id.is_empty() || !oidc.public_url.is_empty() {
@@ -88,6 +89,7 @@ impl Check {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::NodeConfig;
 
     fn refused_keys(change: impl FnOnce(&mut OidcSection)) -> Vec<String> {
         let (issuer, client_id) = ("https://id.example.org/realms/a".to_owned(), "causeway".to_owned());

@@ -1,6 +1,6 @@
 //! Validates a region's policy: the regions it serves, its limits and its ranking weights.
 
-use crate::NodeConfig;
+use crate::config::Config;
 use crate::validate::{Check, is_country};
 use cpi::residency::{CLASSIFICATION_SHAPE, is_classification};
 
@@ -13,7 +13,7 @@ pub fn is_guarded(url: &str) -> bool {
 }
 
 impl Check {
-    pub(super) fn policy(&mut self, config: &NodeConfig) {
+    pub(super) fn policy(&mut self, config: &Config) {
         let negotiation = &config.negotiation;
         self.range("negotiation.runtime_ms_max", negotiation.runtime_ms_max, 1_000..=31_536_000_000);
         self.range("negotiation.input_bytes_max", negotiation.input_bytes_max, 0..=1 << 50);
@@ -54,7 +54,7 @@ impl Check {
         }
     }
 
-    fn weights(&mut self, config: &NodeConfig) {
+    fn weights(&mut self, config: &Config) {
         let weights = &config.negotiation.weights;
         let all = [
             ("price", weights.price),

@@ -1,48 +1,33 @@
 //! The `network` key of `[[pools]]`.
 
-use crate::pool_keys::Setting;
+use crate::Network;
+use crate::config::Config;
 use crate::validate::Check;
-use crate::{ConfigProblem, Network, NodeConfig};
-use adapter_builtin::local::LocalOptions;
-
-pub(crate) const KEY: &str = "network";
-
-/// Stores the settings in `config`, and returns a problem for each invalid value.
-pub(crate) fn apply(settings: Vec<Setting>, config: &mut NodeConfig) -> Vec<ConfigProblem> {
-    let mut problems = Vec::new();
-    for Setting { index, pool, value } in settings {
-        match value.clone().try_into() {
-            Ok(network) => {
-                config.pool_networks.insert(pool, network);
-            }
-            Err(_) => problems.push(ConfigProblem {
-                place: String::new(),
-                key: format!("pools.{index}.{KEY}"),
-                message: format!("{value} is not a network: expected \"host\", \"none\" or \"outbound\""),
-                hint: None,
-            }),
-        }
-    }
-    problems
-}
+use adapter_machine::internal::LocalOptions;
+use std::collections::BTreeMap;
 
 impl Check {
-    pub(super) fn pool_networks(&mut self, config: &NodeConfig) {
+    pub(super) fn pool_networks(&mut self, config: &Config) {
         for (index, pool) in config.pools.iter().enumerate().filter(|(_, pool)| pool.backend != "local") {
-            if let Some(network) = config.pool_networks.get(&pool.name).filter(|network| **network != Network::Host) {
+            if let Some(network) = pool.network.filter(|network| *network != Network::Host) {
                 let message = format!("the `{}` backend cannot enforce \"{}\"", pool.backend, network.as_str());
                 let hint = "only `local` pools can; remove the key, and restrict the network on the platform";
-                self.refuse(&format!("pools.{index}.{KEY}"), message, Some(hint));
+                self.refuse(&format!("pools.{index}.network"), message, Some(hint));
             }
         }
     }
 }
 
-impl NodeConfig {
+impl Config {
+    /// The networks of the pools that set one, by pool name.
+    pub(crate) fn pool_networks(&self) -> BTreeMap<String, Network> {
+        self.pools.iter().filter_map(|pool| Some((pool.name.clone(), pool.network?))).collect()
+    }
+
     /// Builds the `local` backend's further settings.
     pub fn local_options(&self) -> LocalOptions {
         let mut options = LocalOptions::default();
-        options.networks.clone_from(&self.pool_networks);
+        options.networks = self.pool_networks();
         let (vault, vault_key) = self.vault_files();
         options.hidden_paths = vec![self.data.dir.clone(), self.keys_dir(), vault, vault_key];
         let local = &self.adapters.local;
@@ -66,10 +51,11 @@ impl NodeConfig {
     /// Returns a warning for each pool whose network needs a program or device that this machine lacks. The node
     /// starts anyway, and the pool refuses runs. With `require_isolation`, also warns of a pool that sets no network.
     pub fn network_warnings(&self) -> Vec<String> {
-        let warnings = self.pool_networks.iter().filter_map(|(pool, network)| network.check(pool));
+        let networks = self.pool_networks();
+        let warnings = networks.iter().filter_map(|(pool, network)| network.check(pool));
         let isolated =
             self.pools.iter().filter(|pool| pool.backend == "local" && self.adapters.local.require_isolation);
-        let unchosen = isolated.filter(|pool| !self.pool_networks.contains_key(&pool.name));
+        let unchosen = isolated.filter(|pool| pool.network.is_none());
         warnings.chain(unchosen.map(|pool| Network::unchosen(&pool.name))).map(|warning| warning.to_string()).collect()
     }
 }
@@ -113,9 +99,11 @@ mod tests {
     #[test]
     fn a_network_that_is_unknown_or_cannot_be_enforced_is_refused() {
         assert!(load(&pool("a", "fake", "network = 'host'")).is_ok());
-        for (backend, value, expected) in
-            [("fake", "'none'", "cannot enforce"), ("local", "'off'", "not a network"), ("local", "1", "not a network")]
-        {
+        for (backend, value, expected) in [
+            ("fake", "'none'", "cannot enforce"),
+            ("local", "'off'", "`host`, `none`, `outbound`"),
+            ("local", "1", "invalid type"),
+        ] {
             let Err(ConfigError::Refused { problems }) = load(&pool("a", backend, &format!("network = {value}")))
             else {
                 panic!("{value} was accepted for {backend}");

@@ -1,8 +1,8 @@
 //! The configuration as commented TOML: the reference with every default, or the values in effect and their sources.
 
-use crate::NodeConfig;
 use crate::keys::SECTIONS;
-use crate::load::LoadedConfig;
+use crate::load::Loaded;
+use crate::pool::Pool;
 use serde::Serialize;
 use std::fmt::Write as _;
 use toml::Value;
@@ -74,23 +74,25 @@ per_server = { cpu_milli = 8000, memory_bytes = 34359738368, storage_bytes = 214
 "#;
 
 /// Prints the values of `loaded`.
-pub fn print(loaded: &LoadedConfig, detail: Detail) -> String {
+pub fn print(loaded: &Loaded, detail: Detail) -> String {
     let mut out = String::new();
     if detail == Detail::Documented {
         out.push_str(HEAD);
     }
     let values = Value::try_from(&loaded.config).expect("a configuration has only plain fields");
-    for section in SECTIONS {
-        let table = section.name.split('.').fold(&values, |at, part| &at[part]);
+    for (name, section) in SECTIONS {
+        let table = name.split('.').fold(&values, |at, part| &at[part]);
         if !out.is_empty() {
             out.push('\n');
         }
         if detail == Detail::Documented {
             comment(&mut out, section.doc);
         }
-        let _ = writeln!(out, "[{}]", section.name);
+        let _ = writeln!(out, "[{name}]");
         for key in section.keys {
-            let line = format!("{} = {}", key.name, table[key.name]);
+            // A section may leave out a list that is empty.
+            let value = table.get(key.name).map_or_else(|| "[]".to_owned(), Value::to_string);
+            let line = format!("{} = {value}", key.name);
             match detail {
                 Detail::Documented => {
                     comment(&mut out, key.doc);
@@ -100,46 +102,11 @@ pub fn print(loaded: &LoadedConfig, detail: Detail) -> String {
                     let _ = writeln!(out, "{line}");
                 }
                 Detail::Sources => {
-                    let source = loaded.source_of(&format!("{}.{}", section.name, key.name));
+                    let source = loaded.source_of(&format!("{name}.{}", key.name));
                     let _ = writeln!(out, "{line:<60} # {source}");
                 }
             }
         }
-    }
-    match crate::transfers::to_toml(&loaded.added_keys().transfers).as_str() {
-        "" if detail == Detail::Documented => {
-            out.push('\n');
-            example(&mut out, crate::transfers::EXAMPLE);
-        }
-        text => out.push_str(text),
-    }
-    match crate::models::to_toml(&loaded.added_keys().models).as_str() {
-        "" if detail == Detail::Documented => {
-            out.push('\n');
-            example(&mut out, crate::models::EXAMPLE);
-        }
-        text => out.push_str(text),
-    }
-    match crate::gateway::to_toml(&loaded.added_keys().gateway).as_str() {
-        "" if detail == Detail::Documented => {
-            out.push('\n');
-            example(&mut out, crate::gateway::EXAMPLE);
-        }
-        text => out.push_str(text),
-    }
-    match crate::standby::to_toml(&loaded.added_keys().standby).as_str() {
-        "" if detail == Detail::Documented => {
-            out.push('\n');
-            example(&mut out, crate::standby::EXAMPLE);
-        }
-        text => out.push_str(text),
-    }
-    match crate::local_devices::to_toml(&loaded.added_keys().local_devices).as_str() {
-        "" if detail == Detail::Documented => {
-            out.push('\n');
-            example(&mut out, crate::local_devices::EXAMPLE.trim_start());
-        }
-        text => out.push_str(text),
     }
     plugins(&mut out, loaded, detail);
     pools(&mut out, loaded, detail);
@@ -153,7 +120,7 @@ fn example(out: &mut String, text: &str) {
     }
 }
 
-fn plugins(out: &mut String, loaded: &LoadedConfig, detail: Detail) {
+fn plugins(out: &mut String, loaded: &Loaded, detail: Detail) {
     #[derive(Serialize)]
     struct Adapters<'a> {
         plugin: &'a [crate::PluginSection],
@@ -180,12 +147,12 @@ fn plugins(out: &mut String, loaded: &LoadedConfig, detail: Detail) {
     out.push_str(&text.expect("a plugin's entry came from TOML"));
 }
 
-fn pools(out: &mut String, loaded: &LoadedConfig, detail: Detail) {
+fn pools(out: &mut String, loaded: &Loaded, detail: Detail) {
     #[derive(Serialize)]
     struct Pools<'a> {
-        pools: &'a [cpi::resource::PoolSpec],
+        pools: &'a [Pool],
     }
-    let NodeConfig { pools, .. } = &loaded.config;
+    let pools = &loaded.config.pools;
     if pools.is_empty() && detail != Detail::Documented {
         return;
     }
@@ -199,13 +166,7 @@ fn pools(out: &mut String, loaded: &LoadedConfig, detail: Detail) {
     if detail == Detail::Sources {
         let _ = writeln!(out, "# pools: {}", loaded.source_of("pools"));
     }
-    for (at, pool) in pools.iter().enumerate() {
-        let text = toml::to_string(&Pools { pools: std::slice::from_ref(pool) }).expect("a pool has only plain fields");
-        out.push_str(if at == 0 { "" } else { "\n" });
-        let keys = loaded.added_keys().pool_keys(&loaded.config, &pool.name).into_iter();
-        let lines = keys.fold("\n".to_owned(), |lines, (key, value)| format!("{lines}{key} = {value}\n"));
-        out.push_str(&text.replacen('\n', &lines, 1));
-    }
+    out.push_str(&toml::to_string(&Pools { pools }).expect("a pool has only plain fields"));
 }
 
 fn comment(out: &mut String, lines: &[&str]) {

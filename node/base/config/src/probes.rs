@@ -1,6 +1,6 @@
 //! The `[probes]` section and its validation.
 
-use crate::NodeConfig;
+use crate::config::Config;
 use crate::section::section;
 use crate::validate::Check;
 
@@ -27,7 +27,7 @@ section! {
 }
 
 impl Check {
-    pub(super) fn probes(&mut self, config: &NodeConfig) {
+    pub(super) fn probes(&mut self, config: &Config) {
         let ProbesSection { interval_s, start_delay_s, deadline_s, user, project, .. } = &config.probes;
         self.range("probes.interval_s", *interval_s, 0..=31_536_000);
         self.range("probes.start_delay_s", *start_delay_s, 0..=31_536_000);

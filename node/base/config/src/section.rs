@@ -12,29 +12,32 @@ pub struct KeyDoc {
     pub doc: &'static [&'static str],
 }
 
-/// A section of the configuration.
-pub trait Section {
+/// A section as the reference prints it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SectionDoc {
     /// The section's description, one entry per line.
-    const DOC: &'static [&'static str];
+    pub doc: &'static [&'static str],
     /// The keys in the order in which they are printed.
-    const KEYS: &'static [KeyDoc];
+    pub keys: &'static [KeyDoc],
 }
 
 /// Declares a section. Every key has a doc comment, a type and a default. After the keys, `section NAME: TYPE` adds a
-/// subsection, which is declared with this macro too.
+/// subsection. Further attributes of the struct begin with a `derive`.
 macro_rules! section {
     (
         $(#[doc = $section_doc:literal])*
+        $( #[derive($derive:ident)] $(#[$attribute:meta])* )?
         pub struct $name:ident {
-            $( $(#[doc = $doc:literal])* pub $key:ident: $kind:ty = $default:expr, )*
+            $( $(#[doc = $doc:literal])* pub $(($scope:tt))? $key:ident: $kind:ty = $default:expr, )*
             $( section $below:ident: $section:ty, )*
         }
     ) => {
         $(#[doc = $section_doc])*
         #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
         #[serde(deny_unknown_fields, default)]
+        $( #[derive($derive)] $(#[$attribute])* )?
         pub struct $name {
-            $( $(#[doc = $doc])* pub $key: $kind, )*
+            $( $(#[doc = $doc])* pub $(($scope))? $key: $kind, )*
             $( #[doc = "A subsection."] pub $below: $section, )*
         }
 
@@ -44,11 +47,11 @@ macro_rules! section {
             }
         }
 
-        impl $crate::section::Section for $name {
-            const DOC: &'static [&'static str] = &[$($section_doc,)*];
-            const KEYS: &'static [$crate::section::KeyDoc] = &[
-                $( $crate::section::KeyDoc { name: stringify!($key), doc: &[$($doc,)*] }, )*
-            ];
+        impl $name {
+            pub(crate) const REFERENCE: $crate::section::SectionDoc = $crate::section::SectionDoc {
+                doc: &[$($section_doc,)*],
+                keys: &[$( $crate::section::KeyDoc { name: stringify!($key), doc: &[$($doc,)*] }, )*],
+            };
         }
     };
 }

@@ -1,5 +1,7 @@
 //! Tests of precedence, error locations and the generated reference file.
 
+mod every_key;
+
 use super::*;
 use std::io::Write as _;
 
@@ -293,10 +295,10 @@ fn a_mistyped_identifier_of_a_pool_is_refused() {
 
 #[test]
 fn every_key_is_documented() {
-    for section in crate::keys::SECTIONS {
-        assert!(!section.doc.is_empty(), "{}", section.name);
+    for (name, section) in crate::keys::SECTIONS {
+        assert!(!section.doc.is_empty(), "{name}");
         for key in section.keys {
-            assert!(!key.doc.is_empty(), "{}.{}", section.name, key.name);
+            assert!(!key.doc.is_empty(), "{name}.{}", key.name);
         }
     }
 }

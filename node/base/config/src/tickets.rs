@@ -1,6 +1,6 @@
 //! The `[tickets]` section and its validation.
 
-use crate::NodeConfig;
+use crate::config::Config;
 use crate::section::section;
 use crate::validate::Check;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ section! {
 }
 
 impl Check {
-    pub(super) fn tickets(&mut self, config: &NodeConfig) {
+    pub(super) fn tickets(&mut self, config: &Config) {
         let TicketsSection { ttl_s, listen, url } = &config.tickets;
         self.range("tickets.ttl_s", *ttl_s, 1..=7_776_000);
         if !listen.is_empty() && listen.parse::<SocketAddr>().is_err() {

@@ -1,7 +1,8 @@
 //! Validates a loaded configuration: ranges, addresses and constraints between keys. Reports all problems at once.
 
+use crate::PluginSection;
+use crate::config::Config;
 use crate::error::ConfigProblem;
-use crate::{NodeConfig, PluginSection};
 use consensus_core::negotiation::CURRENCY_BYTES_MAX;
 use cpi::identifier::Relayed;
 use std::collections::BTreeSet;
@@ -10,7 +11,7 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
 /// Returns every problem in `config`; empty if it is valid.
-pub fn validate(config: &NodeConfig) -> Vec<ConfigProblem> {
+pub(crate) fn validate(config: &Config) -> Vec<ConfigProblem> {
     let mut check = Check { problems: Vec::new() };
     check.region(config);
     check.http(config);
@@ -32,6 +33,10 @@ pub fn validate(config: &NodeConfig) -> Vec<ConfigProblem> {
     check.pool_networks(config);
     check.chip_names(config);
     check.identifiers(config);
+    check.transfers(&config.transfers);
+    check.model_hubs(&config.models);
+    check.service_gateway(&config.gateway);
+    check.standby(&config.standby);
     check.problems
 }
 
@@ -55,7 +60,13 @@ impl Check {
         }
     }
 
-    fn region(&mut self, config: &NodeConfig) {
+    pub(super) fn require(&mut self, key: &str, is_valid: bool, expected: &str) {
+        if !is_valid {
+            self.refuse(key, format!("expected {expected}"), None);
+        }
+    }
+
+    fn region(&mut self, config: &Config) {
         let city = &config.region.city;
         let chinese = city.len() == 7 && city.starts_with('G') && city[1..].bytes().all(|b| b.is_ascii_digit());
         let locode = city.len() == 6
@@ -78,7 +89,7 @@ impl Check {
         }
     }
 
-    fn http(&mut self, config: &NodeConfig) {
+    fn http(&mut self, config: &Config) {
         let http = &config.http;
         let pair = (http.tls_cert.as_os_str().is_empty(), http.tls_key.as_os_str().is_empty());
         match pair {
@@ -101,7 +112,7 @@ impl Check {
         }
     }
 
-    fn mesh(&mut self, config: &NodeConfig) {
+    fn mesh(&mut self, config: &Config) {
         let mesh = &config.mesh;
         if mesh.listen.is_empty() {
             self.refuse("mesh.listen", "is empty: expected at least one multiaddress", None);
@@ -129,8 +140,8 @@ impl Check {
         }
     }
 
-    fn ranges(&mut self, config: &NodeConfig) {
-        let NodeConfig { node, http, mesh, registry, negotiation, adapters, artifacts, .. } = config;
+    fn ranges(&mut self, config: &Config) {
+        let Config { node, http, mesh, registry, negotiation, adapters, artifacts, .. } = config;
         self.range("node.worker_threads", node.worker_threads, 0..=512);
         self.range("node.shutdown_grace_ms", node.shutdown_grace_ms, 0..=600_000);
         self.range("http.body_bytes_max", http.body_bytes_max, 1024..=64 << 20);
@@ -180,8 +191,8 @@ impl Check {
         self.range("artifacts.result_ttl_s", artifacts.result_ttl_s, 60..=31_536_000);
     }
 
-    fn together(&mut self, config: &NodeConfig) {
-        let NodeConfig { mesh, registry, negotiation, adapters, .. } = config;
+    fn together(&mut self, config: &Config) {
+        let Config { mesh, registry, negotiation, adapters, .. } = config;
         if registry.election_ms_min < 3 * registry.heartbeat_ms_min {
             self.refuse("registry.election_ms_min", "must be at least three times `registry.heartbeat_ms_min`", None);
         }
@@ -208,8 +219,11 @@ impl Check {
         if cgroup.is_empty() || cgroup.split('/').any(|part| part.is_empty() || part == "..") {
             self.refuse("adapters.local.cgroup", "expected a relative path without `..`", None);
         }
-        if let Err(expected) = adapter_builtin::local::ImageOptions::check_engine(&adapters.local.image_engine) {
+        if let Err(expected) = adapter_machine::internal::ImageOptions::check_engine(&adapters.local.image_engine) {
             self.refuse("adapters.local.image_engine", expected, None);
+        }
+        if let Err(message) = adapters.local.devices.check() {
+            self.refuse("adapters.local.devices", message, None);
         }
         if let Some(entry) = adapters.local.chip_models.iter().find(|entry| !entry.contains('=')) {
             self.refuse("adapters.local.chip_models", format!("{entry:?}: expected \"NAME=CODE\""), None);
@@ -222,7 +236,7 @@ impl Check {
         }
     }
 
-    fn plugins(&mut self, config: &NodeConfig) {
+    fn plugins(&mut self, config: &Config) {
         let host = &config.adapters.host;
         let mut range = |key: &str, value: u64, range| self.range(&format!("adapters.host.{key}"), value, range);
         range("start_ms", host.start_ms, 100..=600_000);
@@ -250,13 +264,13 @@ impl Check {
         self.runner_gateway(config);
         self.remote(config);
         let mut names = BTreeSet::new();
-        if config.adapters.plugin.len() > adapter_host::PLUGINS_MAX {
-            let message = format!("a node has at most {} plugins", adapter_host::PLUGINS_MAX);
+        if config.adapters.plugin.len() > adapter_contract::internal::PLUGINS_MAX {
+            let message = format!("a node has at most {} plugins", adapter_contract::internal::PLUGINS_MAX);
             self.refuse("adapters.plugin", message, None);
         }
         for (at, plugin) in config.adapters.plugin.iter().enumerate() {
             let key = |field: &str| format!("adapters.plugin.{at}.{field}");
-            if !adapter_host::is_name(&plugin.name) || matches!(plugin.name.as_str(), "local" | "fake") {
+            if !adapter_contract::internal::is_name(&plugin.name) || matches!(plugin.name.as_str(), "local" | "fake") {
                 let expected = "1 to 32 lower-case letters, digits and hyphens, and not `local` or `fake`";
                 self.refuse(
                     &key("name"),
@@ -313,7 +327,7 @@ impl Check {
         }
     }
 
-    fn image(&mut self, config: &NodeConfig, plugin: &PluginSection, key: &dyn Fn(&str) -> String) {
+    fn image(&mut self, config: &Config, plugin: &PluginSection, key: &dyn Fn(&str) -> String) {
         if plugin.path.is_some() {
             self.refuse(&key("image"), "set either `image` or `path`, not both", None);
         }
@@ -331,7 +345,7 @@ impl Check {
         }
     }
 
-    fn runner_gateway(&mut self, config: &NodeConfig) {
+    fn runner_gateway(&mut self, config: &Config) {
         let gateway = &config.adapters.desk;
         self.range("adapters.desk.output_bytes_max", gateway.output_bytes_max, 1 << 20..=1 << 50);
         self.range("adapters.desk.linger_ms", gateway.linger_ms, 1_000..=86_400_000);
@@ -365,7 +379,7 @@ impl Check {
         }
     }
 
-    fn remote(&mut self, config: &NodeConfig) {
+    fn remote(&mut self, config: &Config) {
         let remote = &config.adapters.remote;
         if remote.listen.is_empty() {
             return;
@@ -388,7 +402,7 @@ impl Check {
         }
     }
 
-    fn pools(&mut self, config: &NodeConfig) {
+    fn pools(&mut self, config: &Config) {
         let mut names = BTreeSet::new();
         let plugins: BTreeSet<&str> = config.adapters.plugin.iter().map(|plugin| plugin.name.as_str()).collect();
         let mut found = None;
@@ -415,6 +429,13 @@ impl Check {
             if currency.len() > CURRENCY_BYTES_MAX {
                 let message = format!("{currency:?} is not a currency: expected an ISO 4217 code such as CNY");
                 self.refuse(&key("price.currency"), message, None);
+            }
+            if pool.allow_root && pool.backend != "local" {
+                self.refuse(
+                    &key("allow_root"),
+                    "only a `local` pool has this key; a worker has it under [local]",
+                    None,
+                );
             }
             let (enabled, plugin) = match pool.backend.as_str() {
                 "local" => (config.adapters.local.enabled, false),
@@ -466,12 +487,12 @@ pub(super) fn is_country(text: &str) -> bool {
 }
 
 /// Names of the plugins in `adapters.host.plugins_dir`. Hashes are not checked.
-fn found_in(config: &NodeConfig) -> BTreeSet<String> {
+fn found_in(config: &Config) -> BTreeSet<String> {
     let folder = &config.adapters.host.plugins_dir;
     if folder.as_os_str().is_empty() {
         return BTreeSet::new();
     }
-    adapter_host::discover(folder).0.into_iter().map(|plugin| plugin.name).collect()
+    adapter_machine::internal::discover(folder).0.into_iter().map(|plugin| plugin.name).collect()
 }
 
 fn transport(rest: &[&str]) -> bool {

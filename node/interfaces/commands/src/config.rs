@@ -6,6 +6,7 @@ use crate::output::print;
 use crate::{Context, block_on};
 use clap::{Args, Subcommand};
 use cpi::dictionary::Dictionary;
+use node_config::internal::Loaded;
 use node_config::{ConfigError, ConfigLoader, ConfigProblem, Detail, LoadedConfig};
 use std::path::PathBuf;
 
@@ -48,33 +49,37 @@ impl ConfigArgs {
     pub fn load(&self) -> Result<LoadedConfig, CliError> {
         Ok(ConfigLoader::load(self.file.as_deref(), &self.set)?)
     }
+
+    fn load_all(&self) -> Result<Loaded, CliError> {
+        Ok(node_config::internal::load(self.file.as_deref(), &self.set)?)
+    }
 }
 
 /// Runs a subcommand.
 pub fn run(command: ConfigCommand, context: &Context) -> Result<Exit, CliError> {
     match command {
-        ConfigCommand::Check(arguments) => return block_on(check(&arguments.load()?, context)),
+        ConfigCommand::Check(arguments) => return block_on(check(&arguments.load_all()?, context)),
         ConfigCommand::Print { config, effective, source } => {
-            let loaded = config.load()?;
+            let loaded = config.load_all()?;
             let detail = match (effective, source) {
                 (false, _) => Detail::Documented,
                 (true, false) => Detail::Plain,
                 (true, true) => Detail::Sources,
             };
-            print(&node_config::print(&loaded, detail))?;
+            print(&node_config::internal::print(&loaded, detail))?;
         }
     }
     Ok(Exit::Ok)
 }
 
-async fn check(loaded: &LoadedConfig, context: &Context) -> Result<Exit, CliError> {
+async fn check(loaded: &Loaded, context: &Context) -> Result<Exit, CliError> {
     let problems = dictionary_problems(loaded, context).await;
     if !problems.is_empty() {
         return Err(ConfigError::Refused { problems }.into());
     }
     let config = &loaded.config;
     crate::tls_files::check(&config.http).map_err(CliError::usage)?;
-    let classes = local_classes(config);
+    let classes = local_classes(&config.released());
     // This is only a warning: the file may be meant for another machine, or for a trial such as the lab.
     if !classes.is_empty() {
         for excess in Machine::detect(&config.data.dir)?.overcommitted(&classes) {
@@ -89,7 +94,7 @@ async fn check(loaded: &LoadedConfig, context: &Context) -> Result<Exit, CliErro
 
 /// Checks the country and the models. Uses the dictionary of the configuration's node if that runs, and otherwise the
 /// newest built-in release.
-pub(crate) async fn dictionary_problems(loaded: &LoadedConfig, context: &Context) -> Vec<ConfigProblem> {
+pub(crate) async fn dictionary_problems(loaded: &Loaded, context: &Context) -> Vec<ConfigProblem> {
     let active = match context.on(&loaded.config.data.dir).client() {
         Ok(client) => crate::dict::active(&client).await.ok(),
         Err(_) => None,

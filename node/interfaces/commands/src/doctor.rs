@@ -17,7 +17,7 @@ use node_api::identifiers::RegistryStatusView;
 use node_api::members::MemberView;
 use node_api::storage::{FULL_STORE_ADVICE, StorageView};
 use node_api::system::{Readiness, Version};
-use node_config::{ConfigLoader, NodeConfig};
+use node_config::internal::Config;
 use serde::Serialize;
 use serde_json::json;
 use std::net::{SocketAddr, TcpListener};
@@ -107,7 +107,7 @@ pub async fn run(arguments: DoctorArgs, context: &Context) -> Result<Exit, CliEr
 }
 
 async fn check_chips(findings: &mut Findings, arguments: &DoctorArgs, context: &Context) -> Result<(), CliError> {
-    let own = match arguments.config.as_deref().map(|file| ConfigLoader::load(Some(file), &[])) {
+    let own = match arguments.config.as_deref().map(|file| node_config::internal::load(Some(file), &[])) {
         Some(Ok(loaded)) => context.on(&loaded.config.data.dir),
         // The node is unknown, and the findings have the cause.
         Some(Err(_)) => return Ok(()),
@@ -127,7 +127,7 @@ async fn check_all(config: Option<&Path>, context: &Context) -> Findings {
     let mut findings = Findings(Vec::new());
     let config = match config {
         None => None,
-        Some(file) => match ConfigLoader::load(Some(file), &[]) {
+        Some(file) => match node_config::internal::load(Some(file), &[]) {
             Ok(loaded) => {
                 findings.add("config", Some(true), file.display().to_string(), "");
                 machine::check_codes(&mut findings, &loaded, context).await;
@@ -156,7 +156,7 @@ async fn check_all(config: Option<&Path>, context: &Context) -> Findings {
                 findings.add("certificate", Some(false), error, "install a valid certificate and its key");
             }
             isolation::report(&mut findings, "local", &config.network_warnings());
-            prices::report(&mut findings, &crate::prices::of_config(config));
+            prices::report(&mut findings, &crate::prices::of_config(&config.released()));
         }
         (_, Some(node)) => {
             findings.add("process", Some(true), format!("pid {} at {}", node.pid, node.url), "");
@@ -188,7 +188,7 @@ fn suggest_fix(error: &CliError) -> String {
     }
 }
 
-fn check_files(findings: &mut Findings, folder: &Path, config: Option<&NodeConfig>) {
+fn check_files(findings: &mut Findings, folder: &Path, config: Option<&Config>) {
     let private = |path: &Path, allowed: u32| match std::fs::metadata(path) {
         Ok(metadata) => {
             let mode = metadata.permissions().mode() & 0o777;
@@ -234,7 +234,7 @@ fn check_files(findings: &mut Findings, folder: &Path, config: Option<&NodeConfi
     }
 }
 
-fn check_ports(findings: &mut Findings, config: &NodeConfig) {
+fn check_ports(findings: &mut Findings, config: &Config) {
     let mut one = |name: &str, address: Result<SocketAddr, String>, udp: bool| match address {
         Ok(address) => {
             let free =

@@ -1,7 +1,7 @@
 //! Where `causeway setup` puts a node's files, and how the CLI finds that node if another user runs it.
 
 use node_api::node_file::NodeFile;
-use node_config::{ConfigLoader, DataConfig};
+use node_config::DataConfig;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
@@ -58,7 +58,7 @@ pub(crate) fn service_url() -> Option<String> {
         return None;
     }
     let file = variable("CAUSEWAY_CONFIG").unwrap_or_else(|| SERVICE_CONFIG.into());
-    let config = ConfigLoader::load(Some(&file), &[]).ok()?.config;
+    let config = node_config::internal::load(Some(&file), &[]).ok()?.config;
     NodeFile::read(&config.node_file()).err().filter(|error| error.kind() == std::io::ErrorKind::PermissionDenied)?;
     let mut address: SocketAddr = config.http.listen.parse().ok()?;
     if address.ip().is_unspecified() {
@@ -72,7 +72,7 @@ fn configured_node() -> Option<NodeFile> {
     if is_confined() {
         return None;
     }
-    let path = ConfigLoader::load(Some(&config_file()?), &[]).ok()?.config.node_file();
+    let path = node_config::internal::load(Some(&config_file()?), &[]).ok()?.config.node_file();
     let node = NodeFile::read(&path).ok().filter(NodeFile::is_alive)?;
     // Otherwise the node's user could make root send it the key of another node.
     let owner = |path| std::fs::metadata(path).ok().map(|metadata| metadata.uid());

@@ -6,7 +6,6 @@ use crate::output::{Column, Kind, column};
 use crate::{Context, confirm};
 use adapter_contract::vault::{SECRET_BYTES_MAX, Secret, Vault, WriteVaultError};
 use clap::{Args, Subcommand};
-use node_config::ConfigLoader;
 use serde_json::json;
 use std::io::{IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
@@ -61,7 +60,7 @@ pub struct WhichVault {
 impl WhichVault {
     fn open(&self, context: &Context) -> Result<Vault, CliError> {
         let (vault, key) = match &self.config {
-            Some(file) => ConfigLoader::load(Some(file), &[])?.config.vault_files(),
+            Some(file) => node_config::internal::load(Some(file), &[])?.config.vault_files(),
             None => {
                 let node = context.target()?.node.ok_or_else(|| CliError::Usage {
                     message: "the vault is stored on the node's machine".to_owned(),

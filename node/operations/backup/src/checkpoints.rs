@@ -4,6 +4,7 @@ use crate::archive::{CONFIG, REGISTRY};
 use crate::error::{BackupError, at};
 use consensus_raft::RegistryHandle;
 use consensus_store::Records;
+use node_config::internal::Config;
 use node_config::{AddedKeys, NodeConfig};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -28,8 +29,7 @@ pub struct CheckpointView {
 /// Takes checkpoints. Cheap to clone.
 #[derive(Clone)]
 pub struct Checkpoints {
-    config: Arc<NodeConfig>,
-    added_keys: AddedKeys,
+    config: Arc<Config>,
     records: Records,
     registry: RegistryHandle,
 }
@@ -37,14 +37,21 @@ pub struct Checkpoints {
 impl Checkpoints {
     /// Creates the service and removes the checkpoints of interrupted backups.
     pub fn new(config: &NodeConfig, records: Records, registry: RegistryHandle) -> Self {
+        Self::from_config(Config::from_released(config), records, registry)
+    }
+
+    /// Like [`Self::new`], with every key. This is no API.
+    #[doc(hidden)]
+    pub fn from_config(config: Config, records: Records, registry: RegistryHandle) -> Self {
         remove_old(&config.data.dir.join(FOLDER));
-        Self { config: Arc::new(config.clone()), added_keys: AddedKeys::default(), records, registry }
+        Self { config: Arc::new(config), records, registry }
     }
 
     /// Includes these keys in each checkpoint's configuration.
     #[must_use]
     pub fn with_added_keys(self, added_keys: AddedKeys) -> Self {
-        Self { added_keys, ..self }
+        let config = Config::clone(&self.config).with_added_keys(&added_keys);
+        Self { config: Arc::new(config), ..self }
     }
 
     /// Takes a checkpoint. The node keeps serving meanwhile.
@@ -71,8 +78,7 @@ impl Checkpoints {
                 Err(error) => return Err(at(&snapshot)(error)),
             }
         }
-        std::fs::write(folder.path().join(CONFIG), self.config.to_toml_with(&self.added_keys))
-            .map_err(at(folder.path()))?;
+        std::fs::write(folder.path().join(CONFIG), self.config.to_table().to_string()).map_err(at(folder.path()))?;
         std::path::absolute(folder.keep()).map_err(at(&parent))
     }
 }

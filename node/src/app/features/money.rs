@@ -28,7 +28,7 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
     ));
     node_billing::tariffs::alerts::watch(negotiation, &alerts, &app.stop);
     let parts = BillingParts {
-        config: &app.config,
+        config: &app.config.released(),
         identity: consensus_billing::Identity { me: app.me, federation: app.membership.federation.id, key },
         inbox,
         records: app.records.clone(),
@@ -52,7 +52,7 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
     app.provide(bookings.context("reading the bookings")?);
     let credit_notes = CreditNotes::new(accounts.clone(), app.mesh.clone(), alerts.clone());
     background::spawn("credit_notes", app.provide(credit_notes).run(app.stop.clone()));
-    let settlements = Settlements::new(app.provide(accounts), &app.config, app.mesh.clone());
+    let settlements = Settlements::new(app.provide(accounts), &app.config.released(), app.mesh.clone());
     background::spawn("settlements", settlements.clone().watch(move |event| alerts.raise(event), app.stop.clone()));
     app.late.billing.set(Arc::new(settlements.clone()));
     app.provide(settlements);

@@ -8,6 +8,7 @@ use node_artifacts::projects::ProjectArtifacts;
 use node_billing::Inbox;
 use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
+use node_config::internal::Config;
 use node_http::ticket::TicketAuthority;
 use node_membership::roster::Members;
 use node_registry::dictionary::DictionaryService;
@@ -27,10 +28,13 @@ const PLANNED_STOP: (&str, Duration) = ("CAUSEWAY_PLANNED_STOP", Duration::from_
 
 /// Starts placement under the stored policy, tariffs and budgets. Billing and the tracer observe it from its first run.
 pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
-    let policy = app.provide(StoredPolicy::load(&app.records, &app.config).context("reading the scheduling policy")?);
+    let policy = StoredPolicy::load(&app.records, &app.config.released()).context("reading the scheduling policy")?;
+    let policy = app.provide(policy);
+    let config = Config { negotiation: policy.config().negotiation, ..app.config.clone() };
+
     let dictionary: DictionaryService = app.get()?;
     let parts = PlacementParts {
-        config: policy.config(),
+        config: config.released(),
         me: app.me,
         federation: app.membership.federation,
         signing_key: Arc::new(app.identity.signing_key().clone()),
@@ -51,11 +55,11 @@ pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
     let funds = budgets.funds();
     app.stored_billing = Some((tariffs, budgets));
     let mut observers = Vec::from_iter(app.config.billing.enabled.then_some(inbox as Arc<dyn RunObserver>));
-    if let Some((tracer, exporter)) = Tracer::open(&app.config, &app.metrics, app.stop.clone()) {
+    if let Some((tracer, exporter)) = Tracer::open(&app.config.released(), &app.metrics, app.stop.clone()) {
         background::spawn("trace_export", exporter);
         observers.push(app.provide::<Arc<Tracer>>(tracer));
     }
-    let placement = Placement::start_observed(parts, &app.added_keys, Some(Arc::new(observers)), settings).await;
+    let placement = Placement::start_observed(parts, &config, Some(Arc::new(observers)), settings).await;
     let placement = app.provide(Arc::new(placement.context("starting task placement and execution")?));
     metrics::watch(&app.metrics, &placement.negotiation, &app.tasks, app.stop.clone());
     placement.negotiation.update(move |machine, _| machine.set_funds(funds)).await?;
@@ -129,12 +133,12 @@ pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     let provider = app.provide(provider.context("reading the pools that refuse exec")?);
     let tasks = Arc::clone(placement.negotiation.read_model());
     let streams = node_streams::Streams::new(app.mesh.clone(), members, tasks, provider);
-    app.provide(streams.with_direct(app.added_keys.transfers.direct));
+    app.provide(streams.with_direct(app.config.transfers.direct));
     Ok(())
 }
 
 pub(super) async fn gateway(app: &mut App) -> anyhow::Result<()> {
-    let (config, records, mesh) = (app.added_keys.gateway.clone(), app.records.clone(), app.mesh.clone());
+    let (config, records, mesh) = (app.config.gateway.clone(), app.records.clone(), app.mesh.clone());
     let gateway = node_gateway::Gateway::open(config, records, app.get()?, mesh, &app.metrics, &app.stop);
     app.provide(gateway.context("reading the keys of services")?);
     Ok(())

@@ -8,7 +8,7 @@ use cpi::resource::{GIB, Quantity};
 use node_cli::machine::{self, Machine};
 use node_cli::output::bytes;
 use node_cli::{CliError, Context, installed};
-use node_config::NodeConfig;
+use node_config::internal::Config;
 use node_membership::join::Membership;
 use std::io::{IsTerminal as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
@@ -225,7 +225,7 @@ pub(super) fn admission(requested: Option<Admission>) -> Result<Admission, CliEr
 pub(super) fn check_unchanged(
     arguments: &SetupArgs,
     context: &Context,
-    config: &NodeConfig,
+    config: &Config,
     path: &Path,
 ) -> Result<(), CliError> {
     let city = arguments.city.as_deref().map(find_city).transpose()?;

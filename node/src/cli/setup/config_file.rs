@@ -5,7 +5,8 @@ use super::conflict;
 use anyhow::Context as _;
 use cpi::dictionary::Dictionary;
 use node_cli::CliError;
-use node_config::{ConfigInput, ConfigLoader, NodeConfig};
+use node_config::ConfigInput;
+use node_config::internal::Config;
 use node_membership::join::Membership;
 use serde_json::json;
 use std::io::Write as _;
@@ -38,9 +39,9 @@ impl ConfigFile {
     }
 
     /// Returns the existing configuration, if there is one. Completes an attempt that ended right after admission.
-    pub(super) fn existing(&self) -> Result<Option<NodeConfig>, CliError> {
-        let load = |path| ConfigLoader::load(Some(path), &[]).map(|loaded| loaded.config);
-        let is_member = |config: NodeConfig| Membership::path(&config.data.dir).exists();
+    pub(super) fn existing(&self) -> Result<Option<Config>, CliError> {
+        let load = |path| node_config::internal::load(Some(path), &[]).map(|loaded| loaded.config);
+        let is_member = |config: Config| Membership::path(&config.data.dir).exists();
         if self.is_vacant() && self.staged_is_ours() && load(&self.staged).is_ok_and(is_member) {
             self.commit()?;
         }
@@ -53,7 +54,7 @@ impl ConfigFile {
     fn is_vacant(&self) -> bool {
         let input = ConfigInput { file: Some(self.path.clone()), ..ConfigInput::default() };
         self.path.symlink_metadata().is_err()
-            || ConfigLoader::load_from(&input).is_ok_and(|loaded| loaded.config == NodeConfig::default())
+            || node_config::internal::load_from(&input).is_ok_and(|loaded| loaded.config == Config::default())
     }
 
     fn staged_is_ours(&self) -> bool {
@@ -61,7 +62,7 @@ impl ConfigFile {
     }
 
     /// Writes the staged file, replacing that of a failed attempt, and loads it.
-    pub(super) fn stage(&self, answers: &Answers) -> Result<NodeConfig, CliError> {
+    pub(super) fn stage(&self, answers: &Answers) -> Result<Config, CliError> {
         if self.staged.exists() && !self.staged_is_ours() {
             return Err(conflict(format!("{} is in the way; move it elsewhere", self.staged.display())));
         }
@@ -77,7 +78,7 @@ impl ConfigFile {
             std::fs::File::open(self.folder())?.sync_all()
         };
         write().with_context(|| format!("cannot write {}", self.staged.display()))?;
-        Ok(ConfigLoader::load(Some(&self.staged), &[])?.config)
+        Ok(node_config::internal::load(Some(&self.staged), &[])?.config)
     }
 
     /// Gives the staged file its final name. A reference file is kept with the suffix `.dist`.
@@ -176,4 +177,20 @@ servers = 1
 per_server = {{ cpu_milli = {cpu_milli}, memory_bytes = {memory_bytes}, storage_bytes = {storage_bytes}, chip_milli = 0 }}
 "#
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ConfigFile;
+
+    #[test]
+    fn a_file_that_changes_any_key_is_not_replaced() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = ConfigFile::new(&folder.path().join("node.toml")).unwrap();
+
+        for (text, is_vacant) in [("transfers.streams = 8", true), ("transfers.streams = 2", false)] {
+            std::fs::write(file.path(), text).unwrap();
+            assert_eq!(file.is_vacant(), is_vacant, "{text}");
+        }
+    }
 }

@@ -21,7 +21,7 @@ use cpi::ids::RegionName;
 use invitations::Invitee;
 use node_cli::output::{Column, Kind, column};
 use node_cli::{CliError, Context, Exit, installed};
-use node_config::NodeConfig;
+use node_config::internal::Config;
 use node_membership::join::{Invitation, Membership, Token};
 use serde_json::json;
 use service::Service;
@@ -164,7 +164,7 @@ pub fn run(mut arguments: SetupArgs, context: &Context) -> Result<Exit, CliError
     let is_running = service::is_running(&config);
     node_cli::block_on(async {
         let client = is_running.then(|| context.on(&config.data.dir).client().ok()).flatten();
-        node_cli::prices::warn_of_node(client, &config, output).await;
+        node_cli::prices::warn_of_node(client, &config.released(), output).await;
         Ok(Exit::Ok)
     })?;
     let result = json!({
@@ -184,7 +184,7 @@ pub fn run(mut arguments: SetupArgs, context: &Context) -> Result<Exit, CliError
 fn admit(
     arguments: &SetupArgs,
     admission: &Admission,
-    config: &NodeConfig,
+    config: &Config,
     path: &std::path::Path,
     service: &Service,
 ) -> Result<(), CliError> {
@@ -223,7 +223,7 @@ fn admit(
 }
 
 /// Refuses a request to found or join if the node already belongs to a federation in another way.
-fn check_same_federation(admission: &Admission, config: &NodeConfig) -> Result<(), CliError> {
+fn check_same_federation(admission: &Admission, config: &Config) -> Result<(), CliError> {
     let membership = Membership::load(&config.data.dir).map_err(|error| CliError::failed(Exit::Failed, &error))?;
     let is_same = match admission {
         Admission::Found => membership.is_founder(),

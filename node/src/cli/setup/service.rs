@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use nix::unistd::{User, geteuid};
 use node_api::node_file::NodeFile;
 use node_cli::{CliError, Client, Exit, Output, Wanted};
-use node_config::NodeConfig;
+use node_config::internal::Config;
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::os::unix::process::CommandExt as _;
@@ -90,12 +90,7 @@ impl Service {
     }
 
     /// Starts the node unless it runs, and waits until it is ready.
-    pub(super) async fn start(
-        &self,
-        config: &NodeConfig,
-        limit: Duration,
-        output: &Output,
-    ) -> Result<Client, CliError> {
+    pub(super) async fn start(&self, config: &Config, limit: Duration, output: &Output) -> Result<Client, CliError> {
         let log = config.data.dir.join(LOG_FILE);
         let mut child = None;
         if !is_running(config) {
@@ -162,12 +157,12 @@ fn unit_user(config: &Path) -> Option<String> {
 }
 
 /// Whether a node runs on the configuration's data folder.
-pub(super) fn is_running(config: &NodeConfig) -> bool {
+pub(super) fn is_running(config: &Config) -> bool {
     NodeFile::read(&config.node_file()).is_ok_and(|node| node.is_alive())
 }
 
 /// A client for the configuration's node, if that is ready. `CAUSEWAY_ADDR` and `CAUSEWAY_TOKEN` do not apply.
-async fn ready_client(config: &NodeConfig) -> Option<Client> {
+async fn ready_client(config: &Config) -> Option<Client> {
     let wanted = Wanted { data_dir: Some(config.data.dir.clone()), ..Wanted::default() };
     let client = Client::new(node_cli::find(&wanted, Vec::new()).ok()?, Duration::from_secs(35)).ok()?;
     (client.readiness().await.ok()?["ready"] == true).then_some(client)

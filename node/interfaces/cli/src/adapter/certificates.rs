@@ -6,7 +6,6 @@ use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column};
 use adapter_host::{Authority, AuthorityError, ClientCertificate};
 use clap::Args;
-use node_config::ConfigLoader;
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -48,7 +47,7 @@ impl WhichPasses {
     fn open(&self, context: &Context) -> Result<(Authority, Option<String>), CliError> {
         let (folder, address) = match &self.config {
             Some(file) => {
-                let config = ConfigLoader::load(Some(file), &[])?.config;
+                let config = node_config::internal::load(Some(file), &[])?.config;
                 (config.passes_dir(), config.plugin_address())
             }
             None => {

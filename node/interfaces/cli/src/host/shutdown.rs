@@ -5,7 +5,6 @@ use crate::exit::{CliError, Exit};
 use adapter_builtin::local::shutdown::{self, Stopped};
 use anyhow::Context as _;
 use clap::Args;
-use node_config::ConfigLoader;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ pub(super) fn run(arguments: &ShutdownArgs, context: &Context) -> Result<Exit, C
     }
     let runs_dir = match &arguments.worker_dir {
         Some(folder) => crate::worker::runs_dir(folder)?,
-        None => ConfigLoader::load(arguments.config.as_deref(), &[])
+        None => node_config::internal::load(arguments.config.as_deref(), &[])
             .map_err(|error| CliError::usage(error.to_string()))?
             .config
             .runs_dir(),

@@ -8,7 +8,8 @@ use crate::{Client, Context, encode};
 use adapter_contract::vault::Vault;
 use futures::TryStreamExt as _;
 use node_api::adapters::AdapterLog;
-use node_config::{ConfigLoader, Detail, LoadedConfig};
+use node_config::Detail;
+use node_config::internal::Loaded;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -81,13 +82,13 @@ impl Bundle {
     }
 
     /// Reads the secrets that this user can read, in order to remove them wherever they are quoted.
-    fn learn_secrets(&mut self, loaded: Option<&LoadedConfig>, context: &Context) {
+    fn learn_secrets(&mut self, loaded: Option<&Loaded>, context: &Context) {
         let (mut files, mut vault) = (Vec::new(), None);
         if let Ok(target) = context.target() {
             target.key.iter().for_each(|key| self.redactor.learn(key));
             vault = target.node.map(|node| (node.vault, node.vault_key));
         }
-        if let Some(LoadedConfig { config, .. }) = loaded {
+        if let Some(Loaded { config, .. }) = loaded {
             files = vec![config.api_key_file(), config.mail.password_file.clone()];
             files.push(config.oidc.client_secret_file.clone());
             let token_files = config.adapters.plugin.iter().filter_map(|one| one.config.get("token_file")?.as_str());
@@ -145,12 +146,12 @@ impl Bundle {
 }
 
 /// Loads the given configuration, or else the installed one if it belongs to the selected node.
-fn find_config(given: Option<PathBuf>, context: &Context) -> Result<(PathBuf, LoadedConfig), String> {
+fn find_config(given: Option<PathBuf>, context: &Context) -> Result<(PathBuf, Loaded), String> {
     const UNKNOWN: &str = "the node's configuration file is not known; use --config";
     let is_given = given.is_some();
     let file = given.or_else(|| crate::installed::config_file().filter(|file| file.exists())).ok_or(UNKNOWN)?;
     // The loader's errors quote the file, whose secrets cannot be located while it does not parse.
-    let loaded = ConfigLoader::load(Some(&file), &[])
+    let loaded = node_config::internal::load(Some(&file), &[])
         .map_err(|_| format!("{} cannot be loaded; `causeway config check` shows why", file.display()))?;
     let is_its_folder = |folder: &PathBuf| folder.canonicalize().ok() == loaded.config.data.dir.canonicalize().ok();
     let is_selected = match context.target() {
@@ -160,8 +161,8 @@ fn find_config(given: Option<PathBuf>, context: &Context) -> Result<(PathBuf, Lo
     if is_given || is_selected { Ok((file, loaded)) } else { Err(UNKNOWN.to_owned()) }
 }
 
-fn effective(loaded: &LoadedConfig) -> Result<Content, String> {
-    let table = node_config::print(loaded, Detail::Plain).parse::<toml::Table>();
+fn effective(loaded: &Loaded) -> Result<Content, String> {
+    let table = node_config::internal::print(loaded, Detail::Plain).parse::<toml::Table>();
     table.map(|table| Content::Toml(json!(table))).map_err(|error| error.message().to_owned())
 }
 

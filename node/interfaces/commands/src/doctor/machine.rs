@@ -5,7 +5,7 @@ use crate::Context;
 use crate::machine::{Machine, local_classes};
 use cpi::resource::Quantity;
 use node_api::pools::PoolView;
-use node_config::LoadedConfig;
+use node_config::internal::{Config, Loaded};
 use std::path::Path;
 
 /// Reports a data folder that does not exist yet, which is normal before set-up. Returns whether it exists.
@@ -19,7 +19,7 @@ pub(super) fn check_set_up(findings: &mut Findings, data_dir: &Path) -> bool {
 }
 
 /// Warns of what `config check` refuses although a node starts with it.
-pub(super) async fn check_codes(findings: &mut Findings, loaded: &LoadedConfig, context: &Context) {
+pub(super) async fn check_codes(findings: &mut Findings, loaded: &Loaded, context: &Context) {
     for problem in crate::config::dictionary_problems(loaded, context).await {
         let facts = format!("`{}`: {}", problem.key, problem.message);
         findings.add("dictionary", None, facts, problem.hint.as_deref().unwrap_or("correct the configuration"));
@@ -30,11 +30,11 @@ pub(super) async fn check_codes(findings: &mut Findings, loaded: &LoadedConfig, 
 pub(super) async fn check_capacity(
     findings: &mut Findings,
     data_dir: &Path,
-    config: Option<&node_config::NodeConfig>,
+    config: Option<&Config>,
     context: &Context,
 ) {
     let classes = match config {
-        Some(config) => local_classes(config),
+        Some(config) => local_classes(&config.released()),
         // The check of the API reports a node that does not respond.
         None => classes_of_node(context).await.unwrap_or_default(),
     };
