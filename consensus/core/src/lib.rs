@@ -11,6 +11,8 @@ pub mod custody;
 pub mod envelope;
 pub mod extension;
 pub mod freshness;
+#[doc(hidden)]
+pub mod internal;
 pub mod legacy;
 pub mod membership;
 pub mod negotiation;

@@ -27,6 +27,7 @@ use bytes::Bytes;
 use consensus_core::envelope::ENVELOPE_BYTES_MAX;
 use consensus_core::freshness::beacon::Beacon;
 use consensus_core::freshness::moment::Moment;
+use consensus_core::internal::WeakShared;
 use consensus_core::registry::Standing;
 use cpi::ids::{ContentDigest, MemberId};
 use openraft::async_runtime::WatchReceiver as _;
@@ -73,7 +74,7 @@ enum Pulled {
 }
 
 /// Pulls entries while this replica is neither voter nor learner. Ends when the handle is dropped.
-pub(super) async fn follow(inner: std::sync::Weak<Inner>) {
+pub(super) async fn follow(inner: WeakShared<Inner>) {
     let mut sources = Sources::default();
     // Stay with the source of a snapshot: it retains the entries after it, which others may have purged.
     let mut giver: Option<MemberId> = None;

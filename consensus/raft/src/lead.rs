@@ -10,6 +10,7 @@ use crate::wire::PeerRequest;
 use bytes::Bytes;
 use consensus_core::freshness::beacon::Beacon;
 use consensus_core::freshness::moment::Moment;
+use consensus_core::internal::WeakShared;
 use consensus_core::registry::{Standing, Summary};
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
@@ -254,7 +255,7 @@ impl RegistryHandle {
 }
 
 /// The maintenance loop. Ticks twice a second until the handle is dropped.
-pub(super) async fn beat(inner: std::sync::Weak<Inner>) {
+pub(super) async fn beat(inner: WeakShared<Inner>) {
     let mut ticks = tokio::time::interval(BEAT / 2);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut silent, mut last_beacon, mut drift) = (BTreeMap::new(), LastBeacon::default(), Drift::default());

@@ -12,6 +12,7 @@ use crate::types::{Peer, Proposal};
 use crate::wire::{PeerRequest, PeerResponse};
 use crate::{RegistryHandle, wire};
 use consensus_core::envelope::Federation;
+use consensus_core::internal;
 use consensus_core::registry::command::genesis_entry;
 use consensus_core::registry::propose_error::ProposeError;
 use consensus_core::registry::{Genesis, MemberRecord, RegistryReader, Response};
@@ -113,7 +114,7 @@ impl RegistryHandle {
             let snapshot = running.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index());
             again.log.begin_count(again.log.bytes_after(snapshot).map_err(|error| text(&error))?);
             let handle = Self {
-                inner: Arc::new(Inner {
+                inner: internal::Shared::new(Inner {
                     member: options.member,
                     raft_id: options.raft_id,
                     running: RwLock::new(running),
@@ -143,9 +144,9 @@ impl RegistryHandle {
                 }
             }
             let tasks = [
-                tokio::spawn(beat(Arc::downgrade(&handle.inner))),
-                tokio::spawn(follow(Arc::downgrade(&handle.inner))),
-                tokio::spawn(crate::warm::warm(Arc::downgrade(&handle.inner))),
+                tokio::spawn(beat(internal::Shared::downgrade(&handle.inner))),
+                tokio::spawn(follow(internal::Shared::downgrade(&handle.inner))),
+                tokio::spawn(crate::warm::warm(internal::Shared::downgrade(&handle.inner))),
             ];
             handle.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner).extend(tasks);
             Ok(handle)

@@ -1,15 +1,15 @@
 //! Loads the search catalog of a large registry in the background, so that the first search does not wait for it.
 
 use crate::handle::{Inner, RegistryHandle};
+use consensus_core::internal::WeakShared;
 use consensus_core::registry::RegistryReader;
-use std::sync::Weak;
 use std::time::Duration;
 
 /// The catalog is loaded only after this long without a write, so that it does not slow an import or a catch-up.
 const QUIET: Duration = Duration::from_secs(1);
 
 /// Checks the catalog once in each pause between writes. Ends when the handle is dropped.
-pub(super) async fn warm(inner: Weak<Inner>) {
+pub(super) async fn warm(inner: WeakShared<Inner>) {
     let Some(mut applied) = inner.upgrade().map(|inner| inner.shared.applied.subscribe()) else { return };
     loop {
         applied.mark_unchanged();

@@ -5,6 +5,7 @@ use crate::damage::{Damage, DamagedRow};
 use crate::replica::{Replica, ReplicaSlot};
 use crate::sync::Syncer;
 use crate::{StoreError, options};
+use consensus_core::internal::Shared;
 use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
@@ -66,7 +67,7 @@ fn full_key(table: Table, key: &[u8]) -> Vec<u8> {
 /// The records database. Cheap to clone.
 #[derive(Clone)]
 pub struct Records {
-    inner: Arc<Inner>,
+    inner: Shared<Inner>,
 }
 
 struct Inner {
@@ -88,7 +89,7 @@ impl Records {
         let db = Arc::new(options::open(path, &options::records())?);
         let replica = ReplicaSlot::default();
         let syncer = Syncer::start_replicated("records-sync", db.clone(), path.to_owned(), replica.clone())?;
-        Ok(Self { inner: Arc::new(Inner { syncer, db, path: path.to_owned(), damage: Damage::default(), replica }) })
+        Ok(Self { inner: Shared::new(Inner { syncer, db, path: path.to_owned(), damage: Damage::default(), replica }) })
     }
 
     /// Writes `batch`. It is readable immediately, and the receiver resolves once it is on disk. Batches become durable

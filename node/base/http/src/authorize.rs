@@ -39,7 +39,11 @@ macro_rules! routes {
         let mut router = utoipa_axum::router::OpenApiRouter::new();
         $(
             let need = $crate::authorize::Need::$need $((node_api::access::Permission::$permission))?;
-            $crate::authorize::add_route(&mut router, need, || utoipa_axum::routes!($($handler)::+));
+            $crate::authorize::add_route(&mut router, need, || {
+                let mut schemas = Vec::new();
+                let (path, operation, methods) = utoipa_axum::routes!(@resolve_types $($handler)::+ : schemas);
+                $crate::internal::BoxedHandler::new($($handler)::+).into_route(&path, methods, operation, schemas)
+            });
         )+
         router
     }};

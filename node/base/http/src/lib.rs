@@ -17,6 +17,8 @@ pub mod extract;
 pub mod fresh;
 pub mod guard;
 pub mod idempotency;
+#[doc(hidden)]
+pub mod internal;
 mod json_limits;
 pub mod middleware;
 pub mod ports;

@@ -11,6 +11,7 @@ use crate::ports::{
 use crate::refusals::RecentRefusals;
 use async_trait::async_trait;
 use axum::http::{Extensions, HeaderValue, Method};
+use consensus_core::internal::Shared;
 use consensus_store::{Records, StoreError};
 use cpi::dictionary::Dictionary;
 use cpi::ids::RegionName;
@@ -106,7 +107,7 @@ impl Services {
 
 /// Shared by all handlers; cheap to clone.
 #[derive(Clone)]
-pub struct AppState(Arc<Inner>);
+pub struct AppState(Shared<Inner>);
 
 /// The OpenAPI document, which few nodes are ever asked for.
 type Document = LazyLock<String, Box<dyn FnOnce() -> String + Send>>;
@@ -168,7 +169,7 @@ impl AppState {
         let streams = limits.streams_max;
         let repeats = Repeats::open(Duration::from_secs(limits.idempotency_ttl_s), services.records.clone())?;
         let port = limits.listen.rsplit(':').next().unwrap_or_default();
-        Ok(Self(Arc::new(Inner {
+        Ok(Self(Shared::new(Inner {
             session_cookie: format!("{SESSION_COOKIE}_{region}_{port}"),
             source_node: HeaderValue::from_str(node).unwrap_or_else(|_| HeaderValue::from_static("node")),
             region,

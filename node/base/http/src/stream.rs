@@ -5,6 +5,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use node_api::problem::ApiError;
+use node_telemetry::internal::spawn_task;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -53,7 +54,7 @@ where
 {
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
     let sink = EventSink { sender, _user_permit: crate::guard::stream_permit(state)?, _permit: state.stream_permit()? };
-    tokio::spawn(produce(sink));
+    spawn_task(produce(sink));
     let events = futures::stream::unfold(receiver, |mut receiver| async move {
         receiver.recv().await.map(|event| (Ok::<_, Infallible>(event), receiver))
     });

@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use node_api::system::{Readiness, Version};
+use node_telemetry::internal::spawn_blocking;
 use utoipa_axum::router::OpenApiRouter;
 
 /// Liveness probe: succeeds if the process responds.
@@ -53,7 +54,7 @@ pub async fn version(State(state): State<AppState>) -> Json<Version> {
 #[utoipa::path(get, path = "/v1/openapi.json", tag = "node", security(()),
     responses((status = 200, description = "OpenAPI 3.1", body = Object, content_type = "application/json")))]
 pub async fn openapi(State(state): State<AppState>) -> Response {
-    match tokio::task::spawn_blocking(move || state.openapi()).await {
+    match spawn_blocking(move || state.openapi()).await {
         Ok(document) => ([(header::CONTENT_TYPE, "application/json")], document).into_response(),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }

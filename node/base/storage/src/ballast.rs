@@ -6,6 +6,7 @@
 
 use crate::disk::DiskSpace;
 use node_telemetry::background::Ticks;
+use node_telemetry::internal::spawn_blocking;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -89,7 +90,7 @@ impl Ballast {
                 continue;
             }
             let ballast = self.clone();
-            if tokio::task::spawn_blocking(move || ballast.look()).await.is_err() {
+            if spawn_blocking(move || ballast.look()).await.is_err() {
                 return;
             }
         }

@@ -1,6 +1,7 @@
 //! The service: one change at a time, applied to the backends, stored, and then announced.
 
 use crate::state::{RestoreError, State, today};
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::LeasePhase;
 use consensus_store::{RecordBatch, Records};
 use node_alerts::Alerts;
@@ -8,6 +9,7 @@ use node_api::problem::{ApiError, Code};
 use node_registry::dictionary::DictionaryService;
 use node_supply::plugins::Plugins;
 use node_tasks::negotiation::NegotiationHandle;
+use node_telemetry::internal::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
@@ -37,8 +39,8 @@ pub struct IntakeParts {
 /// This region's run-time pools and partners. Cheap to clone.
 #[derive(Clone)]
 pub struct Intake {
-    pub(crate) parts: Arc<IntakeParts>,
-    state: watch::Sender<Arc<State>>,
+    pub(crate) parts: Shared<IntakeParts>,
+    state: Shared<watch::Sender<Arc<State>>>,
     writing: Arc<Mutex<()>>,
     /// Held while a spreadsheet is read, which bounds the memory of all imports together.
     pub(crate) reading: Arc<Mutex<()>>,
@@ -65,8 +67,8 @@ pub(crate) fn conflict(detail: String) -> ApiError {
 impl Intake {
     /// Loads the pools and partners.
     pub fn open(parts: IntakeParts) -> Result<Self, RestoreError> {
-        let state = watch::Sender::new(Arc::new(State::load(&parts.records, &parts.plugins)?));
-        Ok(Self { parts: Arc::new(parts), state, writing: Arc::default(), reading: Arc::default() })
+        let state = Shared::new(watch::Sender::new(Arc::new(State::load(&parts.records, &parts.plugins)?)));
+        Ok(Self { parts: Shared::new(parts), state, writing: Arc::default(), reading: Arc::default() })
     }
 
     /// Closes the pools of partners as they expire and raises reminders, until `stop` is cancelled.
@@ -117,7 +119,7 @@ impl Intake {
 
     /// Applies and stores a draft, even if the caller stops waiting. A failure changes nothing.
     pub(crate) async fn commit(&self, draft: Draft) -> Result<Arc<State>, ApiError> {
-        let committed = tokio::spawn(self.clone().apply(draft)).await;
+        let committed = spawn_task(self.clone().apply(draft)).await;
         committed.map_err(|error| ApiError::new(Code::Internal, format!("the change failed: {error}")))?
     }
 

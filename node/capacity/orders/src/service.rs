@@ -9,6 +9,7 @@ use crate::store::{ATTACHMENTS, NOTICE_ROWS, ORDER_ROWS, OpenError, TEMPLATE_ROW
 use crate::templates::{self, Templates};
 use adapter_contract::resources::ResourceTag;
 use adapter_contract::vault::Vault;
+use consensus_core::internal::Shared;
 use consensus_core::operation::Verb;
 use consensus_store::{RecordBatch, Records};
 use cpi::resource::Quantity;
@@ -19,6 +20,7 @@ use node_api::problem::{ApiError, Code};
 use node_supply::operations::OperationRows;
 use node_supply::plugins::StoredPools;
 use node_tasks::records::TaskRecords;
+use node_telemetry::internal::spawn_task;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{OwnedMutexGuard, broadcast};
@@ -41,8 +43,8 @@ pub struct OrdersParts {
 /// This region's work orders. Cheap to clone. Reads are from memory, and show only what is on disk.
 #[derive(Clone)]
 pub struct Orders {
-    pub(crate) parts: Arc<OrdersParts>,
-    state: Arc<Mutex<State>>,
+    pub(crate) parts: Shared<OrdersParts>,
+    state: Shared<Mutex<State>>,
     writing: Arc<tokio::sync::Mutex<()>>,
     changes: broadcast::Sender<Arc<Order>>,
     /// Wakes the backend, whose lead times depend on the templates.
@@ -76,8 +78,8 @@ impl Orders {
         let templates = Arc::new(Templates(TEMPLATE_ROWS.rows(&parts.records).collect::<Result<_, _>>()?));
         let state = State { orders: ORDER_ROWS.rows(&parts.records).shared()?, templates };
         Ok(Self {
-            parts: Arc::new(parts),
-            state: Arc::new(Mutex::new(state)),
+            parts: Shared::new(parts),
+            state: Shared::new(Mutex::new(state)),
             writing: Arc::default(),
             changes: broadcast::Sender::new(CHANGES_MAX),
             templates_changed: Arc::default(),
@@ -258,7 +260,7 @@ impl Orders {
 
     /// Stores and publishes a draft, even if the caller stops waiting. A failure changes nothing.
     pub(crate) async fn commit(&self, draft: Draft) -> Result<(), ApiError> {
-        let committed = tokio::spawn(self.clone().apply(draft)).await;
+        let committed = spawn_task(self.clone().apply(draft)).await;
         committed.map_err(|error| ApiError::new(Code::Internal, format!("the change failed: {error}")))?
     }
 

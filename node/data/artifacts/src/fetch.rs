@@ -13,6 +13,7 @@ use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -256,7 +257,7 @@ impl ArtifactFetcher {
                 let written = store.partial_bytes(&member.to_string(), &digest);
                 store.admit(Some(task), digest, size_bytes, written)
             };
-            tokio::task::spawn_blocking(admit).await.map_err(broken_task)??;
+            spawn_blocking(admit).await.map_err(broken_task)??;
         }
         let fetched = self.fetch(member, task, digest, size_bytes).await;
         let refusal = if let Err(FetchError::Store(error)) = &fetched { Some(error) } else { None };
@@ -376,7 +377,7 @@ impl ArtifactFetcher {
             return false;
         }
         let touched = move || (!is_own || store.names(task, &digest)) && store.touch(&digest);
-        tokio::task::spawn_blocking(touched).await.unwrap_or(false)
+        spawn_blocking(touched).await.unwrap_or(false)
     }
 
     fn turn(&self, member: MemberId, digest: ContentDigest) -> Arc<tokio::sync::Mutex<()>> {
@@ -395,7 +396,7 @@ impl ArtifactFetcher {
         let slot = self.slots.acquire().await.expect("the semaphore is never closed");
         if is_proved(&self.store, &*self.opener, member, (task, digest), size_bytes_max).await {
             let store = self.store.clone();
-            let noted = tokio::task::spawn_blocking(move || store.add_holder(member, &digest));
+            let noted = spawn_blocking(move || store.add_holder(member, &digest));
             noted.await.map_err(broken_task)?;
             if self.reuse(member, task, digest).await {
                 return Ok(Transfer::default());
@@ -451,7 +452,7 @@ impl ArtifactFetcher {
     async fn resume(&self, member: MemberId, digest: ContentDigest, turn: &DraftLock) -> Result<Draft, FetchError> {
         self.store.check_space()?;
         let (store, turn) = (self.store.clone(), Arc::clone(turn));
-        let resumed = tokio::task::spawn_blocking(move || Draft::resume(&store, member, &digest, turn)).await;
+        let resumed = spawn_blocking(move || Draft::resume(&store, member, &digest, turn)).await;
         Ok(resumed.map_err(broken_task)??)
     }
 
@@ -502,7 +503,7 @@ impl ArtifactFetcher {
         let _room = self.room(size_bytes)?;
         let mut writing = draft.take().expect("the draft is created before the stream opens");
         let (chunks, mut received) = mpsc::channel::<Bytes>(CHUNKS_WAITING);
-        let writer = tokio::task::spawn_blocking(move || {
+        let writer = spawn_blocking(move || {
             while let Some(chunk) = received.blocking_recv() {
                 writing.write(&chunk, u64::MAX)?;
             }
@@ -538,7 +539,7 @@ impl ArtifactFetcher {
         }
         let store = self.store.clone();
         let finish = move || written.finish(&store, Some(digest)).inspect(|_| store.add_holder(member, &digest));
-        let finished = tokio::task::spawn_blocking(finish).await;
+        let finished = spawn_blocking(finish).await;
         match finished.map_err(broken_task)? {
             Ok(_) => Ok(Step::Done(transfer)),
             Err(PutError::Mismatch { .. }) => Ok(Step::Corrupt),

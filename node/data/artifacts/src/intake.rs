@@ -6,6 +6,7 @@ use crate::store::{ArtifactStore, length_of};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use futures::{Stream, StreamExt as _};
+use node_telemetry::internal::spawn_blocking;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -31,7 +32,7 @@ impl ArtifactStore {
         // The channel is bounded, so a slow disk applies backpressure to the sender.
         let (chunks, mut received) = tokio::sync::mpsc::channel::<Bytes>(8);
         let store = self.clone();
-        let writer = tokio::task::spawn_blocking(move || {
+        let writer = spawn_blocking(move || {
             let mut draft = store.draft()?;
             while let Some(chunk) = received.blocking_recv() {
                 draft.write(&chunk, bytes_max)?;
@@ -58,7 +59,7 @@ impl ArtifactStore {
             return Err(broken);
         }
         let store = self.clone();
-        let finished = tokio::task::spawn_blocking(move || draft.finish(&store, expected));
+        let finished = spawn_blocking(move || draft.finish(&store, expected));
         finished.await.map_err(|error| PutError::Disk(io::Error::other(error)))?
     }
 

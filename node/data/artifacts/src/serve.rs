@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_mesh::{BulkHandler, BulkStream};
+use node_telemetry::internal::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -94,7 +95,7 @@ impl ArtifactServer {
         }
         if let Some(DeletionNotice(task)) = DeletionNotice::from_header(header) {
             let delete = Arc::clone(&self.delete_copy);
-            let is_deleted = tokio::task::spawn_blocking(move || delete(from, task)).await.unwrap_or(false);
+            let is_deleted = spawn_blocking(move || delete(from, task)).await.unwrap_or(false);
             let _ = stream.write_u8(is_deleted.into()).await;
             let _ = stream.shutdown().await;
             return;
@@ -136,7 +137,7 @@ impl ArtifactServer {
             let pins = store.pins();
             (pins.may_read(member, task, &digest), pins.owners_of(task, &digest).collect::<Vec<_>>())
         };
-        let (is_reader, owners) = tokio::task::spawn_blocking(find).await.map_err(std::io::Error::other)?;
+        let (is_reader, owners) = spawn_blocking(find).await.map_err(std::io::Error::other)?;
         // Anyone can take a lease under another task's id, so a lease gives access to its own run only.
         Ok(is_reader
             || owners.into_iter().any(|owner| match owner {
@@ -149,7 +150,7 @@ impl ArtifactServer {
     pub(super) async fn run_with(&self, task: TaskId, digest: ContentDigest) -> std::io::Result<Option<RunKey>> {
         let store = self.store.clone();
         // Runs sort after their task.
-        let owner = tokio::task::spawn_blocking(move || store.pins().owners_of(task, &digest).max()).await;
+        let owner = spawn_blocking(move || store.pins().owners_of(task, &digest).max()).await;
         Ok(match owner.map_err(std::io::Error::other)? {
             Some(PinOwner::Run(key)) => Some(key),
             _ => None,

@@ -5,10 +5,12 @@ use crate::pins::{Pin, PinOwner, Pins, now_ms, read_pins};
 use crate::room::Refusals;
 use crate::usage::ProjectBytes;
 use adapter_contract::contract::RunKey;
+use consensus_core::internal::Shared;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_storage::encrypted::cipher::content_length;
 use node_storage::encrypted::content::{Content, Source};
 use node_storage::encrypted::keys::{NodeKeys, OpenStoreError};
+use node_telemetry::internal::spawn_blocking;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -38,7 +40,7 @@ pub struct StoreStats {
 /// A node's artifact store. Clones share the store.
 #[derive(Clone, Debug)]
 pub struct ArtifactStore {
-    pub(super) inner: Arc<Inner>,
+    pub(super) inner: Shared<Inner>,
     /// Writes through this handle are refused below this much free disk space.
     pub(super) free_bytes_min: u64,
 }
@@ -110,7 +112,7 @@ impl ArtifactStore {
             progress: Default::default(),
             task_projects: Default::default(),
         };
-        Ok(Self { inner: Arc::new(inner), free_bytes_min })
+        Ok(Self { inner: Shared::new(inner), free_bytes_min })
     }
 
     /// Sets the size limits that [`Self::put_file`] enforces per file and for the whole store.
@@ -125,7 +127,7 @@ impl ArtifactStore {
     /// leave free, because storing them is what allows a run's folder to be deleted.
     #[must_use]
     pub fn for_results(&self) -> Self {
-        Self { inner: Arc::clone(&self.inner), free_bytes_min: self.free_bytes_min.min(RESULTS_FREE_BYTES_MIN) }
+        Self { inner: self.inner.clone(), free_bytes_min: self.free_bytes_min.min(RESULTS_FREE_BYTES_MIN) }
     }
 
     /// Sets [`Self::results_ms`].
@@ -233,7 +235,7 @@ impl ArtifactStore {
     /// Fails on an IO error or if the file is corrupt.
     pub async fn open_content(&self, digest: &ContentDigest) -> io::Result<Option<Content>> {
         let (store, digest) = (self.clone(), *digest);
-        let opened = tokio::task::spawn_blocking(move || store.source(&digest)).await.map_err(io::Error::other)??;
+        let opened = spawn_blocking(move || store.source(&digest)).await.map_err(io::Error::other)??;
         Ok(opened.map(Content::new))
     }
 

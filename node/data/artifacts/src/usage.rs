@@ -11,6 +11,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_api::problem::ApiError;
 use node_api::quotas;
+use node_telemetry::internal::spawn_task;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -128,7 +129,7 @@ impl ProjectBytes {
         let mut reservation = Reservation { all: self.clone(), project: project.to_owned(), bytes: 0, refusal: None };
         if let Err(refusal) = reservation.grow_to(length) {
             let discard = content.try_for_each(|_| std::future::ready(Ok(())));
-            tokio::spawn(tokio::time::timeout(LINGER, discard));
+            spawn_task(tokio::time::timeout(LINGER, discard));
             return Err(quotas::refusal(refusal));
         }
         let reservation = Arc::new(Mutex::new(reservation));

@@ -19,6 +19,7 @@ use node_api::datasets::{DatasetChargeView, DatasetCopyView, DatasetView};
 use node_api::problem::{ApiError, Code};
 use node_api::time::rfc3339;
 use node_tasks::service::datasets::DatasetCatalogue;
+use node_telemetry::internal::spawn_blocking;
 
 /// Maximum number of versions in a project, over all its datasets.
 const VERSIONS_MAX: usize = 10_000;
@@ -141,7 +142,7 @@ impl Datasets {
     pub(crate) async fn delete(&self, project: &str, dataset: &DatasetRef, force: bool) -> Result<bool, ApiError> {
         self.settle().await?;
         let (tasks, of) = (self.tasks()?, project.to_owned());
-        let readers = tokio::task::spawn_blocking(move || tasks.dataset_readers(&of)).await.map_err(failed)??;
+        let readers = spawn_blocking(move || tasks.dataset_readers(&of)).await.map_err(failed)??;
         let guard = self.catalogue_lock.lock().await;
         let (versions, mut batch) = (self.versions(project, dataset)?, RecordBatch::default());
         for (key, version) in &versions {

@@ -8,6 +8,7 @@ use cpi::reason::Reason;
 use node_api::datasets::{DatasetCacheSettings, DatasetCacheView, HeldDatasetView};
 use node_api::problem::{ApiError, FieldError};
 use node_api::time::rfc3339;
+use node_telemetry::internal::spawn_blocking;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -65,7 +66,7 @@ impl Datasets {
             this.apply(&new).map_err(|reason| ApiError::field(FieldError::new("shared_dir", reason.detail)))?;
             Ok(this.parts.cache.sweep(std::time::Duration::MAX, |_| true).map_err(failed)?)
         };
-        tokio::task::spawn_blocking(apply).await.map_err(failed)??;
+        spawn_blocking(apply).await.map_err(failed)??;
         Ok(SETTINGS.store(self.records(), &(), &settings).await.map_err(failed)?)
     }
 

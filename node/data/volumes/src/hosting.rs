@@ -7,6 +7,7 @@ use crate::{SIZES, Turns, VolumeParts, failed};
 use adapter_contract::contract::AdapterError;
 use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
 use consensus_billing::rental::Rental;
+use consensus_core::internal::Shared;
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -15,7 +16,6 @@ use node_api::time::{now, rfc3339};
 use node_api::volumes::{VolumeState, VolumeView};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tokio::sync::Mutex;
 
 pub(crate) const HOSTED_VOLUMES: Table<TaskId, Hosted> = Table::versioned::<1>(tables::HOSTED_VOLUMES);
@@ -39,14 +39,14 @@ pub(crate) struct Hosted {
 }
 
 pub(crate) struct Hosting {
-    parts: Arc<VolumeParts>,
+    parts: Shared<VolumeParts>,
     turns: Turns,
     /// Held from the check of a quota until the volume that passed it is stored.
     admitting: Mutex<()>,
 }
 
 impl Hosting {
-    pub fn new(parts: Arc<VolumeParts>) -> Self {
+    pub fn new(parts: Shared<VolumeParts>) -> Self {
         Self { parts, turns: Turns::new(), admitting: Mutex::default() }
     }
 

@@ -6,6 +6,7 @@ use crate::quotas::Holder;
 use crate::rent::Rent;
 use crate::{SIZES, Turns, VolumeParts, failed};
 use consensus_billing::rental::Rental;
+use consensus_core::internal::Shared;
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -68,7 +69,7 @@ type DeletionGuard = Box<dyn Fn(&str, &str) -> Result<(), ApiError> + Send + Syn
 /// The service. Clones share it.
 #[derive(Clone)]
 pub struct Volumes {
-    pub(crate) parts: Arc<VolumeParts>,
+    pub(crate) parts: Shared<VolumeParts>,
     pub(crate) hosting: Arc<Hosting>,
     turns: Arc<Turns>,
     /// Held from the check of a name or a quota until the volume that passed it is stored.
@@ -98,8 +99,8 @@ fn refused(reason: Reason) -> ApiError {
 impl Volumes {
     /// Serves other regions' calls, and finishes interrupted changes in the background until `stop`.
     pub fn start(parts: VolumeParts, stop: &CancellationToken) -> Self {
-        let parts = Arc::new(parts);
-        let hosting = Arc::new(Hosting::new(Arc::clone(&parts)));
+        let parts = Shared::new(parts);
+        let hosting = Arc::new(Hosting::new(parts.clone()));
         parts.mesh.serve(MANAGE, Arc::clone(&hosting), |hosting, from, request| async move {
             Ok(hosting.respond(from, request).await)
         });

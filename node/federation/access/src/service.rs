@@ -4,6 +4,7 @@ use crate::directory::{Change, Directory, Project};
 use crate::invitations::Invitation;
 use crate::links::Links;
 use crate::password::Hasher;
+use consensus_core::internal::Shared;
 use consensus_store::{RecordBatch, Records, StoreError};
 use jiff::Timestamp;
 use node_api::access::{DEFAULT_PROJECT, Rights};
@@ -45,7 +46,7 @@ pub enum OpenError {
 
 /// The region's access control. Cheap to clone.
 #[derive(Clone)]
-pub struct Access(Arc<Inner>);
+pub struct Access(Shared<Inner>);
 
 struct Inner {
     region: String,
@@ -72,7 +73,7 @@ impl Access {
         }
         let (directory, changed) = (RwLock::new(directory), watch::Sender::new(()));
         let (hasher, links) = (Hasher::default(), Links::default());
-        Ok(Self(Arc::new(Inner { region: region.to_owned(), directory, records, changed, hasher, links })))
+        Ok(Self(Shared::new(Inner { region: region.to_owned(), directory, records, changed, hasher, links })))
     }
 
     /// The interface that the HTTP middleware uses.

@@ -11,6 +11,7 @@ use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
+use node_telemetry::internal::spawn_blocking;
 use serde::Deserialize;
 use std::io::{self, BufWriter};
 use std::net::IpAddr;
@@ -156,7 +157,7 @@ async fn download(
     let (permit, filter, is_csv) = (audit.export_permit()?, query.filter(&state), query.csv);
     let (files, head) = audit.snapshot().await?;
     let (sender, pieces) = mpsc::channel(4);
-    let written = tokio::task::spawn_blocking(move || {
+    let written = spawn_blocking(move || {
         let (_permit, out) = (permit, BufWriter::with_capacity(64 << 10, BodyWriter(sender)));
         if is_csv { export::csv(&files, &filter, out) } else { export::json_lines(&files, &filter, head, out) }
     });

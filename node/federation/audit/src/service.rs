@@ -16,6 +16,7 @@ use node_http::audit::reader::LogFile;
 use node_http::audit::{AuditLog, AuditWriter};
 use node_mesh::{CallError, Codec, Endpoint, MeshHandle};
 use node_registry::transport::RegistryTopic;
+use node_telemetry::internal::spawn_blocking;
 use node_telemetry::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
@@ -178,7 +179,7 @@ impl Audit {
                 return (member, self.parts.mesh.call(ENDPOINT.timeout(timeout), member, &request).await.map(drop));
             }
             let (folder, copy) = (self.folder.clone(), checkpoint.clone());
-            let saved = tokio::task::spawn_blocking(move || checkpoint::save(&folder, &copy)).await;
+            let saved = spawn_blocking(move || checkpoint::save(&folder, &copy)).await;
             let saved = saved.map_err(io::Error::other).flatten().map_err(|error| error.to_string());
             let saved = saved.and(self.store.keep(me, checkpoint, Timestamp::now()).await);
             (member, saved.map_err(|message| CallError::Refused { member, message }))
@@ -228,7 +229,7 @@ impl Audit {
                     }
                 };
                 let audit = Arc::clone(&self);
-                let valid = tokio::task::spawn_blocking(move || {
+                let valid = spawn_blocking(move || {
                     page.retain(|checkpoint| checkpoint.seq > 0 && audit.is_signed_by(checkpoint, me));
                     page
                 });
@@ -270,7 +271,7 @@ impl Audit {
         // A log that cannot be written can still be read.
         let _ = self.log.flush().await;
         let (head, folder) = (self.sign_head(), self.folder.clone());
-        let files = tokio::task::spawn_blocking(move || LogFile::open_all(&folder)).await;
+        let files = spawn_blocking(move || LogFile::open_all(&folder)).await;
         Ok((files.map_err(unreadable)?.map_err(unreadable)?, head))
     }
 
@@ -281,7 +282,7 @@ impl Audit {
     ) -> Result<T, ApiError> {
         let permit = Arc::clone(&self.readers).acquire_owned().await.map_err(unreadable)?;
         let (files, head) = self.snapshot().await?;
-        let scanned = tokio::task::spawn_blocking(move || {
+        let scanned = spawn_blocking(move || {
             let _permit = permit;
             scan(&files, head)
         });

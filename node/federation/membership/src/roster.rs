@@ -13,6 +13,7 @@ use consensus_raft::RegistryHandle;
 use cpi::ids::MemberId;
 use node_mesh::{MeshHandle, RosterEntry};
 use node_telemetry::background;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,7 +59,7 @@ pub async fn save(data_dir: PathBuf, mesh: MeshHandle, mut members: Members, sto
     loop {
         members.mark_unchanged();
         let (data_dir, roster) = (data_dir.clone(), mesh.roster());
-        let saved = tokio::task::spawn_blocking(move || -> Result<(), MembershipError> {
+        let saved = spawn_blocking(move || -> Result<(), MembershipError> {
             let saved = Membership::load(&data_dir)?;
             if saved.roster == roster { Ok(()) } else { Membership { roster, ..saved }.store(&data_dir) }
         });

@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use node_api::access::Owner;
 use node_supply::operations::{service::OperationService, sight};
 use node_tasks::negotiation::NegotiationHandle;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +55,7 @@ impl AllocationWatch {
     async fn follow(&self) -> Result<(), Error> {
         let handle = self.operations.handle.clone();
         let mut changes = handle.subscribe();
-        let stored = tokio::task::spawn_blocking(move || handle.list(None, usize::MAX)).await??;
+        let stored = spawn_blocking(move || handle.list(None, usize::MAX)).await??;
         let mut batch: Vec<_> = stored.into_iter().map(Arc::new).collect();
         // Within one millisecond, the list's order is not that of the operations.
         batch.sort_by_key(|operation| (operation.begun, !creates(operation), operation.ended));
@@ -104,7 +105,7 @@ impl AllocationWatch {
         let mut polled_at = BTreeMap::<TaskId, Timestamp>::new();
         loop {
             let (store, begin) = (self.store.clone(), now());
-            let open = match tokio::task::spawn_blocking(move || allocation::open(&store)).await {
+            let open = match spawn_blocking(move || allocation::open(&store)).await {
                 Ok(Ok(open)) => open,
                 failure => {
                     tracing::error!(?failure, "failed to read the metered machines");

@@ -10,6 +10,7 @@ use consensus_billing::period::Period;
 use consensus_billing::rental::{Rental, RentalPeriod};
 use consensus_billing::tariff::Tariffs;
 use consensus_billing::{Billing, Observation, SettleError};
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::{Attempt, CheckpointMark, Record, Restored, RowExtensions, RunNotice};
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
@@ -69,16 +70,16 @@ struct Queue {
 /// The inputs of billing. It exists before placement starts, so that it misses no run.
 pub struct Inbox {
     me: MemberId,
-    queue: Mutex<Queue>,
+    queue: Shared<Mutex<Queue>>,
     /// Copies of the observations that were taken, in case the driver fails before it stores their effect.
-    uncommitted: Mutex<Vec<Entry>>,
+    uncommitted: Shared<Mutex<Vec<Entry>>>,
     pub(crate) filled: Notify,
 }
 
 impl Inbox {
     /// An empty inbox of member `me`.
     pub fn new(me: MemberId) -> Arc<Self> {
-        Arc::new(Self { me, queue: Mutex::default(), uncommitted: Mutex::default(), filled: Notify::new() })
+        Arc::new(Self { me, queue: Shared::default(), uncommitted: Shared::default(), filled: Notify::new() })
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {

@@ -15,6 +15,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, TaskId};
 use node_api::billing::ReceiptState;
 use node_storage::{Table, tables};
+use node_telemetry::internal::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -263,7 +264,7 @@ fn decode(records: &Records, key: &[u8], row: &[u8]) -> Result<(Key, Run), Store
 pub(crate) async fn build(node: NodeStore, stop: &CancellationToken) {
     while !stop.is_cancelled() {
         let node = node.clone();
-        let step = tokio::task::spawn_blocking(move || Ok::<_, Error>(node.index.build_step(&node)?)).await;
+        let step = spawn_blocking(move || Ok::<_, Error>(node.index.build_step(&node)?)).await;
         match step.map_err(Error::from).flatten() {
             Ok(true) => return,
             Ok(false) => tokio::time::sleep(BUILD_STEP.1).await,

@@ -4,6 +4,7 @@ use consensus_core::negotiation::Input;
 use consensus_store::StoreError;
 use node_api::problem::{ApiError, Code};
 use node_tasks::negotiation::{HandleError, NegotiationHandle};
+use node_telemetry::internal::spawn_task;
 
 pub(crate) fn unstored(error: StoreError) -> ApiError {
     ApiError::new(Code::DiskFull, format!("failed to store the change: {error}"))
@@ -23,7 +24,7 @@ pub(crate) async fn feed(negotiation: &NegotiationHandle, input: Input) -> Resul
 pub(crate) async fn detached<T: Send + 'static>(
     change: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Result<T, ApiError> {
-    tokio::spawn(change).await.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?
+    spawn_task(change).await.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?
 }
 
 /// A name from a request, for an error message.

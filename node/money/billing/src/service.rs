@@ -27,6 +27,7 @@ use node_api::problem::{ApiError, Code};
 use node_api::time::rfc3339;
 use node_http::caller::Caller;
 use node_membership::known::KnownMembers;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -73,7 +74,7 @@ impl Accounts {
         self,
         query: impl FnOnce(&Self) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        tokio::task::spawn_blocking(move || query(&self)).await.map_err(internal)?
+        spawn_blocking(move || query(&self)).await.map_err(internal)?
     }
 
     /// `None` for a purchase that has neither an award nor a receipt.

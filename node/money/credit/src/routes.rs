@@ -12,6 +12,7 @@ use node_api::problem::ApiError;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
+use node_telemetry::internal::spawn_task;
 use utoipa_axum::router::OpenApiRouter;
 
 /// The service in a route with a body, so that a malformed body is reported before a missing service.
@@ -188,7 +189,7 @@ async fn start_probe(
 ) -> Result<(StatusCode, Json<ProbeView>), ApiError> {
     let credit = credit?.0;
     // Spawn, so that a disconnecting caller cannot leave a task without its probe.
-    let started = tokio::spawn(async move { credit.probe_now(&caller, request).await }).await;
+    let started = spawn_task(async move { credit.probe_now(&caller, request).await }).await;
     Ok((StatusCode::CREATED, Json(started.map_err(crate::internal)??)))
 }
 

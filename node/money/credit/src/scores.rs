@@ -17,6 +17,7 @@ use node_api::time::rfc3339;
 use node_http::caller::Caller;
 use node_membership::known::KnownMembers;
 use node_supply::plugins::Plugins;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -199,7 +200,7 @@ impl Credit {
             }
             Ok(Page { items, next_page_token: Some(page.token(&last.to_be_bytes())), total: None })
         };
-        tokio::task::spawn_blocking(read).await.map_err(internal)?
+        spawn_blocking(read).await.map_err(internal)?
     }
 
     pub(crate) fn formula(minimum: u32) -> CreditFormula {

@@ -4,6 +4,7 @@ use crate::metrics::CreditMetrics;
 use crate::queue::EvidenceQueue;
 use crate::store::{Draft, State};
 use crate::{internal, now};
+use consensus_core::internal::Shared;
 use consensus_credit::Subject;
 use consensus_store::Records;
 use cpi::ids::MemberId;
@@ -25,6 +26,7 @@ use node_registry::interface::Registry;
 use node_supply::plugins::Plugins;
 use node_tasks::negotiation::NegotiationHandle;
 use node_tasks::service::TaskService;
+use node_telemetry::internal::spawn_blocking;
 use node_telemetry::metrics::Metrics;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -76,21 +78,21 @@ pub struct CreditParts {
 /// This region's credit scores, appeals and probes. Cheap to clone.
 #[derive(Clone)]
 pub struct Credit {
-    pub(crate) parts: Arc<CreditParts>,
+    pub(crate) parts: Shared<CreditParts>,
     pub(crate) metrics: CreditMetrics,
     /// Held while a probe starts, so that two cannot pass the same limit.
     pub(crate) probing: Arc<tokio::sync::Mutex<()>>,
-    state: watch::Sender<Arc<State>>,
+    state: Shared<watch::Sender<Arc<State>>>,
     writing: Arc<Mutex<()>>,
 }
 
 impl Credit {
     /// Loads the stored state and registers the metrics.
     pub fn open(parts: CreditParts, metrics: &Metrics) -> Result<Self, ApiError> {
-        let state = watch::Sender::new(Arc::new(State::load(&parts.records, &parts.federation, now())?));
+        let state = Shared::new(watch::Sender::new(Arc::new(State::load(&parts.records, &parts.federation, now())?)));
         let (probing, writing) = Default::default();
         let credit =
-            Self { parts: Arc::new(parts), metrics: CreditMetrics::register(metrics), probing, state, writing };
+            Self { parts: Shared::new(parts), metrics: CreditMetrics::register(metrics), probing, state, writing };
         let scraped = credit.clone();
         metrics.on_scrape(move |_| scraped.refresh_gauges());
         Ok(credit)
@@ -138,7 +140,7 @@ impl Credit {
             counted.into_iter().for_each(|kind| this.metrics.count_evidence(kind));
             Ok(result)
         };
-        tokio::task::spawn_blocking(write).await.map_err(internal)?
+        spawn_blocking(write).await.map_err(internal)?
     }
 
     /// Logs the failure of a background step, which its loop repeats.

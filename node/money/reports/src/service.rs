@@ -5,6 +5,7 @@ use crate::calendar::Calendar;
 use crate::collector::Collector;
 use crate::query::{Report, Row, Selection, internal};
 use crate::rollup::Rollups;
+use consensus_core::internal::Shared;
 use consensus_store::Records;
 use cpi::identifier::Cpi;
 use cpi::ids::StableKey;
@@ -20,6 +21,7 @@ use node_registry::interface::Registry;
 use node_supply::pools::PoolService;
 use node_tasks::negotiation::{NegotiationHandle, PoolState};
 use node_telemetry::background::Ticks;
+use node_telemetry::internal::spawn_blocking;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -67,7 +69,7 @@ struct State {
 /// The service behind the report routes. Cheap to clone.
 #[derive(Clone)]
 pub struct Reports {
-    pub(crate) parts: Arc<ReportParts>,
+    pub(crate) parts: Shared<ReportParts>,
     pub(crate) rollups: Rollups,
     started_at: Instant,
     state: Arc<Mutex<State>>,
@@ -80,7 +82,7 @@ impl Reports {
     pub fn new(parts: ReportParts) -> Self {
         let rollups = Rollups { records: parts.records.clone(), calendar: Calendar(parts.time_zone.clone()) };
         Self {
-            parts: Arc::new(parts),
+            parts: Shared::new(parts),
             rollups,
             started_at: Instant::now(),
             state: Arc::default(),
@@ -112,7 +114,7 @@ impl Reports {
         // If the negotiator is overloaded or has stopped, only the sample is left out.
         let pools = if is_due { self.parts.negotiation.pools().await.ok() } else { None };
         let this = self.clone();
-        Ok(tokio::task::spawn_blocking(move || this.pass(&mut state, pools)).await??)
+        Ok(spawn_blocking(move || this.pass(&mut state, pools)).await??)
     }
 
     fn pass(&self, state: &mut State, pools: Option<Vec<PoolState>>) -> Result<(), Error> {
@@ -145,7 +147,7 @@ impl Reports {
     ) -> Result<Page<T>, ApiError> {
         let selection = Selection::new(report, query, caller, &self.rollups, now_ms() / 1000)?;
         self.refresh().await.map_err(internal)?;
-        let page = tokio::task::spawn_blocking(move || selection.read(&self.rollups)).await.map_err(internal)?;
+        let page = spawn_blocking(move || selection.read(&self.rollups)).await.map_err(internal)?;
         let Page { items, next_page_token, total } = page?;
         Ok(Page { items: items.into_iter().map(view).collect(), next_page_token, total })
     }

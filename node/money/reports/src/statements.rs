@@ -16,6 +16,7 @@ use node_api::reports::{
 };
 use node_billing::Accounts;
 use node_http::caller::Caller;
+use node_telemetry::internal::spawn_blocking;
 use serde::Serialize;
 use smol_str::SmolStr;
 use std::collections::BTreeMap;
@@ -132,7 +133,7 @@ impl Reports {
     ) -> Result<Vec<SponsorStatement>, ApiError> {
         self.refresh().await.map_err(internal)?;
         let (this, rebates) = (self.clone(), accounts.rebates_granted().await?);
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             let mut months = this.months(&partner, *shown.end(), rebates)?;
             // A balance is shown even if nothing has changed it for a long time.
             if months.range(shown.clone()).next().is_none() {

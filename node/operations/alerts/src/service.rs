@@ -4,6 +4,7 @@ use crate::table::Table;
 use crate::webhooks::Transport;
 use crate::{Fault, Webhook};
 use adapter_contract::vault::Vault;
+use consensus_core::internal::Shared;
 use consensus_store::{RecordBatch, Records, StoreError};
 use jiff::Timestamp;
 use node_api::alerts::{AlertDelivery, AlertDetails, AlertState, AlertView, NewAlert};
@@ -21,7 +22,7 @@ const FLUSH_EVERY: Duration = Duration::from_secs(5);
 
 /// The node's alerts. Cheap to clone.
 #[derive(Clone)]
-pub struct Alerts(pub(crate) Arc<Inner>);
+pub struct Alerts(pub(crate) Shared<Inner>);
 
 pub(crate) struct Inner {
     pub region: String,
@@ -57,7 +58,7 @@ impl Alerts {
         let table = Table::load(&records)?;
         let unsent = table.all().filter(|row| row.alert.delivery == Some(AlertDelivery::Pending) && !row.was_queued);
         let unsent: Vec<u64> = unsent.map(|row| row.alert.id).collect();
-        let alerts = Self(Arc::new(Inner {
+        let alerts = Self(Shared::new(Inner {
             region: config.region.name.to_string(),
             webhook: notify(&config.alerts.webhook_url, &config.alerts.webhook_secret),
             orders_webhook: notify(&config.orders.webhook_url, &config.orders.webhook_secret),

@@ -10,6 +10,7 @@ use crate::stored::Stored;
 use crate::stream::send::{self, Report};
 use crate::{join, registry_copy};
 use adapter_contract::sync::lock;
+use consensus_core::internal::Shared;
 use consensus_core::pair::{Command, CommandError, Input, Mode, NodeId, Pair, State, Timing};
 use consensus_core::time::Monotonic;
 use consensus_raft::RegistryHandle;
@@ -21,6 +22,7 @@ use node_api::standby::{StandbyInvitation, StandbyPeer, StandbyStatus};
 use node_config::{NodeConfig, StandbySection};
 use node_http::audit::AuditLog;
 use node_membership::witness::COPY;
+use node_telemetry::internal::spawn_blocking;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -55,7 +57,7 @@ pub struct Region {
 
 /// This node's part in its region's pair. Cheap to clone.
 #[derive(Clone)]
-pub struct Standby(pub(crate) Arc<Inner>);
+pub struct Standby(pub(crate) Shared<Inner>);
 
 pub(crate) struct Inner {
     pub driver: Arc<Driver>,
@@ -80,7 +82,7 @@ pub(crate) fn conflict(detail: impl Into<String>) -> ApiError {
 }
 
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| ApiError::new(Code::Internal, error.to_string()))
+    spawn_blocking(work).await.map_err(|error| ApiError::new(Code::Internal, error.to_string()))
 }
 
 /// A node with unusable records must send no heartbeat: it would keep the other node from taking over, or replace that
@@ -121,7 +123,7 @@ impl Standby {
         check_records(config, &stored)?;
         let has_secret = join::standing_secret(section)?.is_some();
         let must_listen = has_secret || stored.peer.is_some() || stored.valid_invitation().is_some();
-        let standby = Self(Arc::new(Inner {
+        let standby = Self(Shared::new(Inner {
             driver: Arc::new(Driver::new(Local::new(config, section, version), layout, stored, is_saved)),
             inbound: Inbound::default(),
             records: OnceLock::new(),

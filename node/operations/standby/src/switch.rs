@@ -8,6 +8,7 @@ use consensus_store::Replica as _;
 use node_api::problem::{ApiError, Code};
 use node_membership::join::Membership;
 use node_membership::witness::{self, MOVED};
+use node_telemetry::internal::spawn_blocking;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -122,20 +123,19 @@ impl Standby {
         }
         self.stop_region(stop).await;
         let this = self.clone();
-        let handed_over =
-            tokio::task::spawn_blocking(move || -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-                let driver = &this.0.driver;
-                let _one = adapter_contract::sync::lock(&this.0.publishing);
-                registry_copy::publish(&driver.layout, &driver.gate, MOVED, &driver.local.config.registry_dir())?;
-                // The standby has every acknowledged file. The others are not worth a long stop.
-                if this.0.backlog_bytes.load(Ordering::Relaxed) <= BACKLOG_BYTES_MAX {
-                    driver.gate.flush("")?;
-                }
-                driver.gate.wait(driver.gate.request())?;
-                driver.command(Command::HandOver)?;
-                driver.outbox.flush();
-                Ok(())
-            });
+        let handed_over = spawn_blocking(move || -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+            let driver = &this.0.driver;
+            let _one = adapter_contract::sync::lock(&this.0.publishing);
+            registry_copy::publish(&driver.layout, &driver.gate, MOVED, &driver.local.config.registry_dir())?;
+            // The standby has every acknowledged file. The others are not worth a long stop.
+            if this.0.backlog_bytes.load(Ordering::Relaxed) <= BACKLOG_BYTES_MAX {
+                driver.gate.flush("")?;
+            }
+            driver.gate.wait(driver.gate.request())?;
+            driver.command(Command::HandOver)?;
+            driver.outbox.flush();
+            Ok(())
+        });
         match self.unless_blocked(handed_over).await.unwrap_or_else(|error| Err(error.into())) {
             Ok(()) => tracing::info!("handed the region over to the standby"),
             Err(error) => tracing::warn!(%error, "failed to hand the region over to the standby"),
@@ -179,6 +179,6 @@ impl Standby {
                 driver.outbox.flush();
             }
         };
-        let _ = tokio::task::spawn_blocking(leave).await;
+        let _ = spawn_blocking(leave).await;
     }
 }

@@ -5,6 +5,7 @@ use crate::service::Standby;
 use adapter_contract::vault::replace_file;
 use consensus_core::pair::{Input, Mode};
 use node_membership::witness::WitnessError;
+use node_telemetry::internal::spawn_blocking;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -26,7 +27,7 @@ impl Standby {
                 this.0.inbound.close();
                 prepare(&this.0.driver.layout)
             };
-            if tokio::task::spawn_blocking(prepare).await.map_err(io::Error::other)?? {
+            if spawn_blocking(prepare).await.map_err(io::Error::other)?? {
                 self.0.has_taken_over.store(true, Ordering::Relaxed);
             }
             let state = driver.state();

@@ -6,6 +6,7 @@ use crate::span::{ATTEMPT, ROOT, TaskTrace};
 use consensus_core::negotiation::{EventKind, TaskEvent, TaskState};
 use cpi::ids::MemberId;
 use node_tasks::negotiation::NegotiationHandle;
+use node_telemetry::internal::spawn_blocking;
 use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
@@ -42,8 +43,7 @@ impl Tracer {
             }
             let Some(trace) = self.trace_of(event.task) else { continue };
             let (read_model, task) = (Arc::clone(negotiation.read_model()), event.task);
-            let Ok(Ok(history)) = tokio::task::spawn_blocking(move || read_model.events(task, 0, HISTORY_MAX)).await
-            else {
+            let Ok(Ok(history)) = spawn_blocking(move || read_model.events(task, 0, HISTORY_MAX)).await else {
                 self.counts.dropped.inc();
                 continue;
             };

@@ -8,6 +8,7 @@ use crate::traffic::GatewayMetrics;
 use crate::usage::Accounts;
 use adapter_contract::sync::lock;
 use bytes::Bytes;
+use consensus_core::internal::Shared;
 use consensus_store::{Records, StoreError};
 use cpi::ids::TaskId;
 use futures::future::join_all;
@@ -70,7 +71,7 @@ pub struct Load {
 
 /// Routes requests to replicas. Clones share their state.
 #[derive(Clone)]
-pub struct Gateway(pub(crate) Arc<Inner>);
+pub struct Gateway(pub(crate) Shared<Inner>);
 
 pub(crate) struct Inner {
     pub config: ServiceGatewaySection,
@@ -96,7 +97,7 @@ impl Gateway {
         metrics: &Metrics,
         stop: &CancellationToken,
     ) -> Result<Self, StoreError> {
-        let gateway = Self(Arc::new(Inner {
+        let gateway = Self(Shared::new(Inner {
             config,
             keys: Keys::open(records.clone())?,
             accounts: Accounts::new(records),
@@ -109,7 +110,7 @@ impl Gateway {
             listener_url: OnceLock::new(),
         }));
         background::every("gateway", ROUND_EVERY, stop, gateway.clone(), Self::round);
-        let (inner, stop) = (Arc::clone(&gateway.0), stop.clone());
+        let (inner, stop) = (gateway.0.clone(), stop.clone());
         background::spawn("gateway_usage", async move { inner.accounts.keep_stored(stop).await });
         Ok(gateway)
     }

@@ -6,6 +6,7 @@ use cpi::ids::{MemberId, TaskId};
 use http::HeaderValue;
 use node_mesh::MeshHandle;
 use node_streams::Streams;
+use node_telemetry::internal::spawn_task;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -63,7 +64,7 @@ impl Link {
         };
         if is_last && self.is_warm() {
             let link = Arc::clone(self);
-            tokio::spawn(async move { link.warm().await });
+            spawn_task(async move { link.warm().await });
         }
         Ok(connection)
     }

@@ -9,6 +9,7 @@ use consensus_core::legacy::{PENDING_ON_PLATFORM, PLATFORM_DOWN};
 use consensus_core::negotiation::start_failure;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::DurationText;
+use node_telemetry::internal::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -106,7 +107,7 @@ impl RunExecutor {
             }
             activity.is_polling = true;
             let (key, adapter, done) = (*key, Arc::clone(&job.adapter), self.done.clone());
-            tokio::spawn(async move {
+            spawn_task(async move {
                 let _ = done.send(Done::Activity(key, Observation::of(adapter.as_ref(), key, is_starting).await));
             });
         }

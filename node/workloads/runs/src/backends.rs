@@ -3,6 +3,7 @@
 use crate::review::{Reviewer, RunEnding};
 use crate::shared::FolderSource;
 use adapter_contract::contract::Adapter;
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::HostInput;
 use cpi::resource::PoolSpec;
 use cpi::task::job::{JobFeatures, TaskDocument};
@@ -13,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 /// Table of backends and pools. Clones share the table.
 #[derive(Clone)]
 pub struct Backends {
-    inner: Arc<RwLock<Inner>>,
+    inner: Shared<RwLock<Inner>>,
     changed: Arc<watch::Sender<u64>>,
 }
 
@@ -32,7 +33,7 @@ impl Backends {
     /// Creates a table with `pools` and no backends.
     pub fn new(pools: Vec<PoolSpec>) -> Self {
         let inner = Inner { pools, ..Inner::default() };
-        Self { inner: Arc::new(RwLock::new(inner)), changed: Arc::new(watch::channel(0).0) }
+        Self { inner: Shared::new(RwLock::new(inner)), changed: Arc::new(watch::channel(0).0) }
     }
 
     /// Adds a backend, replacing any with the same name.

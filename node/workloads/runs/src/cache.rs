@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{JobFeatures, TaskDocument};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -45,7 +46,7 @@ impl CacheEntry {
         &self,
         step: impl FnOnce() -> Result<T, E> + Send + 'static,
     ) -> Result<T, Reason> {
-        match tokio::task::spawn_blocking(step).await {
+        match spawn_blocking(step).await {
             Ok(done) => done.map_err(|error| Into::<CacheError>::into(error).reason(&self.label)),
             Err(error) => Err(Reason::new(ReasonCode::Internal, error.to_string())),
         }
@@ -230,7 +231,7 @@ impl FolderSource for RegionCache {
 
     async fn release(&self, key: RunKey) {
         for cache in self.all().into_iter().filter(|cache| cache.holders().contains(&key)) {
-            let _ = tokio::task::spawn_blocking(move || cache.release(key)).await;
+            let _ = spawn_blocking(move || cache.release(key)).await;
         }
     }
 }

@@ -12,6 +12,7 @@ use cpi::ids::{ContentDigest, Fence, MemberId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
 use node_artifacts::ArtifactStore;
+use node_telemetry::internal::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,7 +113,7 @@ impl BoundInputs {
         }
         if let Some(Checkpoint { digest, .. }) = inputs.restored {
             let key = lease.key;
-            tokio::task::spawn_blocking(move || store.lay_out(key, &[digest]))
+            spawn_blocking(move || store.lay_out(key, &[digest]))
                 .await
                 .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
                 .map_err(|error| {

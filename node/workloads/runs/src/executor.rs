@@ -16,6 +16,7 @@ use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::ArtifactFetcher;
 use node_telemetry::background;
+use node_telemetry::internal::{spawn_blocking, spawn_task};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -78,11 +79,7 @@ fn millis_left(until: Instant) -> u64 {
 
 /// Ensures that a restart never stages and submits the run a second time.
 async fn mark_submitted(store: node_artifacts::ArtifactStore, key: RunKey) -> std::io::Result<()> {
-    if store.is_unsubmitted(key) {
-        tokio::task::spawn_blocking(move || store.mark_submitted(key)).await?
-    } else {
-        Ok(())
-    }
+    if store.is_unsubmitted(key) { spawn_blocking(move || store.mark_submitted(key)).await? } else { Ok(()) }
 }
 
 /// The run executor.
@@ -261,7 +258,7 @@ impl RunExecutor {
             adapter: Arc::clone(&job.adapter),
             done: done.clone(),
         };
-        tokio::spawn(async move {
+        spawn_task(async move {
             let staging = trace.scope(async {
                 stage::stage(&lease, &spec, &fetcher, bytes_max).await?;
                 crate::shared::stage(&sources, &run, fetcher.store()).await
@@ -306,12 +303,12 @@ impl RunExecutor {
         job.phase = Phase::Staging;
         let (lease, spec, stop) = (job.lease.clone(), Arc::clone(&job.spec), job.stop.clone());
         let (custodians, store, done) = (self.custodians.clone(), self.fetcher.store().clone(), self.done.clone());
-        tokio::spawn(async move {
+        spawn_task(async move {
             if spec.job.checkpoint.is_some() {
                 let (store, run) = (store.clone(), node_artifacts::PinOwner::Run(key));
                 // Without the mark, a restart only places the task again.
                 let mark = move || store.pin(run, [], []).and_then(|()| store.mark_unsubmitted(key));
-                let _ = tokio::task::spawn_blocking(mark).await;
+                let _ = spawn_blocking(mark).await;
             }
             let fetching = lease.trace.scope(BoundInputs::fetch(custodians, &lease, &spec, store));
             if let Some(inputs) = stop.run_until_cancelled(fetching).await {
@@ -348,7 +345,7 @@ impl RunExecutor {
         tracing::info!(%trace, task_id = %key.task, fence = %key.fence, pool = job.lease.pool, "starting run");
         let (adapter, done, store) = (Arc::clone(&job.adapter), self.done.clone(), self.fetcher.store().clone());
         let (backends, mut ending) = (self.backends.clone(), job.ending(None));
-        tokio::spawn(async move {
+        spawn_task(async move {
             if let Err(error) = mark_submitted(store, key).await {
                 let error = AdapterError::fatal(ReasonCode::DiskFull, format!("failed to record the start: {error}"));
                 return drop(done.send(Done::Submitted(key, Err(error))));
@@ -391,7 +388,7 @@ impl RunExecutor {
     pub(super) fn find(&self, key: RunKey) {
         let Some(job) = self.jobs.get(&key) else { return };
         let (adapter, done) = (Arc::clone(&job.adapter), self.done.clone());
-        tokio::spawn(async move {
+        spawn_task(async move {
             let mut wait = SUBMIT_BACK_OFF;
             let mut tries = 1;
             let found = loop {
@@ -432,7 +429,7 @@ impl RunExecutor {
                 .chunk_by(|one, next| Arc::ptr_eq(&one.1, &next.1))
                 .map(|runs| (Arc::clone(&runs[0].1), runs.iter().map(|run| run.0).collect()))
                 .collect();
-            tokio::spawn(async move {
+            spawn_task(async move {
                 for (adapter, keys) in backends {
                     for (key, error) in adapter.renew_all(keys, until).await {
                         tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to renew the lease of a run");
@@ -462,7 +459,7 @@ impl RunExecutor {
         let Some(job) = self.jobs.get(&key) else { return };
         let adapter = Arc::clone(&job.adapter);
         let grace_ms = job.grace_ms(self.cancel_grace_ms);
-        tokio::spawn(async move {
+        spawn_task(async move {
             if let Err(error) = adapter.cancel(key, grace_ms).await {
                 tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to cancel run; will retry");
             }
@@ -607,7 +604,7 @@ impl RunExecutor {
             // The run ended before it was ever observed running.
             self.report(key, RunReportState::Started);
         }
-        tokio::spawn(async move {
+        spawn_task(async move {
             backends.review(ending).await;
             // The task stays bound to this run until its end is reported, so its last checkpoint still counts.
             if let Some(saver) = saver {

@@ -14,6 +14,7 @@ use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use futures::StreamExt as _;
 use node_artifacts::{ArtifactStore, PinOwner, PutError, Stored};
+use node_telemetry::internal::spawn_blocking;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
@@ -193,5 +194,5 @@ async fn put_beyond_limit(store: &ArtifactStore, output: &OutputFound) -> Result
 async fn blocking<T: Send + 'static>(
     write: impl FnOnce() -> Result<T, PutError> + Send + 'static,
 ) -> Result<T, PutError> {
-    tokio::task::spawn_blocking(write).await.map_err(|error| PutError::Disk(io::Error::other(error)))?
+    spawn_blocking(write).await.map_err(|error| PutError::Disk(io::Error::other(error)))?
 }

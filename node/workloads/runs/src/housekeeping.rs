@@ -4,6 +4,7 @@ use crate::executor::RunExecutor;
 use crate::job::{Done, Phase};
 use adapter_contract::contract::{Adapter, RunKey, RunState, RunStatus};
 use node_artifacts::PinOwner;
+use node_telemetry::internal::{spawn_blocking, spawn_task};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -35,14 +36,14 @@ impl RunExecutor {
         self.table.remove(&key);
         let (store, grace_ms) = (self.fetcher.store().clone(), self.cancel_grace_ms);
         let sources = self.backends.folder_sources();
-        tokio::spawn(async move {
+        spawn_task(async move {
             let mut ending = Vec::new();
             for adapter in adapters {
                 match adapter.status(key).await {
                     // Call `remove` for an unknown run too: a submission that never started can leave a record.
                     Ok(None | Some(RunStatus { state: RunState::Ended(_), .. })) => {}
                     Ok(Some(_)) => {
-                        ending.push(tokio::spawn(end_and_remove(Arc::clone(&adapter), key, grace_ms)));
+                        ending.push(spawn_task(end_and_remove(Arc::clone(&adapter), key, grace_ms)));
                         continue;
                     }
                     Err(_) => {}
@@ -51,10 +52,10 @@ impl RunExecutor {
                     // The run may have been reported failed or ended during a platform outage, and still be running and
                     // incurring cost.
                     tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to remove run from its backend; will retry");
-                    ending.push(tokio::spawn(end_and_remove(Arc::clone(&adapter), key, grace_ms)));
+                    ending.push(spawn_task(end_and_remove(Arc::clone(&adapter), key, grace_ms)));
                 }
             }
-            let unpinned = tokio::task::spawn_blocking(move || store.unpin(PinOwner::Run(key))).await;
+            let unpinned = spawn_blocking(move || store.unpin(PinOwner::Run(key))).await;
             if let Ok(Err(error)) = unpinned {
                 tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to unpin the files of an ended run");
             }
@@ -73,7 +74,7 @@ impl RunExecutor {
             return;
         }
         let store = self.fetcher.store().clone();
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             if let Err(error) = store.clear_inputs(key) {
                 tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to remove decrypted inputs; they stay until the run is released");
             }
@@ -104,7 +105,7 @@ impl RunExecutor {
     fn find_if_there(&self, key: RunKey) {
         let Some(job) = self.jobs.get(&key) else { return };
         let (adapter, done) = (Arc::clone(&job.adapter), self.done.clone());
-        tokio::spawn(async move {
+        spawn_task(async move {
             if let Ok(Some(status)) = adapter.status(key).await {
                 let _ = done.send(Done::Found(key, Ok(Some(status.state))));
             }
@@ -120,7 +121,7 @@ impl RunExecutor {
         // One task per backend, so a slow or unavailable one does not delay the others.
         for (name, adapter) in self.backends.all() {
             let (table, backends) = (self.table.clone(), self.backends.clone());
-            tokio::spawn(async move {
+            spawn_task(async move {
                 let runs = loop {
                     match adapter.list().await {
                         Ok(runs) => break runs,
@@ -138,14 +139,14 @@ impl RunExecutor {
                     if matches!(run.state, RunState::Ended(_)) {
                         let _ = adapter.remove(run.key).await;
                     } else {
-                        tokio::spawn(end_and_remove(Arc::clone(&adapter), run.key, 0));
+                        spawn_task(end_and_remove(Arc::clone(&adapter), run.key, 0));
                     }
                 }
             });
         }
         // Unpin the inputs of runs that an earlier process did not finish releasing.
         let (table, store) = (self.table.clone(), self.fetcher.store().clone());
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             let unclaimed = store.staged_runs().into_iter().filter(|key| table.get(key).is_none());
             if let Err(error) = unclaimed.map(PinOwner::Run).try_for_each(|owner| store.unpin(owner)) {
                 tracing::warn!(%error, "failed to unpin the inputs of orphaned runs");

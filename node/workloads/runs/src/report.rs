@@ -9,6 +9,7 @@ use consensus_core::negotiation::FileRef;
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::job::{JobFeatures, TaskDocument};
 use node_artifacts::{ArtifactStore, PutError};
+use node_telemetry::internal::spawn_blocking;
 use tokio::io::AsyncReadExt as _;
 
 /// Adds the reserved outputs to a request, if its backend can return archives.
@@ -50,7 +51,7 @@ pub(super) async fn keep_left_behind(
     let Some(summary) = report.left_behind.as_mut().filter(|summary| summary.kept_files > 0) else { return };
     let Some(archive) = archive else { return summary.lose("the backend did not return them".to_owned()) };
     let (here, readers) = (store.clone(), readers.to_vec());
-    let stored = tokio::task::spawn_blocking(move || {
+    let stored = spawn_blocking(move || {
         here.put_file(&archive.source, archive.digest)?;
         here.keep_for(&readers, task, archive.digest).map_err(PutError::disk)?;
         Ok(archive)

@@ -4,6 +4,7 @@
 use crate::executor::RunExecutor;
 use crate::stage;
 use adapter_contract::contract::{RunKey, RunState};
+use node_telemetry::internal::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ impl RunExecutor {
         let Ok(request) = stage::request(&job.lease, &job.spec, origin, self.fetcher.store()) else { return };
         let (lease, mut options) = (job.lease.clone(), stage::options(&job.spec));
         let (adapter, source) = (Arc::clone(&job.adapter), Arc::clone(&custodians.secrets));
-        tokio::spawn(job.stop.clone().run_until_cancelled_owned(async move {
+        spawn_task(job.stop.clone().run_until_cancelled_owned(async move {
             let mut has_secrets = false;
             loop {
                 // Submitting a run that the backend does not have would start it.

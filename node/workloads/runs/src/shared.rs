@@ -10,6 +10,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::is_run_path;
 use cpi::task::job::TaskDocument;
 use node_artifacts::{ArtifactStore, PinOwner, PutError};
+use node_telemetry::internal::spawn_blocking;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -27,6 +28,12 @@ pub struct StagingRun {
 }
 
 impl StagingRun {
+    /// A run whose reports are dropped, for the tests of a [`FolderSource`]. No API.
+    #[doc(hidden)]
+    pub fn without_executor(lease: RunLease, spec: Arc<TaskDocument>, adapter: Arc<dyn Adapter>) -> Self {
+        Self { lease, spec, adapter, done: mpsc::unbounded_channel().0 }
+    }
+
     /// Adds a line to the task's history.
     pub fn report(&self, text: String) {
         let _ = self.done.send(Done::Progress(self.lease.key, text));
@@ -100,7 +107,7 @@ pub(crate) async fn stage(
     }
     // Without the mark, a restart only places the task again.
     let mark = move || store.pin(PinOwner::Run(key), [], []).and_then(|()| store.mark_unsubmitted(key));
-    let _ = tokio::task::spawn_blocking(mark).await;
+    let _ = spawn_blocking(mark).await;
     for source in sources {
         all.extend(source.stage(run).await?);
     }

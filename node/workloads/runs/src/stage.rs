@@ -11,6 +11,7 @@ use cpi::task::job::TaskDocument;
 use cpi::task::{InputFile, ScratchVolume, is_run_path, is_volume_name};
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PlainCopies, PutError, Wanted};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -71,7 +72,7 @@ pub(super) async fn stage(
         let manifests = folders.iter().map(|folder| (folder.digest, folder.size_bytes)).collect();
         fetch_all(lease, fetcher, manifests, &copies).await?;
         let store = fetcher.store().clone();
-        let parts = tokio::task::spawn_blocking(move || crate::folders::parts(&folders, &store)).await;
+        let parts = spawn_blocking(move || crate::folders::parts(&folders, &store)).await;
         wanted.extend(parts.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))??);
     }
     if wanted.is_empty() {
@@ -84,7 +85,7 @@ pub(super) async fn stage(
     progress.expect(total);
     // The decrypted copies need as much again. The pin keeps this check from evicting the inputs themselves.
     pin(lease, fetcher, digests.clone()).await?;
-    tokio::task::spawn_blocking(move || store.check_room_for(origin, &sizes, total))
+    spawn_blocking(move || store.check_room_for(origin, &sizes, total))
         .await
         .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
         .map_err(|error| reason_of(&FetchError::Store(error)))?;
@@ -93,7 +94,7 @@ pub(super) async fn stage(
         return Err(too_large());
     }
     let store = fetcher.store().clone();
-    tokio::task::spawn_blocking(move || store.lay_out_from(key, &digests, &copies))
+    spawn_blocking(move || store.lay_out_from(key, &digests, &copies))
         .await
         .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
         .map_err(|error| match error {
@@ -109,12 +110,10 @@ pub(super) async fn stage(
 /// readers, so it gives nobody access to an input that turns out not to be the origin's.
 async fn pin(lease: &RunLease, fetcher: &ArtifactFetcher, pinned: Vec<ContentDigest>) -> Result<(), Reason> {
     let (store, key) = (fetcher.store().clone(), lease.key);
-    tokio::task::spawn_blocking(move || {
-        store.pin(PinOwner::Run(key), pinned, []).and_then(|()| store.mark_unsubmitted(key))
-    })
-    .await
-    .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
-    .map_err(|error| Reason::new(ReasonCode::DiskFull, format!("failed to pin the inputs: {error}")))
+    spawn_blocking(move || store.pin(PinOwner::Run(key), pinned, []).and_then(|()| store.mark_unsubmitted(key)))
+        .await
+        .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
+        .map_err(|error| Reason::new(ReasonCode::DiskFull, format!("failed to pin the inputs: {error}")))
 }
 
 /// Pins and fetches artifacts, each of at most the given length.

@@ -1,6 +1,7 @@
 //! Changes the policy: checks the revision, applies the change to the running node, and stores it.
 
 use crate::store::StoredPolicy;
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::Input;
 use node_api::problem::{ApiError, Code};
 use node_api::scheduling::{SchedulingPolicy, SchedulingView};
@@ -24,7 +25,7 @@ pub struct SchedulingParts {
 /// The service behind the routes. Cheap to clone.
 #[derive(Clone)]
 pub struct Scheduling {
-    pub(crate) parts: Arc<SchedulingParts>,
+    pub(crate) parts: Shared<SchedulingParts>,
     pub(crate) stored: Arc<Mutex<StoredPolicy>>,
 }
 
@@ -35,7 +36,7 @@ pub(crate) fn internal(error: impl ToString) -> ApiError {
 impl Scheduling {
     /// Creates the service.
     pub fn new(stored: StoredPolicy, parts: SchedulingParts) -> Self {
-        Self { parts: Arc::new(parts), stored: Arc::new(Mutex::new(stored)) }
+        Self { parts: Shared::new(parts), stored: Arc::new(Mutex::new(stored)) }
     }
 
     pub(crate) async fn view(&self) -> SchedulingView {
@@ -58,7 +59,7 @@ impl Scheduling {
             return Err(ApiError::new(Code::Conflict, detail).hint("Read the policy again, and repeat your change."));
         }
         audited::note("changed", policy.differences(&before.policy));
-        let parts = Arc::clone(&self.parts);
+        let parts = self.parts.clone();
         // Spawned, so that a caller who disconnects cannot leave the change stored but not applied.
         let change = tokio::spawn(async move {
             let failed = |error| ApiError::new(Code::DiskFull, format!("failed to store the policy: {error}"));

@@ -4,6 +4,7 @@ use crate::watched::{Report, Watched};
 use crate::{Request, describe};
 use adapter_contract::attach::{AttachError, Refusal, RunStream};
 use adapter_contract::sync::lock;
+use consensus_core::internal::Shared;
 use consensus_store::{Records, StoreError};
 use cpi::ids::MemberId;
 use futures::FutureExt as _;
@@ -16,7 +17,7 @@ use node_runs::logs::LogService;
 use node_storage::{Table, tables};
 use node_tasks::service::origin_of_id;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -30,7 +31,7 @@ const USER_CHARS_MAX: usize = 128;
 
 /// Serves streams into the runs of this region. Clones share their state.
 #[derive(Clone)]
-pub struct Provider(Arc<Inner>);
+pub struct Provider(Shared<Inner>);
 
 struct Inner {
     me: MemberId,
@@ -57,7 +58,7 @@ impl Provider {
     ) -> Result<Self, StoreError> {
         let closed_pools = watch::Sender::new(CLOSED_POOLS.get(&records, &())?.unwrap_or_default());
         let (audited, writing) = (Mutex::new((Instant::now(), BTreeSet::new())), tokio::sync::Mutex::new(()));
-        let provider = Self(Arc::new(Inner {
+        let provider = Self(Shared::new(Inner {
             me: mesh.me(),
             members,
             runs,

@@ -14,6 +14,7 @@ use coalesce::Coalescer;
 use files::Files;
 use node_api::audit::{AuditEntry, AuditOutcome};
 use node_config::AuditSection;
+use node_telemetry::internal::spawn_blocking;
 use node_telemetry::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;
 use serde::Serialize;
@@ -303,7 +304,7 @@ impl AuditWriter {
             if entries.is_empty() && waiters.is_empty() && !files.expiry_due && !was_failing {
                 continue;
             }
-            let written = tokio::task::spawn_blocking(move || (files.append(&mut entries), files, entries));
+            let written = spawn_blocking(move || (files.append(&mut entries), files, entries));
             let Ok((result, back, unwritten)) = written.await else {
                 tracing::error!("audit log writer failed; no further records will be written");
                 log.queue().writer = WriterState::Stopped;

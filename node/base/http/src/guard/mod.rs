@@ -21,6 +21,7 @@ use crate::state::AppState;
 use axum::extract::Request;
 use axum::http::{Extensions, HeaderMap, Method, header};
 use axum::response::Response;
+use consensus_core::internal::Shared;
 use consensus_store::Records;
 use familiar::Familiar;
 use hashlink::LruCache;
@@ -31,10 +32,11 @@ use node_api::alerts::NewAlert;
 use node_api::auth::CALLBACK_ROUTE;
 use node_api::problem::{ApiError, Code};
 use node_config::NodeConfig;
+use node_telemetry::internal::spawn_blocking;
 use probes::Probes;
 use std::hash::Hash;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
@@ -58,7 +60,7 @@ fn cached<K: Eq + Hash, V: Clone>(cache: &Mutex<LruCache<K, V>>, key: K, create:
 
 /// The node's rate limits and detectors. They apply once this is installed in [`AppState`]. Cheap to clone.
 #[derive(Clone)]
-pub struct Guard(Arc<Inner>);
+pub struct Guard(Shared<Inner>);
 
 struct Inner {
     trusted_proxies: Vec<IpNet>,
@@ -73,7 +75,7 @@ struct Inner {
 impl Guard {
     /// Creates the guard. `raise` receives every suspicious event, so it must be fast and merge repeats.
     pub fn new(config: &NodeConfig, records: Records, raise: impl Fn(NewAlert) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(Inner {
+        Self(Shared::new(Inner {
             trusted_proxies: config.proxy.networks(),
             limits: Limits::new(&config.rate_limits, &config.http),
             logins: gate::Logins::new(config),
@@ -96,7 +98,7 @@ impl Guard {
                 continue;
             }
             let work = move || if prunes { guard.0.familiar.prune(Timestamp::now()) } else { guard.0.familiar.flush() };
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(work).await {
+            if let Ok(Err(error)) = spawn_blocking(work).await {
                 tracing::warn!(%error, "failed to store the known networks of tokens");
             }
         }

@@ -6,6 +6,7 @@
 mod chips;
 mod notices;
 
+use consensus_core::internal::Shared;
 use consensus_core::registry::{IdentifierRecord, IdentifierState};
 use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records, StoreError};
@@ -22,6 +23,7 @@ use node_registry::interface::Registry;
 use node_storage::{Table, tables};
 use node_supply::plugins::Plugins;
 use node_supply::pools::PoolService;
+use node_telemetry::internal::spawn_task;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -110,7 +112,7 @@ struct Cache {
 /// The disputes that this node raised or was sent. Cheap to clone.
 #[derive(Clone)]
 pub struct Disputes {
-    parts: Arc<DisputeParts>,
+    parts: Shared<DisputeParts>,
     table: Arc<RwLock<Cache>>,
     latest: watch::Sender<u64>,
     writing: Arc<Mutex<()>>,
@@ -131,7 +133,7 @@ impl Disputes {
             table.open.insert((event.dispute.key, event.dispute.kind), event);
         }
         let latest = watch::Sender::new(table.events.keys().next_back().copied().unwrap_or_default());
-        Ok(Self { parts: Arc::new(parts), table: Arc::new(RwLock::new(table)), latest, writing: Arc::default() })
+        Ok(Self { parts: Shared::new(parts), table: Arc::new(RwLock::new(table)), latest, writing: Arc::default() })
     }
 
     /// Checks this region's chips and keeps the peers informed, until `stop` is cancelled.
@@ -180,7 +182,7 @@ impl Disputes {
     /// Stores and publishes an event unless it changes nothing, even if the caller stops waiting.
     async fn record(&self, raised: bool, owner: MemberId, dispute: NewDispute) -> Result<bool, ApiError> {
         let this = self.clone();
-        let recorded = tokio::spawn(async move {
+        let recorded = spawn_task(async move {
             let (_writing, id) = (this.writing.lock().await, (dispute.key, dispute.kind));
             if this.read().open.contains_key(&id) == raised {
                 return Ok(false);

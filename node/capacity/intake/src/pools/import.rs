@@ -11,6 +11,7 @@ use node_api::pool_definitions::{ImportResult, PoolDefinition, PoolSource};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_http::caller::Caller;
 use node_import::{Import, ImportTotals, Options, Pool, Reading};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -160,7 +161,7 @@ impl Intake {
 
     async fn read_file(&self, file: Bytes, options: Options) -> Result<Reading, ApiError> {
         let (reading, dictionary) = (Arc::clone(&self.reading).lock_owned().await, self.parts.dictionary.current());
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             let _reading = reading;
             node_import::read_with(&file, &options, &dictionary)
         });

@@ -24,6 +24,7 @@ use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
 use node_api::problem::ApiError;
 use node_supply::plugins::{MANUAL, ManualBackend, NO_GATEWAY, Plugins, RunnerProgram};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, broadcast};
@@ -74,7 +75,7 @@ impl Manual {
         call: impl FnOnce(&RunnerGateway) -> Result<T, AdapterError> + Send + 'static,
     ) -> Result<T, AdapterError> {
         let gateway = Arc::clone(self.gateway()?);
-        let done = tokio::task::spawn_blocking(move || call(&gateway)).await;
+        let done = spawn_blocking(move || call(&gateway)).await;
         done.map_err(|error| AdapterError::passing(ReasonCode::Internal, error.to_string()))?
     }
 

@@ -6,6 +6,7 @@ use adapter_host::conformance;
 use adapter_host::conformance::{CaseResult, Options, programs};
 use cpi::resource::PoolSpec;
 use node_api::adapters::{AdapterTestView, CaseView};
+use node_telemetry::internal::spawn_task;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -66,7 +67,7 @@ impl AdapterTests {
             patience: STATE_CHANGE_TIMEOUT,
         };
         let (tests, mut done) = (self.clone(), view.clone());
-        tokio::spawn(async move {
+        spawn_task(async move {
             let ran = tokio::time::timeout(SUITE_MAX, conformance::run(adapter.as_ref(), &options)).await;
             let results = ran.unwrap_or_else(|_| {
                 let failure = Some(format!("the suite did not finish within {} s", SUITE_MAX.as_secs()));

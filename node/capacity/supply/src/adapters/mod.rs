@@ -18,6 +18,7 @@ use node_api::problem::{ApiError, Code, FieldError};
 use node_config::PluginSection;
 use node_http::ports::AdapterPort;
 use node_tasks::negotiation::{HandleError, NegotiationHandle};
+use node_telemetry::internal::spawn_task;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -156,7 +157,7 @@ fn repository(image: &str) -> &str {
 pub(crate) async fn to_its_end<T: Send + 'static>(
     change: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Result<T, ApiError> {
-    match tokio::spawn(change).await {
+    match spawn_task(change).await {
         Ok(changed) => changed,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),

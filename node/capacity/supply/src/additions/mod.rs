@@ -18,6 +18,7 @@ use cpi::resource::PoolSpec;
 use node_api::additions::{AddAdapter, AdditionState, AdditionStep, AdditionView, DiscoveredClass, PlatformKind};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_tasks::negotiation::NegotiationHandle;
+use node_telemetry::internal::{spawn_blocking, spawn_task};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -122,7 +123,7 @@ impl Additions {
         let progress = Progress { view: Arc::new(Mutex::new(view.clone())), cancel: CancellationToken::new() };
         *latest = Some(progress.clone());
         let (this, request) = (Arc::clone(self), AddAdapter { config, ..request });
-        tokio::spawn(async move {
+        spawn_task(async move {
             let result = this.run(&request, secret, &progress).await;
             progress.update(|view| match result {
                 Ok(state) => view.state = state,
@@ -190,7 +191,7 @@ impl Additions {
         progress: &Progress,
     ) -> Result<Tested, String> {
         let (config, kind) = (self.plugins.current_config(), request.kind);
-        let program = tokio::task::spawn_blocking(move || installed_program(&config, kind)).await;
+        let program = spawn_blocking(move || installed_program(&config, kind)).await;
         let before = self.plugins.registration(name);
         let mut plugin = plan::plugin(name, request, program.map_err(|error| error.to_string())??, before.as_ref());
         let discovery = Registration { plugin: plan::for_discovery(&plugin), pools: Vec::new() };

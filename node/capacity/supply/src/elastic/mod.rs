@@ -20,6 +20,7 @@ use crate::operations::service::OperationService;
 use crate::plugins::Plugins;
 use crate::workers::{Hardware, Vacancies, Workers};
 use adapter_contract::sync::lock;
+use consensus_core::internal::Shared;
 use consensus_store::{Records, StoreError};
 use cpi::ids::ContentDigest;
 use node_api::alerts::NewAlert;
@@ -46,7 +47,7 @@ pub struct ElasticParts {
 
 /// This region's elastic pools.
 pub struct Elastic {
-    parts: ElasticParts,
+    parts: Shared<ElasticParts>,
     /// The stored rows. A round and a change each hold the lock throughout.
     pools: tokio::sync::Mutex<BTreeMap<String, Pool>>,
     views: Mutex<BTreeMap<String, ElasticPool>>,
@@ -89,7 +90,7 @@ impl Elastic {
         let views = pools.iter().map(|(name, pool)| (name.clone(), view::of(name, pool, &Default::default())));
         let views = Mutex::new(views.collect());
         let elastic = Arc::new(Self {
-            parts,
+            parts: Shared::new(parts),
             pools: tokio::sync::Mutex::new(pools),
             views,
             counters: Default::default(),

@@ -11,6 +11,7 @@ use adapter_contract::resources::{
     PowerAction, ProvisionRequest, ReserveRequest, Resource, ResourceState, ResourceTag,
 };
 use adapter_contract::vault::Vault;
+use consensus_core::internal::Shared;
 use consensus_core::operation::{
     Action, Input, Observation, OperationConfig, OperationRecord, Operations, QuestionId, Verb,
 };
@@ -21,6 +22,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
 use node_runs::backends::Backends;
 use node_telemetry::background;
+use node_telemetry::internal::spawn_task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -73,10 +75,10 @@ enum DriverMessage {
 /// Sends requests to the operations driver. Cheap to clone.
 #[derive(Clone)]
 pub struct OperationHandle {
-    queue: mpsc::Sender<DriverMessage>,
-    events: broadcast::Sender<Arc<OperationRecord>>,
+    queue: Shared<mpsc::Sender<DriverMessage>>,
+    events: Shared<broadcast::Sender<Arc<OperationRecord>>>,
     rows: OperationRows,
-    callbacks: Arc<Callbacks>,
+    callbacks: Shared<Arc<Callbacks>>,
     /// All operations, ordered by start time.
     index: Arc<Mutex<BTreeSet<(Timestamp, TaskId)>>>,
 }
@@ -181,10 +183,10 @@ pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::Joi
     let webhooks = Webhooks::start(rows.clone(), vault, &all, stop.clone())?;
     let index = Arc::new(Mutex::new(index));
     let handle = OperationHandle {
-        queue: queue.clone(),
-        events: events.clone(),
+        queue: Shared::new(queue.clone()),
+        events: Shared::new(events.clone()),
         rows: rows.clone(),
-        callbacks: Arc::clone(&callbacks),
+        callbacks: Shared::new(Arc::clone(&callbacks)),
         index: Arc::clone(&index),
     };
     let mut driver = Driver {
@@ -341,7 +343,7 @@ impl Driver {
     fn ask(&mut self, record: OperationRecord, request_id: QuestionId, call: bool) {
         self.asked.insert(request_id, record.resource);
         let (backends, queue) = (self.backends.clone(), self.queue.clone());
-        tokio::spawn(async move {
+        spawn_task(async move {
             let tag = ResourceTag(record.resource);
             let refusal = |error: AdapterError| (error.retryable, error.reason);
             let adapter = backends.get(&record.adapter).ok_or_else(|| {

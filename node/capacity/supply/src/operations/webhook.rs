@@ -8,6 +8,7 @@ use adapter_contract::vault::Vault;
 use consensus_core::operation::OperationRecord;
 use cpi::ids::TaskId;
 use node_api::operations::OperationView;
+use node_telemetry::internal::spawn_task;
 use node_webhook::{Backoff, GIVE_UP, Notify, Sender};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -68,7 +69,7 @@ impl Webhooks {
         let in_flight = lock(&self.shared.newest).insert(record.id, record.clone()).is_some();
         if !in_flight {
             let (shared, id) = (Arc::clone(&self.shared), record.id);
-            tokio::spawn(async move { shared.deliver(id, &notify).await });
+            spawn_task(async move { shared.deliver(id, &notify).await });
         }
     }
 }

@@ -16,6 +16,7 @@ use adapter_host::{
     PluginHost, Versions,
 };
 use adapter_runner::{GatewayError, RunnerGateway};
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::OwnPool;
 use consensus_store::{Records, StoreError};
 use cpi::dictionary::Dictionary;
@@ -56,29 +57,29 @@ pub enum PluginsError {
 
 /// This node's plugin host, with the state of its plugins and their pools.
 pub struct Plugins {
-    pub(super) host: Arc<PluginHost>,
-    pub(super) workers: Arc<Workers>,
+    pub(super) host: Shared<Arc<PluginHost>>,
+    pub(super) workers: Shared<Arc<Workers>>,
     pub(super) vault: Arc<Vault>,
     pub(super) backends: Backends,
     pub(super) rows: PluginRows,
     /// The configuration, extended with the plugins registered at runtime.
-    pub(super) config: Mutex<NodeConfig>,
+    pub(super) config: Shared<Mutex<NodeConfig>>,
     /// Names of the plugins in the configuration file.
     pub(super) configured: BTreeSet<String>,
     /// The pools defined at run time. `config` includes them.
-    pub(super) stored: Mutex<Arc<StoredPools>>,
+    pub(super) stored: Shared<Mutex<Arc<StoredPools>>>,
     /// The pools whose servers with chips take only tasks with chips: by the configuration, and by `pool change`.
     pub(super) require_chips: Mutex<(BTreeSet<String>, BTreeSet<String>)>,
-    pub(super) market: super::market::Market,
-    pub(super) builtin: tokio::sync::Mutex<Builtin>,
+    pub(super) market: Shared<super::market::Market>,
+    pub(super) builtin: Shared<tokio::sync::Mutex<Builtin>>,
     pub(super) manual: OnceLock<Arc<dyn ManualBackend>>,
-    pub(super) gateway: Option<(Arc<RunnerGateway>, Arc<RunnerProgram>)>,
-    pub(super) added_gateway: Mutex<Option<super::OpenGateway>>,
+    pub(super) gateway: Shared<Option<(Arc<RunnerGateway>, Arc<RunnerProgram>)>>,
+    pub(super) added_gateway: Shared<Mutex<Option<super::OpenGateway>>>,
     pub(super) dictionary: Arc<dyn Fn() -> Arc<Dictionary> + Send + Sync>,
-    pub(super) seen: Mutex<InventoryState>,
-    pub(super) others: Mutex<Others>,
+    pub(super) seen: Shared<Mutex<InventoryState>>,
+    pub(super) others: Shared<Mutex<Others>>,
     /// In-memory copy of the persisted swap records.
-    pub(super) swapped: tokio::sync::Mutex<BTreeMap<String, Versions>>,
+    pub(super) swapped: Shared<tokio::sync::Mutex<BTreeMap<String, Versions>>>,
     /// Serializes updates of the negotiator's pools, so that an older one cannot arrive last.
     pub(super) sending: tokio::sync::Mutex<()>,
     /// Serializes registrations and removals.
@@ -191,24 +192,24 @@ impl Plugins {
             ..InventoryState::default()
         };
         Ok(Arc::new(Self {
-            host,
-            workers,
+            host: Shared::new(host),
+            workers: Shared::new(workers),
             vault,
             backends,
             rows,
-            config: Mutex::new(config),
+            config: Shared::new(Mutex::new(config)),
             configured,
-            stored: Mutex::default(),
-            builtin: tokio::sync::Mutex::default(),
+            stored: Shared::default(),
+            builtin: Shared::default(),
             manual: OnceLock::new(),
-            gateway,
-            added_gateway: Mutex::new(added_gateway),
+            gateway: Shared::new(gateway),
+            added_gateway: Shared::new(Mutex::new(added_gateway)),
             dictionary,
-            seen: Mutex::new(seen),
-            others: Mutex::default(),
-            swapped: tokio::sync::Mutex::new(swapped),
+            seen: Shared::new(Mutex::new(seen)),
+            others: Shared::default(),
+            swapped: Shared::new(tokio::sync::Mutex::new(swapped)),
             require_chips: Mutex::default(),
-            market,
+            market: Shared::new(market),
             sending: tokio::sync::Mutex::default(),
             registering: tokio::sync::Mutex::default(),
             registered: Notify::new(),

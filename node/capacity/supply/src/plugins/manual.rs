@@ -65,13 +65,13 @@ impl Plugins {
 
     /// The runner gateway and the program that it serves, if it is on.
     pub fn gateway(&self) -> Option<(Arc<RunnerGateway>, Arc<RunnerProgram>)> {
-        self.gateway.clone()
+        Option::clone(&self.gateway)
     }
 
     /// A note on the lead time of `pool`, if it is a manual one.
     pub fn lead_time_note(&self, pool: &str) -> Option<String> {
         let ready_in_ms = *lock(&self.seen).restrictions.ready_in_ms.get(pool)?;
-        Some(match self.gateway {
+        Some(match *self.gateway {
             Some(_) => format!("ready in {}, after a work order", duration_in_words(ready_in_ms)),
             None => NO_GATEWAY.to_owned(),
         })

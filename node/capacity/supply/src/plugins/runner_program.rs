@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use futures::{Stream, TryStreamExt as _};
+use node_telemetry::internal::spawn_blocking;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io;
@@ -46,7 +47,7 @@ impl RunnerProgram {
                 chunk.truncate(length);
                 io::Result::Ok((length > 0).then(|| (Bytes::from(chunk), (file, offset + length as u64))))
             };
-            tokio::task::spawn_blocking(read).await.map_err(io::Error::other)?
+            spawn_blocking(read).await.map_err(io::Error::other)?
         }))
     }
 }

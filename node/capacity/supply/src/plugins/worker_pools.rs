@@ -51,7 +51,7 @@ impl Plugins {
     /// Lists the backend if `config` has a pool for it.
     pub(super) fn list_workers(&self, config: &NodeConfig) {
         if worker_pools(config).next().is_some() && self.backends.get(WORKERS_BACKEND).is_none() {
-            self.backends.insert(WORKERS_BACKEND, self.workers.clone());
+            self.backends.insert(WORKERS_BACKEND, self.workers().clone());
         }
     }
 

@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use node_api::additions::{AddAdapter, AdditionView};
 use node_api::problem::{ApiError, Code};
 use node_http::extract::{Json, Path, Service};
+use node_telemetry::internal::spawn_blocking;
 use std::sync::Arc;
 
 type Supply = Result<Service<Arc<Additions>>, ApiError>;
@@ -21,7 +22,7 @@ pub async fn begin_addition(
 ) -> Result<(StatusCode, Json<AdditionView>), ApiError> {
     let additions = additions?.0;
     // The vault syncs to disk.
-    let begun = tokio::task::spawn_blocking(move || additions.begin(&name, request)).await;
+    let begun = spawn_blocking(move || additions.begin(&name, request)).await;
     let view = begun.map_err(|_| ApiError::new(Code::Unavailable, "the node is shutting down"))??;
     Ok((StatusCode::ACCEPTED, Json(view)))
 }

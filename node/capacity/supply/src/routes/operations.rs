@@ -21,6 +21,7 @@ use node_http::state::AppState;
 use node_registry::routes::identifiers::Nothing;
 use node_tasks::negotiation::NegotiationHandle;
 use node_tasks::service::TaskError;
+use node_telemetry::internal::spawn_blocking;
 use serde::Deserialize;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -102,7 +103,7 @@ pub async fn list(
         return Ok(Json(state.services().operations()?.list(&page).await?));
     }
     let Service(service) = service?;
-    let page = tokio::task::spawn_blocking(move || service.page(&page, |project| caller.may(Machines, project))).await;
+    let page = spawn_blocking(move || service.page(&page, |project| caller.may(Machines, project))).await;
     Ok(Json(page.map_err(|_| ApiError::new(Code::Internal, "failed to search the operations"))??))
 }
 

@@ -10,6 +10,7 @@ use node_api::hosts::{HostPart, HostState};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::workers::{NetworkedWorker, WorkerNetwork, WorkerState, WorkerView};
 use node_tasks::negotiation::ProviderRun;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -130,7 +131,7 @@ impl Workers {
         let _ = self.host.remove_worker(name, &runs).await;
         tracing::info!(worker = name, "worker removed");
         let Some(authority) = self.host.authority() else { return Ok(()) };
-        let revoked = tokio::task::spawn_blocking(move || authority.revoke(&plugin)).await.map_err(unstored)?;
+        let revoked = spawn_blocking(move || authority.revoke(&plugin)).await.map_err(unstored)?;
         revoked.map(drop).map_err(unstored)
     }
 }

@@ -18,6 +18,7 @@ use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
 use futures::future::join_all;
 use node_api::workers::WORKERS_BACKEND;
+use node_telemetry::internal::spawn_task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -270,7 +271,7 @@ impl Adapter for Workers {
         let workers = self.workers_of(key).await?;
         if workers.iter().all(|worker| worker.adapter.connection().is_some()) {
             let (lapses, lapse) = (Arc::clone(&self.lapses), Instant::now() + Duration::from_millis(ttl_ms));
-            tokio::spawn(async move {
+            spawn_task(async move {
                 let renewals: Vec<_> = workers.iter().map(|worker| worker.adapter.renew(key, ttl_ms)).collect();
                 if let Some(error) = join_all(renewals).await.into_iter().find_map(Result::err) {
                     tracing::debug!(task_id = %key.task, %error, "failed to renew the lease of a run on a worker");
@@ -297,7 +298,7 @@ impl Adapter for Workers {
                 Some(worker) if worker.adapter.connection().is_none() => {}
                 Some(worker) => {
                     let lapses = Arc::clone(&self.lapses);
-                    tokio::spawn(async move {
+                    spawn_task(async move {
                         for key in worker.adapter.renew_on_worker(&keys, until).await {
                             lock(&lapses).entry(key).and_modify(|lapse| *lapse = until.into_std());
                         }

@@ -9,6 +9,7 @@ use cpi::ids::ContentDigest;
 use cpi::task::job::JobFeatures;
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::workers::{InviteWorker, WorkerInvitation};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -88,7 +89,7 @@ impl Workers {
             authority.revoke(&plugin)?;
             authority.certify_worker(&plugin, &public_key)
         };
-        let certified = tokio::task::spawn_blocking(certify).await.map_err(|error| error.to_string())?;
+        let certified = spawn_blocking(certify).await.map_err(|error| error.to_string())?;
         let cert_pem = certified.map_err(|error| error.to_string())?;
         let record = Record {
             name: name.clone(),

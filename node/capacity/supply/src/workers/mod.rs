@@ -29,6 +29,7 @@ use adapter_contract::contract::{AdapterError, RunEvent, RunKey};
 use adapter_contract::sync::lock;
 use adapter_host::enrolment::worker_plugin;
 use adapter_host::{PluginAdapter, PluginHost};
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::{Attempt, LeaseRecord, Negotiator};
 use cpi::reason::ReasonCode;
 use cpi::task::job::JobFeatures;
@@ -49,22 +50,22 @@ const EVENTS_KEPT: usize = 4096;
 
 /// This node's workers.
 pub(crate) struct Workers {
-    host: Arc<PluginHost>,
+    host: Shared<Arc<PluginHost>>,
     rows: PluginRows,
     /// The plugin listener as configured, if it is on.
     address: Option<String>,
     negotiation: OnceLock<NegotiationHandle>,
-    workers: Mutex<BTreeMap<String, Worker>>,
+    workers: Shared<Mutex<BTreeMap<String, Worker>>>,
     /// The workers of each known run, by rank. The leases are the durable source.
     runs: Mutex<BTreeMap<RunKey, Vec<String>>>,
-    gangs: Mutex<BTreeMap<RunKey, gang::Gang>>,
+    gangs: Shared<Mutex<BTreeMap<RunKey, gang::Gang>>>,
     /// When each run freezes, by the last renewal that reached its worker.
     lapses: Arc<Mutex<BTreeMap<RunKey, Instant>>>,
     /// The runs that were cancelled while their worker was offline.
     abandoned: Mutex<BTreeSet<RunKey>>,
     pub(crate) hosts: Arc<HostTable>,
-    invitations: Mutex<enrolment::Invitations>,
-    elastic: Mutex<vacancies::ElasticPools>,
+    invitations: Shared<Mutex<enrolment::Invitations>>,
+    elastic: Shared<Mutex<vacancies::ElasticPools>>,
     /// Serializes changes of the records.
     writing: tokio::sync::Mutex<()>,
     /// The events of whole runs, and those that the workers report, which may concern one rank.
@@ -114,18 +115,18 @@ impl Workers {
     ) -> Result<Arc<Self>, PluginRowsError> {
         let records: Vec<Record> = WORKERS.rows(rows.records()).values().collect::<Result<_, _>>()?;
         let workers = Self {
-            host,
+            host: Shared::new(host),
             rows,
             address,
             negotiation: OnceLock::new(),
-            workers: Mutex::default(),
+            workers: Shared::default(),
             runs: Mutex::default(),
-            gangs: Mutex::default(),
+            gangs: Shared::default(),
             lapses: Arc::default(),
             abandoned: Mutex::default(),
             hosts: Arc::new(hosts),
-            invitations: Mutex::default(),
-            elastic: Mutex::default(),
+            invitations: Shared::default(),
+            elastic: Shared::default(),
             writing: tokio::sync::Mutex::default(),
             events: broadcast::channel(EVENTS_KEPT).0,
             worker_events: broadcast::channel(EVENTS_KEPT).0,

@@ -12,6 +12,7 @@ use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, 
 use crate::room::Promise;
 use adapter_files::chunks::ChunkList;
 use cpi::ids::{ContentDigest, MemberId};
+use node_telemetry::internal::spawn_blocking;
 use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -96,7 +97,7 @@ impl ArtifactFetcher {
         }
         let store = self.store.clone();
         let promise = move || store.promise(size_bytes, store.partial_bytes(&member.to_string(), &digest));
-        let promise = tokio::task::spawn_blocking(promise).await.unwrap_or_else(|error| Err(broken_task(error)));
+        let promise = spawn_blocking(promise).await.unwrap_or_else(|error| Err(broken_task(error)));
         let promise = Arc::new(promise.map_err(|error| ListFailure::Refused(error.into()))?);
         let streams_max = usize::from(in_time(stream.read_u8()).await.map_err(ListFailure::Broken)?.max(1));
         let (label, bytes) = read_list(&mut stream, size_bytes).await.map_err(ListFailure::Broken)?;
@@ -126,7 +127,7 @@ impl ArtifactFetcher {
             let foreign = || label.map(|label| store.scope(&format!("{member}:{label}")));
             project.map(|name| store.scope(&name)).or_else(|| store.scope_of_task(task)).or_else(foreign)
         };
-        let scope: Option<Scope> = tokio::task::spawn_blocking(scope).await.map_err(broken_task)?;
+        let scope: Option<Scope> = spawn_blocking(scope).await.map_err(broken_task)?;
         let mut assemblies = 0;
         loop {
             assemblies += 1;
@@ -139,7 +140,7 @@ impl ArtifactFetcher {
                 let opened = Assembly::open(&store, digest, list, receiver);
                 if is_input { opened.map(Assembly::with_plain_copy) } else { opened }
             };
-            let assembly = tokio::task::spawn_blocking(open).await.map_err(broken_task)??;
+            let assembly = spawn_blocking(open).await.map_err(broken_task)??;
             match self.assemble((origin, member), wanted, &listed, assembly, progress).await {
                 Err(FetchError::Store(PutError::Source(_))) if assemblies < ASSEMBLIES_MAX => {}
                 Err(FetchError::Store(PutError::Mismatch { .. })) => {
@@ -206,7 +207,7 @@ impl ArtifactFetcher {
         let (arrivals, arrivals_in) = mpsc::unbounded_channel();
         let (written, written_in) = watch::channel(0);
         let (promise, counted) = (Arc::clone(&listed.promise), progress.clone());
-        let writer = tokio::task::spawn_blocking(move || write(assembly, arrivals_in, &written, &promise, &counted));
+        let writer = spawn_blocking(move || write(assembly, arrivals_in, &written, &promise, &counted));
         let assembly = tokio::select! {
             written = writer => written.map_err(broken_task)??,
             error = refusal => return Err(error),
@@ -230,7 +231,7 @@ impl ArtifactFetcher {
             }
             Ok::<_, PutError>(())
         };
-        tokio::task::spawn_blocking(finish).await.map_err(broken_task)??;
+        spawn_blocking(finish).await.map_err(broken_task)??;
         let (size_bytes, received_bytes, took_ms) =
             (listed.size_bytes, transfer.bytes, transfer.took.as_millis() as u64);
         tracing::info!(%member, %digest, size_bytes, resumed_bytes = start.1, received_bytes, helped_bytes, took_ms, "artifact fetched");

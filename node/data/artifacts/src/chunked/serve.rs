@@ -6,6 +6,7 @@ use crate::serve::ArtifactServer;
 use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNKED_BYTES_MIN, ChunkList};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_storage::encrypted::content::Source;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -77,7 +78,7 @@ impl ArtifactServer {
         let (Chunked::List { task, digest } | Chunked::Ranges { task, digest }) = request;
         let (store, is_allowed) = (self.store.clone(), self.allows(from, task, digest).await?);
         let open = move || if is_allowed && store.has(&digest) { store.source(&digest) } else { Ok(None) };
-        let Some(source) = tokio::task::spawn_blocking(open).await?? else {
+        let Some(source) = spawn_blocking(open).await?? else {
             if !is_allowed {
                 tracing::warn!(member = %from, task_id = %task, %digest, "denied unauthorized artifact request");
             }
@@ -106,7 +107,7 @@ impl ArtifactServer {
             return stream.write_u8(LIST_ABSENT).await;
         }
         let store = self.store.clone();
-        let mut listing = tokio::task::spawn_blocking(move || {
+        let mut listing = spawn_blocking(move || {
             // What it sends back may reuse these chunks.
             store.add_holder(from, &digest);
             store.list_of(&digest).map(|list| (list, store.scope_of_task(task)))
@@ -150,7 +151,7 @@ impl ArtifactServer {
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, "the range is not a chunk of the artifact"));
             }
             let source = Arc::clone(&source);
-            let pieces = tokio::task::spawn_blocking(move || read_range(&source, offset, length)).await?;
+            let pieces = spawn_blocking(move || read_range(&source, offset, length)).await?;
             for piece in pieces.inspect_err(|error| self.store.note_failure(&digest, error))? {
                 limits.send.write(stream, &piece).await?;
                 // Votes and lease renewals share this thread.

@@ -8,6 +8,7 @@ use crate::progress::FileProgress;
 use crate::protocol::{Answer, Chunked};
 use adapter_files::chunks::Chunk;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -152,7 +153,7 @@ impl Streams {
                 }
                 is_right.then_some(bytes)
             };
-            let Some(bytes) = tokio::task::spawn_blocking(verify).await.map_err(io::Error::other)? else {
+            let Some(bytes) = spawn_blocking(verify).await.map_err(io::Error::other)? else {
                 self.progress.retract(chunk.size_bytes);
                 return Err(Interruption::Refused(FetchError::Corrupt { member, digest }));
             };

@@ -15,6 +15,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use node_api::artifacts::{ChunkRange, UploadView};
 use node_api::problem::{ApiError, Code};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -97,7 +98,7 @@ fn owner_of(project: &str) -> String {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?
+    spawn_blocking(work).await.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?
 }
 
 fn restart(why: &str) -> ApiError {

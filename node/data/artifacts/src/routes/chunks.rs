@@ -12,6 +12,7 @@ use node_api::problem::{ApiError, Code};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
+use node_telemetry::internal::spawn_blocking;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -51,7 +52,7 @@ pub async fn list(
     let digest = digest_of(&digest)?;
     let absent = || ApiError::not_found(format!("artifact {digest}"));
     readable_size(&state, &caller, &digest).await?.ok_or_else(absent)?;
-    let list = tokio::task::spawn_blocking(move || artifacts.store.read_list(&digest, None)).await;
+    let list = spawn_blocking(move || artifacts.store.read_list(&digest, None)).await;
     let list = list.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
     Ok(list.unwrap_or_default().as_bytes().to_vec())
 }

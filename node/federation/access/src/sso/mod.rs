@@ -26,6 +26,7 @@ pub(crate) use device::Polled;
 use crate::Access;
 use crate::sessions::Started;
 use accounts::Profile;
+use consensus_core::internal::Shared;
 use node_api::problem::{ApiError, Code};
 use node_config::OidcSection;
 use pending::{Cipher, Recent};
@@ -34,7 +35,6 @@ use reqwest::Url;
 use serde_json::Value;
 use slots::Slots;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 /// A file that the `[oidc]` section names cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +47,7 @@ pub struct SsoError {
 
 /// Single sign-on through one provider. Cheap to clone.
 #[derive(Clone)]
-pub struct Sso(Arc<Inner>);
+pub struct Sso(Shared<Inner>);
 
 struct Inner {
     config: OidcSection,
@@ -67,7 +67,7 @@ impl Sso {
         if config.issuer.is_empty() {
             return Ok(None);
         }
-        Ok(Some(Self(Arc::new(Inner {
+        Ok(Some(Self(Shared::new(Inner {
             config: config.clone(),
             public_url: Url::parse(&config.public_url).ok(),
             access: access.clone(),

@@ -10,6 +10,7 @@ use consensus_raft::RegistryHandle;
 use cpi::ids::MemberId;
 use node_mesh::{Codec, Endpoint, MeshHandle};
 use node_registry::transport::RegistryTopic;
+use node_telemetry::internal::spawn_blocking;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -92,7 +93,7 @@ impl EpochAnnouncements {
         membership.federation.epoch = last.epoch;
         membership.roster = reader.roster().iter().filter_map(RosterSeed::of).collect();
         let data_dir = self.data_dir.clone();
-        let made = tokio::task::spawn_blocking(move || {
+        let made = spawn_blocking(move || {
             let raft_id = membership.raft_id;
             Draft::begin(&data_dir)?.ready(&membership, raft_id)
         });

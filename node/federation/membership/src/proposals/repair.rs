@@ -7,6 +7,7 @@ use cpi::ids::MemberId;
 use governor::{DefaultKeyedRateLimiter, Quota};
 use node_mesh::{CallError, Codec, Endpoint};
 use node_registry::transport::RegistryTopic;
+use node_telemetry::internal::spawn_blocking;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -63,7 +64,7 @@ impl ProposalDriver {
     /// regardless of local state.
     async fn accept_blocking(&self, from: MemberId, items: Vec<Vec<u8>>) -> Result<u32, VoteRefused> {
         let driver = self.clone();
-        let taken = tokio::task::spawn_blocking(move || {
+        let taken = spawn_blocking(move || {
             let mut new = 0;
             for item in items {
                 match driver.take(None, item) {

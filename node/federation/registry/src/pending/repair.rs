@@ -6,6 +6,7 @@ use consensus_core::registry::pending::{ClaimRefused, PendingLimits, RepairItem,
 use cpi::ids::MemberId;
 use governor::{DefaultKeyedRateLimiter, Quota};
 use node_mesh::{CallError, Codec, Endpoint};
+use node_telemetry::internal::spawn_blocking;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -82,7 +83,7 @@ impl PendingDriver {
     /// Verifies and adds `items` on a blocking thread.
     async fn accept_blocking(&self, from: MemberId, items: Vec<RepairItem>) -> Result<u32, ClaimRefused> {
         let driver = self.clone();
-        let taken = tokio::task::spawn_blocking(move || driver.take_all(from, items)).await;
+        let taken = spawn_blocking(move || driver.take_all(from, items)).await;
         // The task is cancelled only at shutdown.
         taken.unwrap_or(Ok(0))
     }

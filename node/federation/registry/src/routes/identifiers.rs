@@ -14,6 +14,7 @@ use node_http::fresh::{Fresh, etag, expected_revision, reach};
 use node_http::idempotency::{Answer, key_of};
 use node_http::ports::{IdentifierPort, Search, Written};
 use node_http::state::AppState;
+use node_telemetry::internal::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -95,7 +96,7 @@ pub async fn scan<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let failed = |_| ApiError::new(node_api::problem::Code::Internal, "internal error while reading the registry");
-    tokio::task::spawn_blocking(read).await.map_err(failed)?
+    spawn_blocking(read).await.map_err(failed)?
 }
 
 /// Performs a write at most once per `Idempotency-Key`, and adds freshness headers to the response.

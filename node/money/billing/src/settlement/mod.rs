@@ -23,6 +23,7 @@ use node_api::billing::statement::StatementId;
 use node_api::problem::ApiError;
 use node_config::NodeConfig;
 use node_mesh::MeshHandle;
+use node_telemetry::internal::spawn_blocking;
 
 /// The service behind the settlement routes, and the handler of the mesh's billing class. Its queries block.
 #[derive(Clone)]
@@ -61,7 +62,7 @@ impl Settlements {
         query: impl FnOnce(&Self) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
         let this = self.clone();
-        tokio::task::spawn_blocking(move || query(&this)).await.map_err(internal)?
+        spawn_blocking(move || query(&this)).await.map_err(internal)?
     }
 
     fn region(&self, member: MemberId) -> String {

@@ -18,6 +18,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use node_api::access::CSRF_HEADER;
 use node_api::auth::bearer;
+use node_telemetry::internal::spawn_task;
 use std::sync::Arc;
 
 /// The beginning of the names of the portal's cookies, which browsers send to every port of a host.
@@ -115,7 +116,7 @@ async fn respond(gateway: &Gateway, key: Arc<Key>, request: Request) -> Result<R
             return Err(body.call.reject(Rejection::replica_failed("the replica switched protocols unasked")));
         };
         add_upgrade(&mut headers);
-        tokio::spawn(tunnel(client, body, key));
+        spawn_task(tunnel(client, body, key));
         Body::empty()
     } else {
         body.finish_if_empty();

@@ -15,6 +15,7 @@ use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_artifacts::{FetchError, PinOwner};
 use node_runs::custodians::Checkpoint;
+use node_telemetry::internal::spawn_task;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -102,7 +103,7 @@ impl TaskCheckpoints {
     async fn transfer(&self, task: TaskId, from: MemberId, checkpoint: Checkpoint, fence: Option<Fence>) -> CopyStatus {
         let start = || {
             let service = self.clone();
-            let running = tokio::spawn(async move {
+            let running = spawn_task(async move {
                 let status = service.fetch(task, from, checkpoint, fence).await.unwrap_or_else(CopyStatus::Refused);
                 service.transfers.lock().remove(&(task, from));
                 status

@@ -40,6 +40,7 @@ use node_mesh::{Codec, Endpoint};
 use node_registry::transport::RegistryTopic;
 use node_runs::channel::RunLease;
 use node_runs::custodians::{Checkpoint, CheckpointTransfer, SavingRun};
+use node_telemetry::internal::spawn_blocking;
 use protocol::{CustodianSet, Restore, Stage};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -178,5 +179,5 @@ pub(crate) fn internal(error: impl ToString) -> ApiError {
 async fn blocking<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
     operation: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, String> {
-    tokio::task::spawn_blocking(operation).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    spawn_blocking(operation).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }

@@ -11,6 +11,7 @@ use consensus_core::negotiation::{FileRef, Record, TaskRecord, read_document};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::task::job::FolderInput;
+use node_telemetry::internal::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -116,7 +117,7 @@ impl Copies {
             return;
         }
         let (fetcher, slots, failed) = (Arc::clone(&self.fetcher), Arc::clone(&self.slots), self.failed.clone());
-        tokio::spawn(async move {
+        spawn_task(async move {
             let Ok(slot) = slots.acquire().await else { return };
             let fetch = || async {
                 let fetched = fetch_all(&*fetcher, task, from, &files, &folders).await;

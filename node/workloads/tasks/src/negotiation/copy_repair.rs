@@ -13,6 +13,7 @@ use cpi::ids::{MemberId, TaskId};
 use cpi::task::job::FolderInput;
 use futures::StreamExt as _;
 use node_api::time::now_ms;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::sync::Arc;
@@ -63,7 +64,7 @@ impl CopyRepair {
     /// Retries each copy until it is complete, has expired or is missing at all custodians. Returns after `stop`.
     pub async fn run(self, stop: CancellationToken) {
         let (scanner, cancel) = (self.clone(), stop.clone());
-        let scan = tokio::task::spawn_blocking(move || scanner.scan(&cancel)).await;
+        let scan = spawn_blocking(move || scanner.scan(&cancel)).await;
         if let Err(error) = scan.map_err(Failure::from).and_then(|result| Ok(result?)) {
             tracing::warn!(%error, "failed to scan for missing copies of task files");
         }

@@ -9,6 +9,7 @@ use crate::admission::{Admission, Slot};
 use arc_swap::ArcSwap;
 use consensus_core::custody::Durability;
 use consensus_core::extension::Extended;
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::{
     Experience, Input, Negotiator, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission,
 };
@@ -29,12 +30,12 @@ const ENQUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Sends requests to the negotiation driver. Cheap to clone.
 #[derive(Clone)]
 pub struct NegotiationHandle {
-    pub(super) gauges: Arc<ArcSwap<NegotiationGauges>>,
-    pub(super) control: mpsc::Sender<Control>,
-    pub(super) work: mpsc::Sender<Control>,
-    pub(super) read_model: Arc<TaskReadModel>,
-    pub(super) admission: Admission,
-    pub(super) scorer: Option<Arc<Scorer>>,
+    pub(super) gauges: Shared<Arc<ArcSwap<NegotiationGauges>>>,
+    pub(super) control: Shared<mpsc::Sender<Control>>,
+    pub(super) work: Shared<mpsc::Sender<Control>>,
+    pub(super) read_model: Shared<Arc<TaskReadModel>>,
+    pub(super) admission: Shared<Admission>,
+    pub(super) scorer: Option<Shared<Scorer>>,
     pub(super) refusal: Arc<OnceLock<&'static str>>,
     pub(super) funds: Arc<ArcSwap<BTreeMap<String, BTreeMap<String, u64>>>>,
 }
@@ -43,7 +44,7 @@ impl NegotiationHandle {
     /// Returns a handle that consults `scorer` for each submission and plan.
     #[must_use]
     pub fn scored_by(self, scorer: Option<Scorer>) -> Self {
-        Self { scorer: scorer.map(Arc::new), ..self }
+        Self { scorer: scorer.map(Shared::new), ..self }
     }
 
     /// The external scorer, if one is configured.

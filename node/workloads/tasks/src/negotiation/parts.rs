@@ -13,10 +13,10 @@ use super::results::ResultFetcher;
 use super::traces::Traces;
 use super::undecided::Undecided;
 use super::views::NegotiationGauges;
-use crate::admission::Admission;
 use crate::records::{TaskRecords, TaskRecordsError};
 use arc_swap::ArcSwap;
 use consensus_core::envelope::Federation;
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::{Digest, Input, NegotiationConfig, Negotiator, OwnPool, PersistId};
 use cpi::dictionary::Dictionary;
 use cpi::ids::MemberId;
@@ -125,11 +125,11 @@ pub fn start_prepared(
     let (digest, digest_out) = watch::channel(None);
     let gauges = Arc::new(ArcSwap::from_pointee(NegotiationGauges::default()));
     let handle = NegotiationHandle {
-        gauges: Arc::clone(&gauges),
-        control,
-        work,
-        read_model: Arc::clone(&read_model),
-        admission: Admission::default(),
+        gauges: Shared::new(Arc::clone(&gauges)),
+        control: Shared::new(control),
+        work: Shared::new(work),
+        read_model: Shared::new(Arc::clone(&read_model)),
+        admission: Shared::default(),
         scorer: None,
         refusal: Arc::default(),
         funds: Arc::default(),
@@ -211,7 +211,7 @@ pub fn start_prepared(
         taken: 0,
         is_turn_of_asks: false,
     };
-    background::spawn("admission", parts.stop.clone().run_until_cancelled_owned(handle.admission.clone().reclaim()));
+    background::spawn("admission", parts.stop.clone().run_until_cancelled_owned(handle.admission().clone().reclaim()));
     let task = background::spawn_critical("negotiation", driver.run(inputs, parts.stop));
     Ok((handle, digest_out, task))
 }

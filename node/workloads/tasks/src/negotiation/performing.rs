@@ -16,6 +16,7 @@ use consensus_core::time::Monotonic;
 use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
 use node_runs::channel::{RunCommand, RunLease};
+use node_telemetry::internal::spawn_task;
 use node_telemetry::trace::TraceId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,7 +120,7 @@ impl Driver {
         }
         let results = Arc::clone(&self.results);
         let fetched = self.fetched.clone();
-        tokio::spawn(async move {
+        spawn_task(async move {
             let result = results.fetch_results(attempt.task, from, files).await;
             let moved = result.as_ref().ok().map(|moved| (from, moved.bytes, moved.took.as_millis() as u64));
             // Sending fails only if the driver has stopped.

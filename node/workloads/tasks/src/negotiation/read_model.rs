@@ -9,6 +9,7 @@ use super::labels::{Labels, provider_of};
 use crate::deferred::DeferredTasks;
 use crate::records::{Summary, TaskRecords, TaskRecordsError};
 use consensus_core::custody::{CustodyRecord, Durability};
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::{
     Attempt, Decision, EndedRun, EventKind, LeaseRecord, Record, TaskEvent, TaskRecord, TaskState,
 };
@@ -126,11 +127,11 @@ impl Inner {
 
 /// Durable state of the tasks that this node is the origin or a custodian of.
 pub struct TaskReadModel {
-    inner: RwLock<Inner>,
+    inner: Shared<RwLock<Inner>>,
     records: TaskRecords,
-    deferred: DeferredTasks,
+    deferred: Shared<DeferredTasks>,
     failed_copies: FailedCopies,
-    watchers: broadcast::Sender<(u64, Arc<TaskEvent>)>,
+    watchers: Shared<broadcast::Sender<(u64, Arc<TaskEvent>)>>,
 }
 
 impl TaskReadModel {
@@ -138,9 +139,15 @@ impl TaskReadModel {
     pub fn new(records: TaskRecords) -> Self {
         let started = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_micros() as u64);
         let inner = Inner { next_index: started, ..Inner::default() };
-        let deferred = DeferredTasks::new(records.records().clone());
-        let watchers = broadcast::channel(WATCHERS_LAG_MAX).0;
-        Self { inner: RwLock::new(inner), records, deferred, failed_copies: FailedCopies::default(), watchers }
+        let deferred = Shared::new(DeferredTasks::new(records.records().clone()));
+        let watchers = Shared::new(broadcast::channel(WATCHERS_LAG_MAX).0);
+        Self {
+            inner: Shared::new(RwLock::new(inner)),
+            records,
+            deferred,
+            failed_copies: FailedCopies::default(),
+            watchers,
+        }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner> {

@@ -8,6 +8,7 @@ use crate::negotiation::{HandleError, NegotiationHandle};
 use crate::records::TaskRecordsError;
 use crate::records::quotas::Subject;
 use crate::service::TaskError;
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::{Quota, Usage};
 use cpi::ids::MemberId;
 use node_api::problem::{ApiError, Code, FieldError};
@@ -16,6 +17,7 @@ use node_artifacts::ArtifactStore;
 use node_artifacts::projects::ProjectArtifacts;
 use node_http::authenticate::Authority;
 use node_membership::known::KnownMembers;
+use node_telemetry::internal::spawn_task;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +31,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
 /// The region's quotas. Cheap to clone.
 #[derive(Clone)]
-pub struct Quotas(Arc<Inner>);
+pub struct Quotas(Shared<Inner>);
 
 struct Inner {
     /// Locked during a change, so that the disk and the negotiator see changes in the same order.
@@ -58,7 +60,7 @@ impl Quotas {
                 counter.count_once().await;
             }
         }
-        Ok(Self(Arc::new(Inner { all: Mutex::new(all), negotiation, members, authority, store, counter })))
+        Ok(Self(Shared::new(Inner { all: Mutex::new(all), negotiation, members, authority, store, counter })))
     }
 
     /// Keeps the stored bytes counted and deletes the quotas of removed projects, until `stop` is cancelled.
@@ -179,7 +181,7 @@ impl Quotas {
     ) -> Result<(), ApiError> {
         let quotas = self.clone();
         // Spawn, so that a disconnecting caller cannot leave a quota stored but not enforced.
-        let applied = tokio::spawn(async move {
+        let applied = spawn_task(async move {
             let mut all = quotas.0.all.lock().await;
             let quota = change(all.get(&subject).copied().unwrap_or_default());
             quotas.apply(&mut all, subject, quota).await

@@ -6,6 +6,7 @@ use consensus_core::negotiation::EventKind;
 use node_api::access::Owner;
 use node_artifacts::ArtifactStore;
 use node_artifacts::projects::ProjectArtifacts;
+use node_telemetry::internal::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
@@ -40,7 +41,7 @@ impl Counter {
 
     async fn recount(&self) {
         let (read_model, store, uploads) = (Arc::clone(&self.read_model), self.store.clone(), self.uploads.clone());
-        let counted = tokio::task::spawn_blocking(move || {
+        let counted = spawn_blocking(move || {
             store.project_bytes().recount(|| {
                 uploads.count_uploads()?;
                 for id in store.tasks_pinned_before(u64::MAX) {

@@ -16,6 +16,7 @@ use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE};
 use ed25519_dalek::SigningKey;
 use node_mesh::{Endpoint, MeshHandle};
 use node_storage::{Table, tables};
+use node_telemetry::internal::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -86,7 +87,7 @@ impl TaskRecords {
     ) {
         let me = mesh.me();
         mesh.serve(COPIES, (self.clone(), dictionary), move |(records, dictionary), from, request| async move {
-            let page = tokio::task::spawn_blocking(move || records.page(me, from, &request, &dictionary()));
+            let page = spawn_blocking(move || records.page(me, from, &request, &dictionary()));
             page.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
         });
     }

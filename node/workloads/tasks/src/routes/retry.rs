@@ -8,6 +8,7 @@ use node_api::tasks::TaskView;
 use node_api::tasks::checkpoint::RetryRequest;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Service};
+use node_telemetry::internal::spawn_task;
 use node_telemetry::trace::TraceId;
 use std::sync::Arc;
 
@@ -24,5 +25,5 @@ pub async fn retry(
 ) -> Result<Json<TaskView>, ApiError> {
     let retry = service?.0.run_again(caller.user().to_owned(), task_id(&id)?, request);
     // Spawn, so that the new task is linked to the old one even if the caller disconnects.
-    tokio::spawn(TraceId::current().scope(retry)).await.map_err(internal)?.map(Json)
+    spawn_task(TraceId::current().scope(retry)).await.map_err(internal)?.map(Json)
 }

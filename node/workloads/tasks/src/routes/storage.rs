@@ -9,6 +9,7 @@ use node_artifacts::Deletion;
 use node_http::audited;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
+use node_telemetry::internal::spawn_blocking;
 use serde::Deserialize;
 use std::sync::Arc;
 use utoipa::IntoParams;
@@ -83,7 +84,7 @@ pub async fn delete_results(
     audited::note_project(&task.project);
     let mut deletion = Deletion::default();
     (deletion.with_inputs, deletion.is_dry_run) = (query.inputs, query.dry_run);
-    let deleted = tokio::task::spawn_blocking(move || match query.waiting {
+    let deleted = spawn_blocking(move || match query.waiting {
         true => service.abandon_results(&task, id, query.dry_run).map(|()| DeletedResults::default()),
         false => service.delete_results(&task, id, deletion),
     });

@@ -6,6 +6,7 @@ use crate::negotiation::{ResultFetcher, fetch_each};
 use consensus_core::negotiation::FileRef;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use node_telemetry::internal::spawn_task;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -57,7 +58,7 @@ impl Arrivals {
                 let (sender, outcome) = watch::channel(None);
                 let (fetcher, transfers) = (Arc::clone(&self.fetcher), Arc::clone(&self.transfers));
                 let (key, files) = (key.clone(), files.to_vec());
-                tokio::spawn(async move {
+                spawn_task(async move {
                     sender.send_replace(Some(fetch_each(&*fetcher, task, &sources, files).await));
                     tokio::time::sleep(OUTCOME_KEPT).await;
                     transfers.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);

@@ -10,6 +10,7 @@ use cpi::ids::{ContentDigest, TaskId};
 use node_api::access::Rights;
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::places::DatumPlacesView;
+use node_telemetry::internal::spawn_blocking;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -43,7 +44,7 @@ impl TaskService {
         limit: usize,
         viewer: Rights,
     ) -> Result<DatumPlacesView, ApiError> {
-        let page = tokio::task::spawn_blocking(move || self.scan_places(digest, before, limit, &viewer)).await;
+        let page = spawn_blocking(move || self.scan_places(digest, before, limit, &viewer)).await;
         Ok(page.map_err(|_| ApiError::new(Code::Internal, "failed to search the tasks"))??)
     }
 

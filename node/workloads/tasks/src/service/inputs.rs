@@ -8,6 +8,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskSpec;
 use cpi::task::job::{FolderInput, TaskDocument};
 use node_artifacts::{FolderError, PinOwner};
+use node_telemetry::internal::spawn_blocking;
 
 /// One artifact of an input.
 pub(crate) struct InputArtifact<'a> {
@@ -76,7 +77,7 @@ impl TaskService {
         let digests = self.find_inputs(spec)?;
         if !digests.is_empty() {
             let (store, pinned) = (self.parts.store.clone(), digests.clone());
-            let pinned = tokio::task::spawn_blocking(move || store.pin(PinOwner::Task(task), pinned, []));
+            let pinned = spawn_blocking(move || store.pin(PinOwner::Task(task), pinned, []));
             pinned.await.map_err(std::io::Error::other)??;
         }
         self.keep_checkpoint(task, spec).await?;
@@ -91,7 +92,7 @@ impl TaskService {
             return;
         }
         let store = self.parts.store.clone();
-        let unpinned = tokio::task::spawn_blocking(move || store.unpin(PinOwner::Task(task))).await;
+        let unpinned = spawn_blocking(move || store.unpin(PinOwner::Task(task))).await;
         if !matches!(unpinned, Ok(Ok(()))) {
             tracing::warn!(task_id = %task, "failed to unpin the inputs of a refused task");
         }

@@ -8,6 +8,7 @@ use cpi::ids::{MemberId, TaskId};
 use node_api::access::{Owner, Permission};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::{TaskCounts, TaskPage, TaskQuery};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -126,7 +127,7 @@ impl TaskService {
         read: impl FnOnce(&Self) -> Result<T, TaskError> + Send + 'static,
     ) -> Result<T, ApiError> {
         let service = Arc::clone(self);
-        let result = tokio::task::spawn_blocking(move || read(&service)).await;
+        let result = spawn_blocking(move || read(&service)).await;
         Ok(result.map_err(|error| ApiError::new(Code::Internal, format!("failed to read the tasks: {error}")))??)
     }
 

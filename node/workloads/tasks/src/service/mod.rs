@@ -45,6 +45,7 @@ use arrivals::Arrivals;
 use bytes::Bytes;
 use consensus_core::envelope::Federation;
 use consensus_core::extension::tags;
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::{
     DOCUMENT_BYTES_MAX, Need, Pin, Preferences, Scores, Submission, TaskEvent, long_contents, read_document,
 };
@@ -115,14 +116,14 @@ pub struct TaskParts {
 
 /// Operations on this node's tasks. Share it in an `Arc`.
 pub struct TaskService {
-    pub(crate) parts: TaskParts,
-    log_copies: logs::LogCopies,
-    usage: usage::LiveUsage,
+    pub(crate) parts: Shared<TaskParts>,
+    log_copies: Shared<logs::LogCopies>,
+    usage: Shared<usage::LiveUsage>,
     key_locks: Vec<Arc<Mutex<()>>>,
     plan_locks: Vec<Arc<Mutex<()>>>,
     plan_owners: PlanOwners,
     places: Arc<Semaphore>,
-    checkpoints: Option<TaskCheckpoints>,
+    checkpoints: Option<Shared<TaskCheckpoints>>,
     datasets: std::sync::OnceLock<Arc<dyn datasets::DatasetCatalogue>>,
     retry_lock: Mutex<()>,
     resolvers: std::sync::RwLock<Vec<Arc<dyn resolve::Resolver>>>,
@@ -169,9 +170,9 @@ impl TaskService {
         let striped_locks = || (0..STRIPES).map(|_| Arc::default()).collect();
         let places = Arc::new(Semaphore::new(parts.submits_max));
         Self {
-            parts,
-            log_copies: logs::LogCopies::default(),
-            usage: usage::LiveUsage::default(),
+            parts: Shared::new(parts),
+            log_copies: Shared::default(),
+            usage: Shared::default(),
             key_locks: striped_locks(),
             plan_locks: striped_locks(),
             plan_owners: PlanOwners::default(),

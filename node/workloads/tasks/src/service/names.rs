@@ -8,6 +8,7 @@ use cpi::crockford;
 use cpi::ids::TaskId;
 use node_api::access::Owner;
 use node_api::tasks::array::SHORT_ID_CHARS;
+use node_telemetry::internal::spawn_blocking;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,7 +62,7 @@ impl TaskService {
         may_see: impl Fn(&str) -> bool + Send + 'static,
     ) -> Result<TaskId, TaskError> {
         let (read_model, text) = (Arc::clone(self.parts.negotiation.read_model()), text.to_owned());
-        let found = tokio::task::spawn_blocking(move || {
+        let found = spawn_blocking(move || {
             Search { read_model: &read_model, may_see: &|principal| may_see(Owner::parse(principal).project) }
                 .resolve(&text)
         });

@@ -15,6 +15,7 @@ use cpi::task::job::FolderInput;
 use node_api::artifacts::TransferView;
 use node_api::tasks::{LogPiece, LogSizes};
 use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutError, TIMED_BYTES_MIN, Transfer};
+use node_telemetry::internal::spawn_blocking;
 
 /// Before a file of this size is fetched, the earlier ones are pinned, as they could expire during its transfer.
 const LONG_TRANSFER_BYTES: u64 = 64 << 20;
@@ -247,7 +248,7 @@ impl ResultFetcher for ArtifactFetcher {
             let part = |(digest, size_bytes)| FileRef { path: folder.path.clone(), digest, size_bytes };
             Ok(manifest.parts().map(part).collect())
         };
-        tokio::task::spawn_blocking(read).await.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
+        spawn_blocking(read).await.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
     }
 
     async fn confirm_copy(&self, task: TaskId, to: MemberId) -> bool {
@@ -260,7 +261,7 @@ async fn pin_results(store: &ArtifactStore, task: TaskId, digests: Vec<ContentDi
         return Ok(());
     }
     let store = store.clone();
-    let pinned = tokio::task::spawn_blocking(move || {
+    let pinned = spawn_blocking(move || {
         let pinned = store.pin(PinOwner::Task(task), digests.iter().copied(), []);
         pinned.map(|()| digests.iter().all(|digest| store.has(digest)))
     });

@@ -3,6 +3,7 @@
 use super::deferred::driver::stored_document;
 use super::{TaskError, TaskService};
 use crate::checkpoints::{ResumeSource, TaskCheckpoints, internal, view};
+use consensus_core::internal::Shared;
 use consensus_core::negotiation::TaskState;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
@@ -14,12 +15,12 @@ impl TaskService {
     /// Lets new tasks start from the checkpoints of earlier ones.
     #[must_use]
     pub fn with_checkpoints(self, checkpoints: TaskCheckpoints) -> Self {
-        Self { checkpoints: Some(checkpoints), ..self }
+        Self { checkpoints: Some(Shared::new(checkpoints)), ..self }
     }
 
     pub(super) fn checkpoints(&self) -> Result<&TaskCheckpoints, TaskError> {
         let unsupported = || Reason::new(ReasonCode::BackendUnsupported, "this node stores no checkpoints");
-        self.checkpoints.as_ref().ok_or_else(|| TaskError::Refused(unsupported()))
+        self.checkpoints.as_deref().ok_or_else(|| TaskError::Refused(unsupported()))
     }
 
     /// Lists a task's checkpoints. The latest may still be at another custodian.

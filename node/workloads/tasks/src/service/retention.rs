@@ -8,6 +8,7 @@ use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use node_artifacts::{ArtifactStore, PinOwner};
 use node_telemetry::background::Ticks;
+use node_telemetry::internal::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -60,7 +61,7 @@ pub async fn keep_swept(
     let mut ticks = Ticks::new(SWEEP_EVERY, &stop);
     while ticks.next().await {
         let (read_model, store) = (Arc::clone(&read_model), store.clone());
-        match tokio::task::spawn_blocking(move || sweep(&read_model, &store, retention, now_ms())).await {
+        match spawn_blocking(move || sweep(&read_model, &store, retention, now_ms())).await {
             Ok(Ok(swept)) if swept == Swept::default() => {}
             Ok(Ok(Swept { unpinned, removed })) => tracing::info!(unpinned, removed, "cleaned up ended tasks"),
             Ok(Err(error)) => tracing::warn!(%error, "failed to clean up ended tasks"),

@@ -10,6 +10,7 @@ use node_api::storage::{DeletedResults, FULL_STORE_ADVICE, StoredTaskView};
 use node_api::tasks::{ReasonView, TaskView};
 use node_artifacts::projects::ProjectArtifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactStore, Deletion};
+use node_telemetry::internal::spawn_task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -160,7 +161,7 @@ impl TaskService {
         }
         for (member, tasks) in copies {
             let peers = ArtifactFetcher::new(me, self.parts.store.clone(), Arc::new(self.parts.mesh.clone()));
-            tokio::spawn(async move {
+            spawn_task(async move {
                 for task in tasks {
                     if !peers.send_deletion(member, task).await {
                         tracing::info!(%member, task_id = %task, "deletion not confirmed; the member's copies will expire");

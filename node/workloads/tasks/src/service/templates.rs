@@ -5,6 +5,7 @@ use consensus_core::extension::tags;
 use cpi::ids::TaskId;
 use cpi::task::TaskDocument;
 use node_artifacts::ArtifactStore;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl TaskService {
@@ -36,7 +37,7 @@ impl TaskService {
         let (pin, digests) = (pin.unwrap_or_else(ArtifactStore::new_template_pin), self.find_inputs(spec)?);
         if !digests.is_empty() {
             let store = self.parts.store.clone();
-            let pinned = tokio::task::spawn_blocking(move || store.pin_lasting(pin, digests));
+            let pinned = spawn_blocking(move || store.pin_lasting(pin, digests));
             pinned.await.map_err(std::io::Error::other)??;
         }
         Ok(pin)
@@ -46,8 +47,7 @@ impl TaskService {
     pub async fn retain_templates(&self, pins: &BTreeSet<TaskId>) -> Result<(), TaskError> {
         let (store, mut unused) = (self.parts.store.clone(), self.parts.store.template_pins());
         unused.retain(|pin| !pins.contains(pin));
-        let unpinned =
-            tokio::task::spawn_blocking(move || unused.into_iter().try_for_each(|pin| store.unpin_lasting(pin)));
+        let unpinned = spawn_blocking(move || unused.into_iter().try_for_each(|pin| store.unpin_lasting(pin)));
         Ok(unpinned.await.map_err(std::io::Error::other)??)
     }
 

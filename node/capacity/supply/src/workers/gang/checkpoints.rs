@@ -8,6 +8,7 @@ use adapter_contract::sync::lock;
 use adapter_files::checkpoint::gang::combine;
 use cpi::reason::ReasonCode;
 use futures::future::join_all;
+use node_telemetry::internal::spawn_blocking;
 use std::path::Path;
 
 /// The file that keeps the task's `checkpoint.every` across a restart of the node, and the value without it.
@@ -67,7 +68,7 @@ impl Workers {
             let Some(found) = found?.filter(|found| found.sequence == ranks[*rank].sequence) else { return Ok(None) };
             parts.push((*rank, found));
         }
-        let made = tokio::task::spawn_blocking(move || combine(parts, sequence, folder.join("checkpoint.tar"))).await;
+        let made = spawn_blocking(move || combine(parts, sequence, folder.join("checkpoint.tar"))).await;
         let found = made.map_err(|error| AdapterError::passing(ReasonCode::Internal, error.to_string()))??;
         self.with_gang(key, |gang| gang.checkpoints.made(&found));
         Ok(Some(found))

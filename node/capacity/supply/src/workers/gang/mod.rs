@@ -18,6 +18,7 @@ use adapter_contract::sync::lock;
 use adapter_host::WORKER_POOL;
 use cpi::reason::{Reason, ReasonCode};
 use futures::future::join_all;
+use node_telemetry::internal::spawn_task;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -83,7 +84,7 @@ impl Workers {
                 Ok(event) if lock(&self.runs).get(&event.key).is_some_and(|names| names.len() == 1) => {
                     let _ = self.events.send(event);
                 }
-                Ok(event) => drop(tokio::spawn(Arc::clone(&self).follow(event))),
+                Ok(event) => drop(spawn_task(Arc::clone(&self).follow(event))),
                 // The executor polls its runs too.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,

@@ -5,6 +5,7 @@ use adapter_contract::contract::{OutputFound, RunEnd, RunEvent, RunKey, RunState
 use adapter_files::outputs::report::{LEFT_BEHIND_OUTPUT, NoteKind, REPORT_BYTES_MAX, REPORT_OUTPUT, Report};
 use adapter_files::outputs::{is_archive, write_report};
 use cpi::reason::{Reason, ReasonCode};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -84,7 +85,7 @@ impl Workers {
                 None | Some(Some(None)) => {}
             }
             let result = Arc::clone(gang.combined.insert(Arc::new(OnceLock::new())));
-            tokio::task::spawn_blocking(move || {
+            spawn_blocking(move || {
                 let end = combine(end, all, &folder).inspect_err(|error| {
                     tracing::warn!(task_id = %key.task, %error, "failed to combine the outputs of a gang; will retry");
                 });

@@ -11,6 +11,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
 use cpi::task::{TaskDocument, path_warnings};
 use node_api::access::Owner;
+use node_telemetry::internal::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
@@ -93,7 +94,7 @@ impl TaskService {
         self.read_model().announce(events);
         for (id, action) in actions {
             let service = Arc::clone(self);
-            tokio::spawn(async move {
+            spawn_task(async move {
                 match action {
                     Action::Prepare => service.prepare(id).await,
                     Action::Create(position) => service.create(id, position).await,

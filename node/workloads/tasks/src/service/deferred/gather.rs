@@ -9,6 +9,7 @@ use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::{ArtifactStore, PutError};
 use node_storage::encrypted::content::Content;
+use node_telemetry::internal::spawn_blocking;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Read, Write};
@@ -60,7 +61,7 @@ impl TaskService {
         }
         let (store, (sender, mut chunks)) = (&self.parts.store, mpsc::channel(4));
         let (source, runtime) = (store.clone(), Handle::current());
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             if let Err(error) = pack(&copied, &source, &runtime, ChunkWriter(sender.clone())) {
                 let _ = sender.blocking_send(Err(error));
             }

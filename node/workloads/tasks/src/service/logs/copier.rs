@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use node_api::tasks::{LogPiece, LogSizes};
 use node_artifacts::PinOwner;
 use node_runs::logs::CHUNK_BYTES_MAX;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -231,7 +232,7 @@ impl TaskService {
         let (store, task, kept) = (self.parts.store.clone(), copy.key.task, next.digests());
         let replaced = copy.digests().into_iter().filter(|digest| !kept.contains(digest)).collect();
         let pin = move || store.pin(PinOwner::Task(task), kept, []);
-        tokio::task::spawn_blocking(pin).await.map_err(io::Error::other)??;
+        spawn_blocking(pin).await.map_err(io::Error::other)??;
         self.read_model().records().put_log_copy(next.key, Some(&next)).await?;
         *copy = next;
         Ok(self.release_segments(task, replaced).await?)
@@ -240,7 +241,7 @@ impl TaskService {
     async fn release_segments(&self, task: TaskId, digests: Vec<ContentDigest>) -> io::Result<()> {
         let store = self.parts.store.clone();
         let release = move || digests.iter().try_for_each(|digest| store.release(PinOwner::Task(task), digest));
-        tokio::task::spawn_blocking(release).await.map_err(io::Error::other)?
+        spawn_blocking(release).await.map_err(io::Error::other)?
     }
 
     /// Finds the copy of a run that ended without its logs. `run` defaults to the last run of an ended task.

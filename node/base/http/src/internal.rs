@@ -1,0 +1,52 @@
+//! What [`crate::routes!`] expands to. No API: any release may change it.
+
+use crate::state::AppState;
+use axum::extract::Request;
+use axum::handler::Handler;
+use axum::response::Response;
+use axum::routing::MethodRouter;
+use futures::future::BoxFuture;
+use std::sync::Arc;
+use utoipa::openapi::path::{HttpMethod, Operation, Paths};
+use utoipa::openapi::{RefOr, Schema};
+use utoipa_axum::PathItemExt as _;
+use utoipa_axum::router::UtoipaMethodRouter;
+
+type Call = dyn Fn(Request, AppState) -> BoxFuture<'static, Response> + Send + Sync;
+
+/// A handler of any type, so that axum's services around it are compiled once and not for each route.
+#[derive(Clone)]
+pub struct BoxedHandler(Arc<Call>);
+
+impl BoxedHandler {
+    /// Erases the type of `handler`.
+    pub fn new<T: 'static, H: Handler<T, AppState>>(handler: H) -> Self {
+        Self(Arc::new(move |request, state| Box::pin(handler.clone().call(request, state))))
+    }
+
+    /// The route that serves `operation` with this handler, as `utoipa_axum::routes!` would build it.
+    pub fn into_route(
+        self,
+        path: &str,
+        methods: Vec<HttpMethod>,
+        operation: Operation,
+        schemas: Vec<(String, RefOr<Schema>)>,
+    ) -> UtoipaMethodRouter<AppState> {
+        let mut router = MethodRouter::new();
+        for method in &methods {
+            router = router.on(method.to_method_filter(), self.clone());
+        }
+
+        let mut paths = Paths::new();
+        paths.add_path_operation(path, methods, operation);
+        (schemas, paths, router)
+    }
+}
+
+impl Handler<(), AppState> for BoxedHandler {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, state: AppState) -> Self::Future {
+        (self.0)(request, state)
+    }
+}
