@@ -18,10 +18,10 @@ use consensus_core::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::freshness::beacon::{Beacon, Proof};
 use consensus_core::freshness::moment::Moment;
 use consensus_core::registry::command::JoinRequest;
+use consensus_core::registry::internal::{Command, Entry, EntryBody, Statement};
 use consensus_core::registry::kv::MemoryKv;
 use consensus_core::registry::{
-    Admission, Command, Entry, EntryBody, FederationPolicy, Genesis, Proposal, Registration, RegistryReader,
-    RegistryState, Standing, Statement,
+    Admission, FederationPolicy, Genesis, Proposal, Registration, RegistryReader, RegistryState, Standing,
 };
 use consensus_core::time::Timestamp;
 use cpi::identifier::Cpi;
@@ -243,7 +243,9 @@ impl Model {
                 }
                 for index in order {
                     let entry = self.log[index as usize].0.clone();
-                    RegistryState::apply(&mut self.replicas[replica].kv, index + 1, &entry);
+                    let kv = &mut self.replicas[replica].kv;
+                    let mut summary = RegistryState::summary(kv);
+                    RegistryState::apply_entry(kv, &mut summary, index + 1, &entry);
                 }
                 self.replicas[replica].applied = until;
                 self.note("apply", replica, until);

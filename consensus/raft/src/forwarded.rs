@@ -5,8 +5,9 @@ use crate::handle::RegistryHandle;
 use crate::status::RefusalWatch;
 use crate::wire::{PeerRequest, PeerResponse};
 use consensus_core::registry::command::RING_VERSION_MAX;
+use consensus_core::registry::internal::Statement;
 use consensus_core::registry::pending::ClaimRefused;
-use consensus_core::registry::{Response, Settled, Statement};
+use consensus_core::registry::{Response, Settled};
 use cpi::ids::MemberId;
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -42,7 +43,7 @@ impl RegistryHandle {
 
     /// Whether the active ring version supports the command.
     pub(super) fn can_do(&self, statement: &Statement) -> bool {
-        let version = statement.ring_version();
+        let version = statement.command.ring_version();
         version == 1 || self.reader().summary().is_some_and(|summary| version <= summary.ring_version)
     }
 

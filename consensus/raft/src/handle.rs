@@ -15,9 +15,11 @@ use bytes::Bytes;
 use consensus_core::envelope::{Envelope, Federation};
 use consensus_core::freshness::beacon::{Proof, Relayed};
 use consensus_core::freshness::moment::{Moment, Wakes};
+use consensus_core::internal;
 use consensus_core::registry::command::statement_entry;
+use consensus_core::registry::internal::Statement;
 use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{RegionNames, RegistryReader, Statement, command};
+use consensus_core::registry::{RegionNames, RegistryReader, command};
 use consensus_core::time::Timestamp;
 use consensus_store::StateDb;
 use cpi::ids::{ContentDigest, MemberId};
@@ -47,7 +49,7 @@ pub(super) type Metrics = openraft::RaftMetrics<crate::types::Types>;
 /// A handle to the replicated registry. Cheap to clone.
 #[derive(Clone)]
 pub struct RegistryHandle {
-    pub(super) inner: Arc<Inner>,
+    pub(super) inner: internal::Shared<Inner>,
 }
 
 pub(super) struct Inner {

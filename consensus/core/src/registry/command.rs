@@ -1,14 +1,15 @@
 //! Registry commands and the log entries that carry them. Format version 2; released encodings must not change.
 
 use super::genesis::Genesis;
-use super::witness::{PAIRS_FROM, PairChange};
 use crate::codec;
 use crate::codec::CodecError;
-use crate::envelope::{Envelope, Federation, OpenError, StatementKind};
+use crate::envelope::{Federation, OpenError};
 use crate::time::Timestamp;
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::RegionPlace;
 use serde::{Deserialize, Serialize};
+
+pub use super::compat::{Command, Entry, EntryBody, Statement};
 
 /// The newest ring version that this release supports. Behaviour that older releases lack is gated on a higher ring
 /// version, which is raised once every replica supports it.
@@ -35,7 +36,7 @@ pub(crate) const KEYS_BOUND_FROM: u32 = 5;
 /// The first ring version with the rules and commands that [`RING_VERSION_MAX`] lists for version 6.
 pub const GOVERNANCE_FROM: u32 = 6;
 /// Format version of commands and entries.
-const VERSION: u8 = 2;
+pub(super) const VERSION: u8 = 2;
 /// The largest command, in bytes, so that one entry never stops replication.
 pub const COMMAND_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of identifiers in one command.
@@ -58,10 +59,10 @@ pub struct Admission {
     pub addresses: Vec<String>,
     /// Enterprise codes that it may register under.
     pub enterprises: Vec<String>,
-    /// The joiner's signed request ([`StatementKind::JoinRequest`]). Proves that it holds both keys and asked for this
-    /// region.
+    /// The joiner's signed request ([`crate::envelope::StatementKind::JoinRequest`]). Proves that it holds both keys
+    /// and asked for this region.
     pub request: Vec<u8>,
-    /// Envelopes of [`StatementKind::Approval`] over [`Admission::approval_of`] by other members.
+    /// Envelopes of [`crate::envelope::StatementKind::Approval`] over [`Admission::approval_of`] by other members.
     pub approvals: Vec<Vec<u8>>,
 }
 
@@ -73,7 +74,8 @@ impl Admission {
     }
 }
 
-/// The request that a joiner signs with its signing key ([`StatementKind::JoinRequest`]) before it is admitted.
+/// The request that a joiner signs with its signing key ([`crate::envelope::StatementKind::JoinRequest`]) before
+/// it is admitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
     /// The nonce of the invitation being used.
@@ -198,178 +200,6 @@ impl IdentifierChange {
     }
 }
 
-impl TryFrom<Command> for IdentifierChange {
-    type Error = Box<Command>;
-
-    fn try_from(command: Command) -> Result<Self, Box<Command>> {
-        match command {
-            Command::Register { items, release } => Ok(Self::Register { items, release }),
-            Command::Revise { key, expected_revision, text, release } => {
-                Ok(Self::Revise { key, expected_revision, text, release })
-            }
-            Command::Retire { key, expected_revision, successor } => {
-                Ok(Self::Retire { key, expected_revision, successor })
-            }
-            other => Err(Box::new(other)),
-        }
-    }
-}
-
-impl From<IdentifierChange> for Command {
-    fn from(change: IdentifierChange) -> Self {
-        match change {
-            IdentifierChange::Register { items, release } => Self::Register { items, release },
-            IdentifierChange::Revise { key, expected_revision, text, release } => {
-                Self::Revise { key, expected_revision, text, release }
-            }
-            IdentifierChange::Retire { key, expected_revision, successor } => {
-                Self::Retire { key, expected_revision, successor }
-            }
-        }
-    }
-}
-
-/// A command to the registry state machine.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
-    /// Admits a member.
-    Admit(Box<Admission>),
-    /// Changes the issuer's own record.
-    UpdateMember(MemberUpdate),
-    /// Applies a proposal that has enough votes, such as a change of a member's status or of the policy. Any member
-    /// that has the votes may submit it.
-    Decide {
-        /// Envelopes of [`StatementKind::Vote`] on one proposal, 1 to [`super::motion::VOTES_MAX`].
-        votes: Vec<Vec<u8>>,
-    },
-    /// Registers identifiers. Each is accepted or refused independently.
-    Register {
-        /// At most [`REGISTRATIONS_MAX`].
-        items: Vec<Registration>,
-        /// The dictionary release that they were checked against.
-        release: u32,
-    },
-    /// Creates a new revision of an identifier, with the same key and different attributes.
-    Revise {
-        /// The identifier to revise.
-        key: StableKey,
-        /// The revision that is replaced.
-        expected_revision: u64,
-        /// The new text.
-        text: String,
-        /// The dictionary release that it was checked against.
-        release: u32,
-    },
-    /// Retires an identifier.
-    Retire {
-        /// The identifier to retire.
-        key: StableKey,
-        /// The identifier's current revision.
-        expected_revision: u64,
-        /// The identifier that replaces it, if any.
-        successor: Option<StableKey>,
-    },
-    /// Stores one chunk of a dictionary release.
-    PublishRelease {
-        /// The release number.
-        release: u32,
-        /// The chunk index, from 0.
-        chunk: u32,
-        /// The chunk's content.
-        bytes: Vec<u8>,
-    },
-    /// Activates a release whose chunks are all stored.
-    ActivateRelease {
-        /// The release number: the active one plus 1.
-        release: u32,
-        /// Number of chunks.
-        chunks: u32,
-        /// SHA-256 of the concatenated chunks.
-        sha256: [u8; 32],
-    },
-    /// Enables behaviour that every replica supports.
-    RaiseRingVersion {
-        /// The current ring version plus 1.
-        version: u32,
-    },
-    /// Assigns a new Raft id to a member that lost its log. If the member already has another id, returns that.
-    RenewRaftId {
-        /// The Raft id whose log was lost.
-        lost: u64,
-    },
-    /// Several identifier changes under one signature, each accepted or refused independently. At most
-    /// [`REGISTRATIONS_MAX`] identifiers in total.
-    Batch(Vec<IdentifierChange>),
-    /// Registers up to [`REGISTRATIONS_MAX`] identifiers that the members cannot decode, each independently. Requires
-    /// ring version 2.
-    RegisterNewer(Vec<NewerRegistration>),
-    /// Revokes an invitation that the signer issued. Requires ring version [`GOVERNANCE_FROM`].
-    RevokeInvitation {
-        /// The invitation's nonce.
-        nonce: [u8; 16],
-    },
-    /// Starts a key rotation: adds keys to the signer's record. The current keys stay first and do not expire, so the
-    /// member may switch at any later time. Requires ring version [`GOVERNANCE_FROM`].
-    AddKeys {
-        /// The member's revision that this replaces.
-        expected_revision: u64,
-        /// The additional transport key.
-        transport_key: NewKey,
-        /// The additional signing key.
-        signing_key: NewKey,
-    },
-    /// Ends a key rotation: removes all of the member's keys at once, except the one that signs this command and
-    /// `transport_key`. Requires ring version [`GOVERNANCE_FROM`].
-    RetireKeys {
-        /// The transport key that remains.
-        transport_key: [u8; 32],
-    },
-}
-
-impl Command {
-    /// Splits a batch into its commands. Any other command is returned as the only element.
-    pub fn each(self) -> Vec<Self> {
-        match self {
-            Self::Batch(changes) => changes.into_iter().map(Into::into).collect(),
-            other => vec![other],
-        }
-    }
-
-    /// The ring version that the command requires. Replicas that do not support it halt at the entry.
-    pub fn ring_version(&self) -> u32 {
-        match self {
-            Self::RegisterNewer(_) => 2,
-            Self::RevokeInvitation { .. } | Self::AddKeys { .. } | Self::RetireKeys { .. } => GOVERNANCE_FROM,
-            _ => 1,
-        }
-    }
-
-    /// Encodes the command for signing.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        codec::encode(VERSION, self).expect("commands have only plain fields")
-    }
-
-    /// Decodes a signed command body.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
-        codec::decode(VERSION, bytes, COMMAND_BYTES_MAX)
-    }
-}
-
-/// A command with a verified signature. Drivers create these; state machines never see unverified commands.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Statement {
-    /// The signing key.
-    pub key: [u8; 32],
-    /// The signer's sequence number.
-    pub sequence: u64,
-    /// The decoded command.
-    pub command: Command,
-    /// SHA-256 of the envelope as sent.
-    pub digest: [u8; 32],
-    /// The envelope as sent.
-    pub envelope: Vec<u8>,
-}
-
 /// Why bytes are not a valid statement.
 #[derive(Debug, thiserror::Error)]
 pub enum StatementError {
@@ -407,51 +237,8 @@ impl StatementError {
     }
 }
 
-impl Statement {
-    /// Decodes and verifies an envelope.
-    pub fn open(envelope: Vec<u8>, federation: &Federation) -> Result<Self, StatementError> {
-        let digest = cpi::ids::ContentDigest::of(&envelope).0;
-        let opened = Envelope::open(&envelope, StatementKind::RegistryCommand, federation)?;
-        Self::of(opened, digest, envelope)
-    }
-
-    /// The ring version that the statement requires.
-    pub fn ring_version(&self) -> u32 {
-        if PairChange::of(self).is_some() { PAIRS_FROM } else { self.command.ring_version() }
-    }
-
-    fn of(opened: Envelope, digest: [u8; 32], envelope: Vec<u8>) -> Result<Self, StatementError> {
-        let command = Command::from_bytes(&opened.body)
-            .or_else(|error| PairChange::carrier_of(&opened.body).ok_or(StatementError::Command(error)))?;
-        if let Command::RaiseRingVersion { version } = command
-            && version > RING_VERSION_MAX
-        {
-            return Err(StatementError::RingVersion { asked: version, known: RING_VERSION_MAX });
-        }
-        Ok(Self { key: opened.key, sequence: opened.sequence, command, digest, envelope })
-    }
-}
-
-/// A log entry: a body and the leader's timestamp.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
-    /// The leader's clock when it proposed the entry; `apply` makes it monotonic.
-    pub stamp: Timestamp,
-    /// The content to apply.
-    pub body: EntryBody,
-}
-
-/// The content of a log entry.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum EntryBody {
-    /// The first entry of a federation's log.
-    Genesis(Box<Genesis>),
-    /// A signed command.
-    Statement(Box<Statement>),
-}
-
 #[derive(Serialize, Deserialize)]
-enum StoredEntry {
+pub(super) enum StoredEntry {
     Genesis {
         stamp: Timestamp,
         genesis: Box<Genesis>,
@@ -471,32 +258,4 @@ pub fn genesis_entry(stamp: Timestamp, genesis: &Genesis) -> Vec<u8> {
 /// Bytes of the log entry for a signed command.
 pub fn statement_entry(stamp: Timestamp, envelope: &[u8]) -> Vec<u8> {
     codec::encode(VERSION, &StoredEntry::Statement { stamp, envelope: envelope.to_vec() }).expect("plain fields")
-}
-
-impl Entry {
-    /// Decodes a log entry and verifies its signature.
-    pub fn open(bytes: &[u8], federation: &Federation) -> Result<Self, StatementError> {
-        Self::open_known(bytes, federation, |_| false)
-    }
-
-    /// Like [`Entry::open`], but skips the signature check if `is_known` returns true for the envelope's SHA-256.
-    pub fn open_known(
-        bytes: &[u8],
-        federation: &Federation,
-        is_known: impl FnOnce(&[u8; 32]) -> bool,
-    ) -> Result<Self, StatementError> {
-        let stored = codec::decode(VERSION, bytes, COMMAND_BYTES_MAX + 4096).map_err(StatementError::Entry)?;
-        Ok(match stored {
-            StoredEntry::Genesis { stamp, genesis } => Self { stamp, body: EntryBody::Genesis(genesis) },
-            StoredEntry::Statement { stamp, envelope } => {
-                let digest = cpi::ids::ContentDigest::of(&envelope).0;
-                let opened = if is_known(&digest) {
-                    Envelope::read(&envelope, StatementKind::RegistryCommand, federation)?
-                } else {
-                    Envelope::open(&envelope, StatementKind::RegistryCommand, federation)?
-                };
-                Self { stamp, body: EntryBody::Statement(Box::new(Statement::of(opened, digest, envelope)?)) }
-            }
-        })
-    }
 }

@@ -11,12 +11,15 @@
 //! ```
 
 pub mod command;
+mod compat;
 pub mod genesis;
 #[cfg(test)]
 mod golden;
 pub mod holders;
 pub mod identifier;
 mod index;
+#[doc(hidden)]
+pub mod internal;
 pub mod keys;
 pub mod kv;
 pub mod member;

@@ -1,10 +1,9 @@
 //! The command with which the nodes of a [pair](crate::pair) change their record in the registry.
 //!
-//! [`Command`] is released and cannot gain a variant, so the change follows an empty [`Command::UpdateMember`] in the
-//! signed body. It uses no sequence number: it is a compare-and-set, and its sender may be unable to reserve one.
+//! It uses no sequence number: it is a compare-and-set, and its sender may be unable to reserve one.
 
-use super::command::{COMMAND_BYTES_MAX, Command, MemberUpdate, NewKey, Statement};
-use crate::codec;
+use super::command::NewKey;
+use super::internal::Command;
 use crate::envelope::{Envelope, Federation, StatementKind};
 use crate::pair::{Record, Request};
 use ed25519_dalek::SigningKey;
@@ -12,13 +11,6 @@ use serde::{Deserialize, Serialize};
 
 /// The first ring version with [`PairChange`]. It is raised only for a region that has a standby.
 pub const PAIRS_FROM: u32 = 7;
-const VERSION: u8 = 1;
-const CARRIER: Command = Command::UpdateMember(MemberUpdate {
-    expected_revision: 0,
-    addresses: None,
-    transport_key: None,
-    signing_key: None,
-});
 
 /// A change of the signer's pair. Its encoding must not change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,24 +43,7 @@ pub(super) struct PairRow {
 impl PairChange {
     /// Signs the change as a registry command.
     pub fn seal(&self, federation: Federation, key: &SigningKey) -> Vec<u8> {
-        let body = [CARRIER.to_bytes(), codec::encode(VERSION, self).expect("plain fields")].concat();
+        let body = Command::ChangePair(Box::new(self.clone())).to_bytes();
         Envelope::seal(StatementKind::RegistryCommand, federation, key, 0, body).to_bytes()
-    }
-
-    /// The change that a statement carries, if any.
-    pub fn of(statement: &Statement) -> Option<Self> {
-        if statement.command != CARRIER {
-            return None;
-        }
-        Self::from_body(&Envelope::from_bytes(&statement.envelope).ok()?.body)
-    }
-
-    /// The command that stands for `body` in a [`Statement`], if the body is a change.
-    pub(super) fn carrier_of(body: &[u8]) -> Option<Command> {
-        Self::from_body(body).map(|_| CARRIER)
-    }
-
-    fn from_body(body: &[u8]) -> Option<Self> {
-        codec::decode(VERSION, body.strip_prefix(CARRIER.to_bytes().as_slice())?, COMMAND_BYTES_MAX).ok()
     }
 }

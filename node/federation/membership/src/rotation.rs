@@ -12,7 +12,8 @@
 
 use bytes::Bytes;
 use consensus_core::registry::command::{GOVERNANCE_FROM, NewKey};
-use consensus_core::registry::{Command, MemberRecord, Standing};
+use consensus_core::registry::internal::Command;
+use consensus_core::registry::{MemberRecord, Standing};
 use consensus_raft::RegistryHandle;
 use cpi::ids::MemberId;
 use data_encoding::HEXLOWER;

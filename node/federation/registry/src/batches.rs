@@ -6,7 +6,8 @@
 
 use crate::interface::{Outcome, RegistryError};
 use consensus_core::registry::command::REGISTRATIONS_MAX;
-use consensus_core::registry::{Command, IdentifierChange, Response};
+use consensus_core::registry::internal::Command;
+use consensus_core::registry::{IdentifierChange, Response};
 use consensus_raft::Gather;
 use std::future::Future;
 use std::time::Duration;
@@ -225,7 +226,7 @@ mod tests {
         let sizes = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&sizes);
         tokio::spawn(queue.run(move |command| {
-            seen.lock().unwrap().push(command.each().len());
+            seen.lock().unwrap().push(if let Command::Batch(changes) = command { changes.len() } else { 1 });
             std::future::pending()
         }));
         let mut callers = JoinSet::new();

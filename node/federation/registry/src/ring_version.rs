@@ -2,8 +2,8 @@
 //! support it. After that, a node with an older release stops at the first entry it does not understand.
 
 use crate::interface::{Outcome, Registry};
-use consensus_core::registry::Command;
 use consensus_core::registry::command::GOVERNANCE_FROM;
+use consensus_core::registry::internal::Command;
 use consensus_raft::{RegistryHandle, Role};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub async fn raise(handle: RegistryHandle, registry: Arc<dyn Registry>, stop: Ca
         if !leads || handle.ring_version_of_all().await.is_none_or(|all| all < version) {
             continue;
         }
-        match registry.submit(Command::RaiseRingVersion { version }).await {
+        match registry.submit_command(Command::RaiseRingVersion { version }).await {
             Ok(Outcome::Committed { response, .. }) if response.refusal().is_none() => {
                 tracing::info!(version, "raised the ring version; all members support it");
                 pause = Duration::ZERO;

@@ -2,9 +2,10 @@
 
 use crate::envelope::OpenError;
 use crate::registry::command::{LEFT_BEHIND_FROM, REGISTRATIONS_MAX, StatementError};
+use crate::registry::internal::{Command, Statement};
 use crate::registry::{
-    ChangeOutcome, Command, IdentifierChange, IdentifierState, ItemOutcome, NewerRegistration, Refusal, RegistryReader,
-    Response, Settled, Standing, Statement,
+    ChangeOutcome, IdentifierChange, IdentifierState, ItemOutcome, NewerRegistration, Refusal, RegistryReader,
+    Response, Settled, Standing,
 };
 use cpi::identifier::Relayed;
 use cpi::ids::{MemberId, StableKey};
@@ -192,7 +193,7 @@ impl From<&StatementError> for ClaimRefused {
 ///
 /// # Errors
 /// [`ClaimRefused::Kind`] if the command does not change identifiers; `Text` if a text or the item count is invalid.
-pub fn claims_of(statement: &Statement) -> Result<Vec<Claim>, ClaimRefused> {
+pub(crate) fn claims_of(statement: &Statement) -> Result<Vec<Claim>, ClaimRefused> {
     match &statement.command {
         Command::Batch(changes) => {
             let items: usize = changes.iter().map(IdentifierChange::items).sum();

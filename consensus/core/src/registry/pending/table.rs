@@ -4,7 +4,8 @@
 use super::claim;
 use super::claim::{Change, Claim, ClaimRefused, Signed};
 use super::statement::{RepairItem, StatementId};
-use crate::registry::{RegistryReader, Standing, Statement};
+use crate::registry::internal::Statement;
+use crate::registry::{RegistryReader, Standing};
 use crate::time::{Monotonic, Now, Timestamp};
 use cpi::ids::{MemberId, StableKey};
 use rand::{RngExt as _, SeedableRng as _};
@@ -167,7 +168,8 @@ impl PendingTable {
 
     /// Adds a verified statement, unless it can no longer be committed. `age_ms` is how long it has been pending
     /// elsewhere.
-    pub fn offer(
+    #[doc(hidden)]
+    pub fn add(
         &mut self,
         now: Now,
         statement: Statement,
@@ -199,10 +201,11 @@ impl PendingTable {
     }
 
     /// Restores a statement from disk, or deletes it if it can no longer be committed.
-    pub fn restore(&mut self, now: Now, statement: Statement, since: Timestamp, registry: &RegistryReader) {
+    #[doc(hidden)]
+    pub fn add_stored(&mut self, now: Now, statement: Statement, since: Timestamp, registry: &RegistryReader) {
         let id = StatementId::of(&statement.digest);
         let age_ms = now.wall.0.saturating_sub(since.0);
-        if self.offer(now, statement, age_ms, registry) != Ok(Taken::New) {
+        if self.add(now, statement, age_ms, registry) != Ok(Taken::New) {
             self.actions.push_back(PendingAction::Drop { id });
         }
     }

@@ -9,16 +9,16 @@ mod recovery;
 mod releases;
 mod rotation;
 
-use super::command::{Command, Entry, EntryBody, GOVERNANCE_FROM};
+use super::command::GOVERNANCE_FROM;
 use super::genesis::{FOUNDER_RAFT_ID, Genesis};
+use super::internal::{Command, Entry, EntryBody, Statement};
 use super::kv::{KvRead, KvWrite};
 use super::member::{KeySpan, MemberRecord, Standing};
 use super::response::{Refusal, Response};
 use super::row::{load, store};
 use super::summary::Summary;
 use super::window::{SequenceStatus, WINDOW, Window};
-use super::witness::PairChange;
-use super::{Statement, index, keys};
+use super::{index, keys};
 use crate::codec;
 use crate::envelope::Federation;
 use crate::time::Timestamp;
@@ -66,14 +66,9 @@ impl RegistryState {
         load(kv, &keys::member(member))
     }
 
-    /// Applies the entry at log `index`. The changes are in `kv` afterwards.
-    pub fn apply(kv: &mut dyn KvWrite, index: u64, entry: &Entry) -> Response {
-        let mut summary = Self::summary(&*kv);
-        Self::apply_after(kv, &mut summary, index, entry)
-    }
-
-    /// Like [`RegistryState::apply`], but takes the already loaded `summary` and updates it in place.
-    pub fn apply_after(kv: &mut dyn KvWrite, summary: &mut Option<Summary>, index: u64, entry: &Entry) -> Response {
+    /// Applies the entry at log `index` to `kv`, and updates `summary`, which the caller has loaded from there.
+    #[doc(hidden)]
+    pub fn apply_entry(kv: &mut dyn KvWrite, summary: &mut Option<Summary>, index: u64, entry: &Entry) -> Response {
         let mut changes = HashingKv { kv: &mut *kv, hash: Sha256::new() };
         let (response, digest) = match &entry.body {
             EntryBody::Genesis(genesis) => {
@@ -225,9 +220,10 @@ fn execute(
         .and_then(|member| load(kv, &keys::member(member)))
         .filter(|record: &MemberRecord| record.signs_with(&statement.key, summary.time));
     let Some(signer) = signer else { return Response::Refused(Refusal::UnknownSigner) };
-    if let Some(change) = PairChange::of(statement) {
+    // A change of a pair has no sequence number, and a suspended member may send one.
+    if matches!(statement.command, Command::ChangePair(_)) {
         let mut act = CommandContext { kv, summary, sums: index::Sums::default(), index, statement, signer: &signer };
-        return act.change_pair(change).unwrap_or_else(Response::Refused);
+        return act.run().unwrap_or_else(Response::Refused);
     }
     let window_key = keys::join(keys::WINDOWS, &[&statement.key]);
     let mut window: Window = load(kv, &window_key).unwrap_or_default();
@@ -311,6 +307,7 @@ impl CommandContext<'_, '_> {
                 self.add_keys(*expected_revision, transport_key, signing_key)
             }
             Command::RetireKeys { transport_key } => self.retire_keys(transport_key),
+            Command::ChangePair(change) => self.change_pair(change.as_ref().clone()),
             Command::RenewRaftId { lost } => {
                 let mut record = self.signer.clone();
                 if record.raft_id != *lost {

@@ -2,14 +2,14 @@
 
 use crate::recovery::{is_resent, replaced, set_resent};
 use consensus_core::registry::command::{COMMAND_BYTES_MAX, REGISTRATIONS_MAX};
-use consensus_core::registry::{
-    Command, IdentifierState, NewerRegistration, Registration, RegistryReader, SearchQuery,
-};
+use consensus_core::registry::internal::Command;
+use consensus_core::registry::{IdentifierState, NewerRegistration, Registration, RegistryReader, SearchQuery};
 use consensus_store::{StateDb, StoreError};
 use cpi::dictionary::Dictionary;
 use cpi::identifier::Relayed;
 use cpi::ids::MemberId;
 use node_registry::interface::{Outcome, Registry, RegistryError};
+use node_telemetry::internal::spawn_blocking;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ async fn send_missing(folder: &Path, registry: &Arc<dyn Registry>) -> Result<(),
     // Catch up first: the comparison needs all committed entries.
     registry.catch_up().await?;
     let (old, now, me) = (folder.to_owned(), registry.reader(), registry.me());
-    let found = tokio::task::spawn_blocking(move || missing(&old, &now, me)).await;
+    let found = spawn_blocking(move || missing(&old, &now, me)).await;
     let commands = match found.map_err(|error| RegistryError::Failed(error.to_string()))? {
         Ok(commands) => commands,
         Err(error) => {
@@ -54,7 +54,7 @@ async fn send_missing(folder: &Path, registry: &Arc<dyn Registry>) -> Result<(),
     let (mut sent, mut refused) = (0_usize, 0_usize);
     for command in commands {
         // A command that is waiting for a quorum is persisted and retried automatically.
-        if let Outcome::Committed { response, .. } = registry.submit(command).await? {
+        if let Outcome::Committed { response, .. } = registry.submit_command(command).await? {
             for refusal in response.refusals() {
                 tracing::warn!(%refusal, "the recovered registry refused a resubmitted identifier");
                 refused += 1;

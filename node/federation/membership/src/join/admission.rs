@@ -10,9 +10,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_core::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::registry::command::JoinRequest;
-use consensus_core::registry::{
-    Admission, Command, Genesis, MemberRecord, Refusal, RegistryReader, Response, Standing,
-};
+use consensus_core::registry::internal::Command;
+use consensus_core::registry::{Admission, Genesis, MemberRecord, Refusal, RegistryReader, Response, Standing};
 use consensus_core::time::Timestamp;
 use cpi::identifier::{CpiError, check_enterprise};
 use cpi::ids::{MemberId, RegionName};

@@ -6,7 +6,8 @@
 use super::{Founding, InitError, Membership, found};
 use crate::proposals::{ProposalDriver, ProposalError};
 use consensus_core::registry::command::GOVERNANCE_FROM;
-use consensus_core::registry::{Command, FederationPolicy, Proposal};
+use consensus_core::registry::internal::Command;
+use consensus_core::registry::{FederationPolicy, Proposal};
 use consensus_raft::RegistryHandle;
 use node_api::members::ApprovalRule;
 use node_identity::{Signer, SignerError};

@@ -6,8 +6,9 @@
 
 use super::AdmissionRegistry;
 use super::invitation::Token;
+use consensus_core::registry::Refusal;
 use consensus_core::registry::command::GOVERNANCE_FROM;
-use consensus_core::registry::{Command, Refusal};
+use consensus_core::registry::internal::Command;
 use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{MemberId, RegionName};

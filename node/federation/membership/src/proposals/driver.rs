@@ -1,10 +1,12 @@
 //! The proposal driver: casts this member's votes, accepts those of others, and performs the vote table's actions.
 
 use consensus_core::envelope::{Federation, StatementKind};
+use consensus_core::internal::Shared;
 use consensus_core::membership::{OpenProposal, VoteAction, VoteId, VoteRefused, VoteTable, VoteTaken, now_for_votes};
+use consensus_core::registry::internal::Command;
 use consensus_core::registry::motion::VOTE_LIFETIME_MS;
 use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{Command, Proposal, Response, SignedVote, Standing, Tally, Vote};
+use consensus_core::registry::{Proposal, Response, SignedVote, Standing, Tally, Vote};
 use consensus_core::time::{Monotonic, Now, Timestamp};
 use consensus_raft::{RegistryHandle, Role};
 use consensus_store::{RecordBatch, Records, StoreError};
@@ -89,7 +91,7 @@ pub enum ProposalOutcome {
 
 /// Drives voting on proposals. Clones share state.
 #[derive(Clone)]
-pub struct ProposalDriver(Arc<Inner>);
+pub struct ProposalDriver(Shared<Inner>);
 
 struct Inner {
     parts: ProposalParts,
@@ -105,7 +107,7 @@ impl ProposalDriver {
         let rows = VOTES.rows(&parts.records).page(ROWS_MAX)?;
         let (statuses, _) = watch::channel(Arc::default());
         let (table, wake, began) = (Mutex::default(), Notify::new(), Instant::now());
-        let driver = Self(Arc::new(Inner { parts, table, statuses, wake, began }));
+        let driver = Self(Shared::new(Inner { parts, table, statuses, wake, began }));
         let (registry, now, federation) = (driver.registry().reader(), driver.now(), driver.registry().federation());
         let mut invalid = RecordBatch::default();
         for (key, (since, envelope)) in rows {

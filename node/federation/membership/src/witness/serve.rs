@@ -4,8 +4,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_core::codec;
 use consensus_core::pair::Record;
-use consensus_core::registry::witness::{PAIRS_FROM, PairChange};
-use consensus_core::registry::{Response, Standing, Statement};
+use consensus_core::registry::internal::{Command, Statement};
+use consensus_core::registry::witness::PAIRS_FROM;
+use consensus_core::registry::{Response, Standing};
 use consensus_raft::RegistryHandle;
 use node_mesh::{JoinHandler, JoinPeer};
 use serde::{Deserialize, Serialize};
@@ -42,7 +43,9 @@ impl WitnessHandler {
         let registry = &self.registry;
         // Anyone can connect, so nothing reaches the log unless a member has signed it.
         let statement = Statement::open(envelope, &registry.federation()).map_err(|error| error.to_string())?;
-        PairChange::of(&statement).ok_or("the command is not a change of a pair")?;
+        if !matches!(statement.command, Command::ChangePair(_)) {
+            return Err("the command is not a change of a pair".to_owned());
+        }
         let signer = registry.reader().member_of_key(&statement.key).filter(|it| it.standing != Standing::Expelled);
         let member = signer.ok_or("the signing key belongs to no member")?.member;
         if registry.reader().summary().is_none_or(|summary| summary.ring_version < PAIRS_FROM) {

@@ -14,9 +14,11 @@ use crate::pending::PendingDriver;
 use crate::refused::{RefusedClaim, RefusedClaims};
 use async_trait::async_trait;
 use consensus_core::envelope::{ENVELOPE_BYTES_MAX, Envelope};
+use consensus_core::internal::Shared;
+use consensus_core::registry::internal::Command;
 use consensus_core::registry::pending::PendingView;
 use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{Command, IdentifierChange, RegistryReader, StatisticsDimension};
+use consensus_core::registry::{IdentifierChange, RegistryReader, StatisticsDimension};
 use consensus_raft::{Freshness, RegistryHandle, Role};
 use consensus_store::Records;
 use cpi::ids::{MemberId, StableKey};
@@ -27,7 +29,7 @@ use node_identity::Signer;
 use node_telemetry::background;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use waiting::InFlightGuard;
@@ -41,7 +43,7 @@ const FRESH_FOR: Duration = Duration::from_millis(20);
 
 /// The registry client that this node's services use. Clones share state.
 #[derive(Clone)]
-pub struct LiveRegistry(Arc<Inner>);
+pub struct LiveRegistry(Shared<Inner>);
 
 struct Inner {
     me: MemberId,
@@ -74,9 +76,9 @@ impl LiveRegistry {
         let (batches, queue) = Batches::new();
         let refused = RefusedClaims::new(records.clone());
         let inner = Inner { me, handle, signer, records, commit_wait, pending, kept, in_hand, refused, fresh, batches };
-        let registry = Self(Arc::new(inner));
+        let registry = Self(Shared::new(inner));
         // A weak reference lets the task end when the last client is dropped.
-        let weak = Arc::downgrade(&registry.0);
+        let weak = Shared::downgrade(&registry.0);
         let batches = queue.run(move |command| {
             let registry = weak.upgrade().map(Self);
             async move {
@@ -231,7 +233,12 @@ impl Registry for LiveRegistry {
         self.0.handle.linearizable(CATCH_UP).await.map_err(|_| RegistryError::NoQuorum)
     }
 
-    async fn submit(&self, command: Command) -> Result<Outcome, RegistryError> {
+    async fn submit(&self, command: consensus_core::registry::Command) -> Result<Outcome, RegistryError> {
+        self.submit_command(command.into()).await
+    }
+
+    #[doc(hidden)]
+    async fn submit_command(&self, command: Command) -> Result<Outcome, RegistryError> {
         match IdentifierChange::try_from(command) {
             Ok(change) => self.0.batches.submit(change).await,
             Err(command) => self.commit(*command).await,

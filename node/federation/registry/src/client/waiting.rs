@@ -4,12 +4,13 @@
 use super::{LiveRegistry, wall};
 use crate::interface::RegistryError;
 use consensus_core::envelope::Envelope;
-use consensus_core::registry::pending::refused_claims;
+use consensus_core::registry::internal::{Statement, refused_claims};
 use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::registry::{Refusal, Response, Settled, Standing, Statement};
+use consensus_core::registry::{Refusal, Response, Settled, Standing};
 use consensus_store::RecordBatch;
 use node_storage::{Table, tables};
 use node_telemetry::background::Ticks;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -151,7 +152,7 @@ impl LiveRegistry {
         let refused = refused_claims(&statement, response);
         if !refused.is_empty() {
             let refusals = self.0.refused.clone();
-            let kept = tokio::task::spawn_blocking(move || refusals.remember(wall(), &refused)).await;
+            let kept = spawn_blocking(move || refusals.remember(wall(), &refused)).await;
             if let Err(error) = kept {
                 tracing::error!(%error, "failed to store a refusal; it appears only in this log");
             }
@@ -161,7 +162,7 @@ impl LiveRegistry {
     /// Runs [`Self::waiting`] on a blocking thread.
     async fn load_waiting(&self) -> Vec<(u64, Vec<u8>)> {
         let registry = self.clone();
-        tokio::task::spawn_blocking(move || registry.waiting()).await.unwrap_or_default()
+        spawn_blocking(move || registry.waiting()).await.unwrap_or_default()
     }
 
     pub(super) fn waiting(&self) -> Vec<(u64, Vec<u8>)> {

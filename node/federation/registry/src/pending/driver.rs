@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use consensus_core::envelope::Envelope;
-use consensus_core::registry::Statement;
+use consensus_core::internal::Shared;
+use consensus_core::registry::internal::Statement;
 use consensus_core::registry::pending::{
     ClaimRefused, PendingAction, PendingLimits, PendingTable, PendingView, RepairItem, StatementId, Taken,
 };
@@ -59,7 +60,7 @@ pub struct PendingParts {
 
 /// Drives the pending table. Clones share state.
 #[derive(Clone)]
-pub struct PendingDriver(Arc<Inner>);
+pub struct PendingDriver(Shared<Inner>);
 
 struct Inner {
     parts: PendingParts,
@@ -78,13 +79,13 @@ impl PendingDriver {
         let quota = Quota::per_second(rate(PUBLISH_PER_SECOND)).allow_burst(rate(PUBLISH_BURST));
         let table = Mutex::new(PendingTable::new(parts.me, limits, rand::random()));
         let budget = DefaultDirectRateLimiter::direct(quota);
-        let driver = Self(Arc::new(Inner { parts, table, wake: Notify::new(), budget, began: Instant::now() }));
+        let driver = Self(Shared::new(Inner { parts, table, wake: Notify::new(), budget, began: Instant::now() }));
         let (registry, now) = (driver.registry().reader(), driver.now());
         let federation = driver.registry().federation();
         let mut invalid = RecordBatch::default();
         for (key, (since, envelope)) in rows {
             match Statement::open(envelope, &federation) {
-                Ok(statement) => driver.table().restore(now, statement, since, &registry),
+                Ok(statement) => driver.table().add_stored(now, statement, since, &registry),
                 Err(_) => STATEMENTS.delete(&mut invalid, &key),
             }
         }
@@ -145,7 +146,7 @@ impl PendingDriver {
     pub fn show(&self, envelope: &[u8]) -> bool {
         let opened = Statement::open(envelope.to_vec(), &self.registry().federation());
         let Ok(statement) = opened else { return false };
-        let new = self.table().offer(self.now(), statement, 0, &self.registry().reader());
+        let new = self.table().add(self.now(), statement, 0, &self.registry().reader());
         self.0.wake.notify_one();
         new == Ok(Taken::New)
     }
@@ -185,7 +186,7 @@ impl PendingDriver {
         {
             return Err(ClaimRefused::Author { signer: signer.member, author });
         }
-        self.table().offer(self.now(), statement, age_ms, &registry)
+        self.table().add(self.now(), statement, age_ms, &registry)
     }
 
     /// Counts a refusal, and logs a warning unless timing can explain it.

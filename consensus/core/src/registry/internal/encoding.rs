@@ -1,0 +1,46 @@
+//! The signed bytes of a command.
+//!
+//! A command that the released enum has is encoded as that. A change of a pair is encoded as an empty `UpdateMember`,
+//! the carrier, followed by the change with a format version of its own.
+
+use super::Command;
+use crate::codec::{self, CodecError};
+use crate::registry::command::{COMMAND_BYTES_MAX, MemberUpdate};
+use crate::registry::compat;
+use crate::registry::witness::PairChange;
+
+const PAIR_CHANGE_VERSION: u8 = 1;
+
+/// Stands in for a command that the released enum lacks.
+pub(in crate::registry) const CARRIER: compat::Command = compat::Command::UpdateMember(MemberUpdate {
+    expected_revision: 0,
+    addresses: None,
+    transport_key: None,
+    signing_key: None,
+});
+
+impl Command {
+    /// Encodes the command for signing.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = self.clone().into_released().unwrap_or(CARRIER).to_bytes();
+
+        if let Self::ChangePair(change) = self {
+            bytes.extend(codec::encode(PAIR_CHANGE_VERSION, change).expect("plain fields"));
+        }
+        bytes
+    }
+
+    /// Decodes a signed command body.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
+        match compat::Command::from_bytes(bytes) {
+            Ok(released) => Ok(released.into()),
+            // The first error decides whether a replica refuses the entry or halts, so all releases must report that one.
+            Err(error) => decode_pair_change(bytes).map(Self::ChangePair).ok_or(error),
+        }
+    }
+}
+
+fn decode_pair_change(bytes: &[u8]) -> Option<Box<PairChange>> {
+    let change = bytes.strip_prefix(CARRIER.to_bytes().as_slice())?;
+    codec::decode(PAIR_CHANGE_VERSION, change, COMMAND_BYTES_MAX).ok()
+}
