@@ -9,6 +9,7 @@ pub mod gang;
 pub mod host;
 pub mod job;
 pub mod limits;
+mod plugin;
 pub mod resources;
 pub mod run_key;
 pub mod sync;
@@ -16,3 +17,9 @@ pub mod ticket;
 pub mod usage;
 pub mod vault;
 pub mod volume;
+
+/// Plumbing between Causeway's crates. This is no API: use these items through `adapter-host`.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::plugin::{Limits, PLUGINS_MAX, SwapError, UnknownPlugin, is_name};
+}

@@ -1,5 +1,7 @@
 //! Plugin configuration, resource limits and the host's timeouts.
 
+pub use adapter_contract::internal::{Limits, is_name};
+
 use cpi::ids::ContentDigest;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -89,12 +91,6 @@ pub struct Versions {
     pub previous: Option<Launch>,
 }
 
-/// Whether `name` is a valid plugin name.
-pub fn is_name(name: &str) -> bool {
-    let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    (1..=32).contains(&name.len()) && name.chars().all(good)
-}
-
 /// The configuration of one plugin.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -124,25 +120,6 @@ fn empty() -> serde_json::Value {
 
 fn one() -> u8 {
     1
-}
-
-/// Resource limits of a plugin process; 0 means no limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Limits {
-    /// Memory in bytes; a process that exceeds it is killed and replaced. Default 256 MiB.
-    pub memory_bytes: u64,
-    /// Thousandths of a core. Enforced by a cgroup if available; otherwise a process is replaced if its average over
-    /// ten heartbeats exceeds this. Default 2,000.
-    pub cpu_milli: u64,
-    /// Open files. Child processes inherit the limit. Default 1,024.
-    pub files: u64,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self { memory_bytes: 256 << 20, cpu_milli: 2000, files: 1024 }
-    }
 }
 
 /// Timeouts, intervals and rate limits of the plugin host.

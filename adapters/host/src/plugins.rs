@@ -1,9 +1,10 @@
 //! All plugins of a node.
 
+pub use adapter_contract::internal::{PLUGINS_MAX, UnknownPlugin};
+
 use crate::authority::Authority;
 use crate::config::{Launch, PluginSpec, Timing, Versions, is_name};
 use crate::credentials::Credentials;
-use crate::discover::{FoundPlugin, discover};
 use crate::engine::{Containers, ContainersConfig};
 use crate::enrolment::WORKER_PREFIX;
 use crate::group::Groups;
@@ -16,6 +17,7 @@ use crate::view::PluginView;
 use adapter_contract::contract::{Adapter as _, RunEvent};
 use adapter_contract::sync::lock;
 use adapter_contract::vault::Vault;
+use adapter_machine::internal::{FoundPlugin, discover};
 use adapter_protocol::failover::Announcement;
 use adapter_runner::RunnerGateway;
 use cpi::resource::{ChipModel, PoolSpec};
@@ -27,8 +29,6 @@ use std::sync::Arc;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of plugins per node.
-pub const PLUGINS_MAX: usize = 64;
 /// Capacity of a plugin's reconciliation queue. Dropped hints are caught by the next listing.
 const HINTS_MAX: usize = 4096;
 /// Number of events that a slow subscriber may lag behind before it must list the runs again.
@@ -81,14 +81,6 @@ pub enum AddPluginError {
         #[source]
         source: std::io::Error,
     },
-}
-
-/// There is no such plugin.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no plugin is called {name:?}")]
-pub struct UnknownPlugin {
-    /// The requested name.
-    pub name: String,
 }
 
 /// A node's plugins. Dropping the host stops them; the work that they started on their platforms continues.

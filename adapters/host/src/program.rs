@@ -1,20 +1,11 @@
 //! Makes the private copy of a plugin program that the host executes, hashing it while copying.
 
 use crate::config::ProgramSpec;
-use cpi::ids::ContentDigest;
-use sha2::Digest as _;
+use adapter_machine::internal::{copy_and_hash, hash};
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-
-/// Maximum size of a plugin program.
-const PROGRAM_BYTES_MAX: u64 = 1 << 30;
-
-/// Returns the file's SHA-256.
-pub(super) fn hash(path: &Path) -> io::Result<ContentDigest> {
-    copy_and_hash(&mut File::open(path)?, &mut io::sink())
-}
 
 /// Copies the program of `spec` into `folder` and returns the copy's path. An existing copy is hashed again, and
 /// replaced if it was modified or torn by a power cut.
@@ -45,24 +36,6 @@ pub(super) fn secure(spec: &ProgramSpec, folder: &Path) -> Result<PathBuf, Strin
         let _ = std::fs::remove_file(&draft);
     }
     kept.map(|()| copy)
-}
-
-fn copy_and_hash(from: &mut File, to: &mut dyn io::Write) -> io::Result<ContentDigest> {
-    let mut hasher = sha2::Sha256::new();
-    let (mut buffer, mut total) = (vec![0; 1 << 16], 0_u64);
-    loop {
-        let count = from.read(&mut buffer)?;
-        if count == 0 {
-            break;
-        }
-        total += count as u64;
-        if total > PROGRAM_BYTES_MAX {
-            return Err(io::Error::other("it is larger than 1 GiB"));
-        }
-        hasher.update(&buffer[..count]);
-        to.write_all(&buffer[..count])?;
-    }
-    Ok(ContentDigest(hasher.finalize().into()))
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Configuration of the `local` backend.
 
-use super::{AcceleratorOptions, ImageOptions, Network};
+use crate::accelerators::AcceleratorOptions;
+use crate::images::ImageOptions;
+use crate::network::Network;
 use cpi::resource::PoolSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,7 +23,7 @@ pub struct UidRange {
 pub struct LocalConfig {
     /// Parent of the run folders; created with mode 0700.
     pub runs_dir: PathBuf,
-    /// The executable that contains [`super::supervisor::main`].
+    /// The executable that contains `adapter_builtin::local::supervisor::main`.
     pub supervisor_exe: PathBuf,
     /// Arguments that precede the runs folder on its command line, for example `run-supervisor`.
     pub supervisor_args: Vec<OsString>,
@@ -84,11 +86,23 @@ pub struct LocalOptions {
     /// How container images are pulled. Default: tasks with an image are refused.
     pub images: ImageOptions,
     /// Set outside the node's process.
-    pub(crate) plugin_mounts: Option<super::mounts::PluginMounts>,
+    #[doc(hidden)]
+    pub plugin_mounts: Option<PluginMounts>,
 }
 
 impl LocalOptions {
-    pub(crate) fn network_of(&self, pool: &str) -> Network {
+    #[doc(hidden)]
+    pub fn network_of(&self, pool: &str) -> Network {
         self.networks.get(pool).copied().unwrap_or_default()
     }
+}
+
+/// The settings of a backend that runs outside the node's process, such as a worker's.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PluginMounts {
+    /// The folders in which the node may name mounts.
+    pub mountable: Vec<PathBuf>,
+    /// The size of the cache. Default: half of the disk.
+    pub cache_bytes: Option<u64>,
 }

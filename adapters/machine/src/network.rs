@@ -1,15 +1,15 @@
 //! The network that a pool gives its runs, and the programs that this needs on the machine.
 
-use super::Warning;
+use crate::warning::Warning;
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{AccessFlags, access};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
 /// The user-mode network stack of an `outbound` run.
-pub(crate) const SLIRP: &str = "slirp4netns";
+pub const SLIRP: &str = "slirp4netns";
 /// Loads the firewall of an `outbound` run.
-pub(crate) const NFT: &str = "nft";
+pub const NFT: &str = "nft";
 /// Each program, and the package that has it.
 const PROGRAMS: [(&str, &str); 2] = [(SLIRP, "slirp4netns"), (NFT, "nftables")];
 /// Where programs are looked up. The launcher has no environment, and a user's `PATH` often lacks `sbin`.
@@ -40,7 +40,8 @@ impl Network {
     }
 
     /// Checks that this machine has the programs and devices that this network needs.
-    pub(crate) fn missing(self) -> Option<Warning> {
+    #[doc(hidden)]
+    pub fn missing(self) -> Option<Warning> {
         if self != Self::Outbound {
             return None;
         }
@@ -77,13 +78,15 @@ impl Network {
     }
 
     /// The warning that `pool` refuses runs because of `cause`.
-    pub(crate) fn refusal(self, pool: &str, cause: &Warning) -> Warning {
+    #[doc(hidden)]
+    pub fn refusal(self, pool: &str, cause: &Warning) -> Warning {
         let problem = format!("pool {pool} has network = \"{}\" and refuses runs: {}", self.as_str(), cause.problem);
         Warning::new(problem, &cause.fix)
     }
 }
 
-pub(crate) fn program(name: &str) -> Option<PathBuf> {
+/// Finds a program in the system's folders.
+pub fn program(name: &str) -> Option<PathBuf> {
     program_in(&PROGRAM_DIRS.map(Path::new), name)
 }
 

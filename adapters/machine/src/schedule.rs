@@ -6,7 +6,7 @@ use tokio::sync::watch;
 
 /// Connects the task that runs a check with those who want a fresh result. Concurrent requests share one check.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Schedule(Arc<watch::Sender<Rounds>>);
+pub struct Schedule(Arc<watch::Sender<Rounds>>);
 
 #[derive(Debug, Default)]
 struct Rounds {

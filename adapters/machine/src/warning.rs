@@ -12,7 +12,8 @@ pub struct Warning {
 }
 
 impl Warning {
-    pub(crate) fn new(problem: impl Into<String>, fix: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn new(problem: impl Into<String>, fix: impl Into<String>) -> Self {
         Self { problem: problem.into(), fix: fix.into() }
     }
 }

@@ -1,31 +1,19 @@
 //! The variables by which accelerator runtimes choose their devices.
 
+pub use adapter_machine::internal::visibility::is_among;
+
 use super::variables::Variables;
+use adapter_machine::internal::visibility::{ROCR, from_zero};
 use std::fs::File;
 use std::path::Path;
 
 const CUDA: &str = "CUDA_VISIBLE_DEVICES";
 const HIP: &str = "HIP_VISIBLE_DEVICES";
-pub(crate) const ROCR: &str = "ROCR_VISIBLE_DEVICES";
 
 /// Whether a vendor's runtime chooses its devices by this variable.
 pub fn selects_devices(name: &str) -> bool {
     const SUFFIXES: [&str; 4] = ["_VISIBLE_DEVICES", "_VISIBLE_CHIPS", "_VISIBLE_CORES", "_VISIBLE_MODULES"];
     SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) || matches!(name, "GPU_DEVICE_ORDINAL" | "ZE_AFFINITY_MASK")
-}
-
-/// Whether the list `wanted` names only devices of the list `assigned`, so that a task may use it instead.
-pub fn is_among(wanted: &[u8], assigned: &[u8]) -> bool {
-    entries(wanted).all(|device| entries(assigned).any(|own| own == device))
-}
-
-fn entries(list: &[u8]) -> impl Iterator<Item = &[u8]> {
-    list.split(|byte| *byte == b',')
-}
-
-/// `0,1,…` for `count` devices.
-pub(crate) fn from_zero(count: usize) -> String {
-    (0..count).map(|index| index.to_string()).collect::<Vec<_>>().join(",")
 }
 
 /// Removes a platform's `ROCR_VISIBLE_DEVICES` if that exposes no further device in the folder `dev`. Slurm sets it for

@@ -1,7 +1,5 @@
 //! The `local` adapter. All its in-memory state can be rebuilt from the run folders.
 
-use super::accelerators::Accelerators;
-use super::config::{LocalConfig, LocalOptions};
 use super::container::EngineState;
 use super::disk::DiskCheck;
 use super::folder::Control;
@@ -25,6 +23,7 @@ use adapter_contract::resources::Capabilities;
 use adapter_contract::usage::Sample;
 use adapter_contract::volume::{VolumeReport, VolumeRequest};
 use adapter_files::log;
+use adapter_machine::internal::{Accelerators, LocalConfig, LocalOptions};
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};

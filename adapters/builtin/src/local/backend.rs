@@ -1,8 +1,8 @@
 //! The `local` backend as a plugin, and its configuration. The plugin's executable is also the run supervisor.
 
-use super::mounts::PluginMounts;
 use super::{ImageOptions, LocalAdapter, LocalConfig, LocalOptions, Network, UidRange};
 use adapter_contract::contract::{Adapter, AdapterError};
+use adapter_machine::internal::PluginMounts;
 use adapter_protocol::plugin::Backend;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
@@ -123,7 +123,8 @@ impl Backend for LocalBackend {
         local.log_bytes_max = config.log_bytes_max.unwrap_or(local.log_bytes_max);
         local.processes_max = config.processes_max.unwrap_or(local.processes_max);
         let networks = local.pools.iter().filter_map(|pool| Some((pool.name.clone(), config.network?))).collect();
-        let mut options = LocalOptions { networks, ..LocalOptions::default() };
+        let mut options = LocalOptions::default();
+        options.networks = networks;
         options.plugin_mounts = Some(PluginMounts { mountable: config.mountable, cache_bytes: config.cache_bytes });
         options.accelerators.detect = config.detect_chips.unwrap_or(true);
         options.accelerators.models = config.chip_models;

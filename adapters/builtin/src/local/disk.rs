@@ -1,8 +1,8 @@
 //! Checks that the runs folder can be written.
 
 use super::known::lock;
-use super::schedule::Schedule;
 use adapter_contract::host::{Problem, Severity};
+use adapter_machine::internal::Schedule;
 use nix::errno::Errno;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

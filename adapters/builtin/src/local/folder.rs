@@ -20,10 +20,10 @@
 //!   work/ tmp/ var-tmp/  owned by the run
 //! ```
 
-use super::accelerators::Grant;
 use super::clock;
 use adapter_contract::contract::{RunEnd, RunKey, RunRequest, RunState};
 use adapter_contract::job::RunOptions;
+use adapter_machine::internal::Grant;
 use cpi::reason::{Reason, ReasonCode};
 use serde::{Deserialize, Serialize};
 use std::fs::File;

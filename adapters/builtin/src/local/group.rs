@@ -1,7 +1,7 @@
 //! A run's cgroup, on v1 or v2: limits, the OOM kill count, and the list of the run's processes.
 
 use super::Warning;
-use super::accelerators::{Grant, cgroup as devices};
+use adapter_machine::internal::{Grant, cgroup as devices};
 use cgroups_rs::CgroupPid;
 use cgroups_rs::fs::hierarchies;
 use cgroups_rs::fs::{Cgroup, Controller, MaxValue};

@@ -1,7 +1,5 @@
 //! The in-memory table of runs, updated from supervisors' notices and, as a fallback, by polling the run folders.
 
-use super::accelerators::{Accelerators, Grant};
-use super::config::LocalConfig;
 use super::container::{EngineState, IMAGES};
 use super::disk::DiskCheck;
 use super::folder::{Control, Notice, NoticeState, RunFolder, RunRecord};
@@ -14,6 +12,7 @@ use super::uids::UidPool;
 use super::{clock, folder};
 use adapter_contract::contract::{AdapterError, RunEnd, RunEvent, RunKey, RunRequest, RunState, Usage};
 use adapter_contract::job::{RunOptions, RunSecrets};
+use adapter_machine::internal::{Accelerators, Grant, LocalConfig};
 use cpi::reason::{Reason, ReasonCode};
 use std::collections::BTreeMap;
 use std::fs::File;

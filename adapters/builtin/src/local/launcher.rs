@@ -1,8 +1,8 @@
 //! The node's handle to the launcher process: starts it, sends it run folders, and restarts it if it dies.
 
-use super::config::{LocalConfig, LocalOptions};
 use super::folder::Notice;
 use super::supervisor::{LaunchHello, LaunchSettings};
+use adapter_machine::internal::{LocalConfig, LocalOptions};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;

@@ -13,12 +13,10 @@
 //! Run folders are not synced. A run cannot survive a reboot, so a power cut that loses folder data also ends the run,
 //! which is then reported as lost. The node syncs whatever it acknowledges to others (its records and artifact store).
 
-mod accelerators;
 mod adapter;
 mod attach;
 mod backend;
 mod clock;
-mod config;
 mod container;
 mod disk;
 pub mod folder;
@@ -28,26 +26,22 @@ mod known;
 mod launcher;
 pub(crate) mod memory;
 mod mounts;
-mod network;
 pub mod pids;
 mod prepare;
-mod schedule;
 mod secrets;
 pub mod shutdown;
 pub mod supervisor;
 mod uids;
 mod volumes;
-mod warning;
 
-#[doc(hidden)] // for the fuzz targets
-pub use accelerators::cdi_device_names;
-pub use accelerators::{AcceleratorOptions, ChipReader, ChipReading, DeviceOptions};
 pub use adapter::{LocalAdapter, OpenLocalError};
+#[doc(hidden)] // for the fuzz targets
+pub use adapter_machine::internal::cdi_device_names;
+pub use adapter_machine::internal::{
+    AcceleratorOptions, ChipReader, ChipReading, DeviceOptions, ImageOptions, LocalConfig, LocalOptions, Network,
+    UidRange, Warning,
+};
 pub use backend::LocalBackend;
-pub use config::{LocalConfig, LocalOptions, UidRange};
-pub use container::ImageOptions;
 #[doc(hidden)] // for the fuzz targets
 pub use container::unpack_image;
-pub use network::Network;
 pub use prepare::remove_tree;
-pub use warning::Warning;

@@ -1,14 +1,13 @@
 //! Decides which folders of the machine a run may mount, and keeps the cache of a backend that has its own.
 
-use super::config::LocalOptions;
 use super::known::{Runs, lock};
 use adapter_contract::contract::{AdapterError, RunKey};
 use adapter_contract::job::{FolderHold, RunMount};
 use adapter_files::cache::{FolderCache, assemble};
+use adapter_machine::internal::LocalOptions;
 use cpi::reason::{Reason, ReasonCode};
-use serde::{Deserialize, Serialize};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,16 +17,6 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// A hold ends after this time if its run was never submitted.
 const UNSUBMITTED_MAX: Duration = Duration::from_secs(7 * 86_400);
-
-/// The settings of a backend that runs outside the node's process, such as a worker's.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct PluginMounts {
-    /// The folders in which the node may name mounts.
-    pub mountable: Vec<PathBuf>,
-    /// The size of the cache. Default: half of the disk.
-    pub cache_bytes: Option<u64>,
-}
 
 /// The backend's own cache.
 pub(super) struct OwnCache {

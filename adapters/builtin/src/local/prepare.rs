@@ -1,11 +1,11 @@
 //! Validates a request and populates the run's folder before anything runs.
 
-use super::accelerators::Grant;
 use super::folder::RunRecord;
 use super::{clock, folder, inputs};
 use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::job::RunOptions;
 use adapter_files::folder::is_pattern;
+use adapter_machine::internal::Grant;
 use cpi::reason::ReasonCode;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;

@@ -3,7 +3,7 @@
 mod status;
 mod swap;
 
-pub use swap::SwapError;
+pub use adapter_contract::internal::SwapError;
 
 use crate::config::{Launch, PluginSpec, Timing, Versions};
 use crate::instance::{Hello, Instance};

@@ -1,6 +1,6 @@
 //! Hot swap: replaces a plugin's running version without losing a call.
 
-use super::{Unit, note};
+use super::{SwapError, Unit, note};
 use crate::config::Launch;
 use crate::instance::Instance;
 use crate::life::StartFailed;
@@ -9,37 +9,6 @@ use cpi::resource::PoolSpec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-
-/// Why a swap failed. The old version keeps running.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SwapError {
-    /// The new version did not start or was not healthy.
-    #[error("the new version is not healthy, so the old one keeps running: {why}")]
-    Unhealthy {
-        /// The failure.
-        why: String,
-    },
-    /// The old version's calls did not drain in time; only for exclusive backends.
-    #[error("calls of the old version did not end within {waited_ms} ms, so it keeps running")]
-    Busy {
-        /// The drain timeout, in ms.
-        waited_ms: u64,
-    },
-    /// There is no previous version.
-    #[error("there is no earlier version to go back to")]
-    NoPrevious,
-    /// The node cannot swap a remote plugin.
-    #[error(
-        "plugin {name} dials in: start the new version alongside the old one; the newest healthy version gets the calls"
-    )]
-    Dialled {
-        /// The plugin.
-        name: String,
-    },
-    /// Another swap is in progress.
-    #[error("another swap of this plugin is in progress")]
-    UnderWay,
-}
 
 impl Unit {
     /// Starts `version`, routes calls to it, and drains the old version.

@@ -12,13 +12,13 @@ const ROOT: &str = "/sys/fs/cgroup/devices";
 const USUAL: [&str; 8] = ["1:3", "1:5", "1:7", "1:8", "1:9", "5:0", "5:2", "136:*"];
 
 /// The folder of the cgroup `group`, which is relative to the controller's root.
-pub(crate) fn folder(group: &str) -> PathBuf {
+pub fn folder(group: &str) -> PathBuf {
     Path::new(ROOT).join(group)
 }
 
 /// Moves this process into `group`, in which it can open only the usual devices and those of `grant`. Does nothing on
 /// a machine without accelerators, or if the controller is missing or not writable.
-pub(crate) fn enter(group: &str, grant: &Grant) -> io::Result<()> {
+pub fn enter(group: &str, grant: &Grant) -> io::Result<()> {
     let folder = folder(group);
     let is_usable = grant.is_restricting() && Path::new(ROOT).join("devices.list").exists();
     if !is_usable || std::fs::create_dir_all(&folder).is_err() {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Where an image keeps a newer user-mode driver that works with an older kernel module.
-pub(crate) const COMPAT: &str = "/usr/local/cuda/compat";
+pub(super) const COMPAT: &str = "/usr/local/cuda/compat";
 const REQUIRE: &str = "NVIDIA_REQUIRE_";
 const DISABLE: &str = "NVIDIA_DISABLE_REQUIRE";
 /// The most files of [`COMPAT`] that are examined.
@@ -18,7 +18,7 @@ const COMPAT_FILES_MAX: usize = 256;
 /// The machine's driver. A field that `nvidia-smi` does not show is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CudaDriver {
+pub struct CudaDriver {
     /// Such as `535.216.01`.
     version: String,
     /// The newest CUDA that it supports.

@@ -4,7 +4,7 @@ use super::cdi::{self, DeviceNode, Edits, Mount, Selection};
 use super::detect::{Detected, Device, node_at};
 use super::grant::Passthrough;
 use super::options::{ChipSet, DeviceOptions};
-use crate::local::Warning;
+use crate::warning::Warning;
 use cpi::resource::ChipModel;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::FileTypeExt as _;

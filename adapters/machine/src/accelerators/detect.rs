@@ -5,7 +5,7 @@ use super::grant::{Node, Passthrough};
 use super::listing::{self, Listed};
 use super::vendor::{Tool, Vendor, nodes_in};
 use super::{AcceleratorOptions, described, tool};
-use crate::local::Warning;
+use crate::warning::Warning;
 use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames, devices_per_chip, name_from_driver};
 use adapter_contract::host::{Problem, Severity};
 use cpi::dictionary::Dictionary;
@@ -14,6 +14,9 @@ use nix::unistd::{AccessFlags, access, geteuid};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+
+/// Operators' log filters name the `local` backend.
+const LOG_TARGET: &str = "adapter_builtin::local::accelerators::detect";
 
 /// A device that can be assigned to runs.
 #[derive(Debug, Clone)]
@@ -106,7 +109,7 @@ async fn load_uvm(options: &AcceleratorOptions) {
         && let Some(modprobe) = tool::find("nvidia-modprobe", &options.tools_dir)
         && let Err(error) = tool::output(&modprobe, &["-u", "-c=0"]).await
     {
-        tracing::warn!(error, "nvidia-modprobe did not create /dev/nvidia-uvm");
+        tracing::warn!(target: LOG_TARGET, error, "nvidia-modprobe did not create /dev/nvidia-uvm");
     }
 }
 

@@ -1,14 +1,14 @@
 //! The devices that one run was given, as stored in its record and applied by its supervisor.
 
 use super::cuda::{COMPAT, CudaDriver};
-use crate::command::devices::{from_zero, is_among};
+use super::visibility::{from_zero, is_among};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// A device node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Node {
+pub struct Node {
     /// Its path on the machine, without symbolic links.
     pub source: PathBuf,
     /// Its path in the run.
@@ -32,7 +32,7 @@ pub(super) struct Passthrough {
 /// The default grants nothing and changes nothing, for a machine without accelerators.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Grant {
+pub struct Grant {
     /// Thousandths of each assigned device, by device id.
     pub shares: BTreeMap<String, u64>,
     /// The assigned devices and the vendor's control nodes.

@@ -2,7 +2,7 @@
 //! changes its health and not the machine's hardware.
 
 use super::detect::{Detected, Device};
-use crate::local::Warning;
+use crate::warning::Warning;
 use adapter_contract::host::Severity;
 
 /// Applies the result of a check to what was `known`.

@@ -5,7 +5,7 @@
 //! counted, and their runs get no device.
 
 mod cdi;
-pub(super) mod cgroup;
+pub mod cgroup;
 mod cuda;
 mod described;
 mod detect;
@@ -14,21 +14,22 @@ mod health;
 mod listing;
 mod options;
 mod readings;
-pub(super) mod tool;
+pub mod tool;
 mod vendor;
+pub mod visibility;
 
 pub use cdi::cdi_device_names;
-pub(crate) use grant::Grant;
+pub use grant::Grant;
 pub use options::{AcceleratorOptions, DeviceOptions};
 pub use readings::{ChipReader, ChipReading};
 
-use super::known::lock;
-use super::schedule::Schedule;
-use super::{Network, Warning};
-use crate::command::devices::ROCR;
+use crate::network::Network;
+use crate::schedule::Schedule;
+use crate::warning::Warning;
 use adapter_contract::contract::{AdapterError, RunRequest, chips};
 use adapter_contract::host::{ChipReport, HostReport};
 use adapter_contract::limits::PoolLimits;
+use adapter_contract::sync::lock;
 use adapter_contract::usage::ChipSample;
 use cpi::dictionary::{Dictionary, generic_model};
 use cpi::reason::ReasonCode;
@@ -41,6 +42,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use vendor::{Tool, Vendor};
+use visibility::ROCR;
 
 /// How long opening the backend waits for the tools. Slower ones finish in the background.
 const START_WAIT: Duration = Duration::from_secs(5);
@@ -87,8 +89,9 @@ impl Source {
 
 type Sources = Arc<Mutex<BTreeMap<Source, Result<Detected, Warning>>>>;
 
+/// The detected devices, with the results of their latest checks.
 #[derive(Debug, Default)]
-pub(super) struct Accelerators {
+pub struct Accelerators {
     options: AcceleratorOptions,
     /// The findings for each described model, and each vendor whose tool is installed.
     sources: Sources,

@@ -24,7 +24,8 @@ pub struct AcceleratorOptions {
     pub devices: DeviceOptions,
     /// The pools at the start. Their classes narrow a family of models.
     #[serde(skip)]
-    pub(in crate::local) pools: Vec<PoolSpec>,
+    #[doc(hidden)]
+    pub pools: Vec<PoolSpec>,
 }
 
 impl AcceleratorOptions {

@@ -1,7 +1,7 @@
 //! Reads the load, memory and power of the accelerators that this process can see, when somebody asks for them.
 
 use super::tool;
-use crate::local::known::lock;
+use adapter_contract::sync::lock;
 use adapter_contract::usage::ChipSample;
 use nix::unistd::{AccessFlags, access};
 use std::path::{Path, PathBuf};

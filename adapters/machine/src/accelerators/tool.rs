@@ -17,7 +17,7 @@ const USUAL_DIRS: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/opt/rocm/bin", "/usr/local/Ascend/driver/tools"];
 
 /// Finds a program in `dir`, or in `PATH` and the usual folders if `dir` is empty.
-pub(crate) fn find(name: &str, dir: &Path) -> Option<PathBuf> {
+pub fn find(name: &str, dir: &Path) -> Option<PathBuf> {
     let dirs: Vec<PathBuf> = if dir.as_os_str().is_empty() {
         let path = std::env::var_os("PATH").unwrap_or_default();
         std::env::split_paths(&path).filter(|dir| dir.is_absolute()).chain(USUAL_DIRS.map(PathBuf::from)).collect()
@@ -45,7 +45,7 @@ async fn read(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<String> {
 }
 
 /// Returns the program's standard output. The error completes a sentence that begins with the program's name.
-pub(crate) async fn output(program: &Path, arguments: &[&str]) -> Result<String, String> {
+pub async fn output(program: &Path, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new(program);
     command.args(arguments).env("LC_ALL", "C").process_group(0);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -1,8 +1,8 @@
 //! What differs between the vendors: tools, device nodes, driver files and visibility variables.
 
 use super::listing::{self, Listed};
+use super::visibility::from_zero;
 use super::{AcceleratorOptions, tool};
-use crate::command::devices::from_zero;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! Converts errors of the lower crates into API problems: a status, a stable code, a hint and the invalid fields.
 
 use crate::problem::{ApiError, Code, FieldError};
-use adapter_host::{SwapError, UnknownPlugin};
+use adapter_contract::internal::{SwapError, UnknownPlugin};
 use cpi::filter::FilterError;
 use cpi::identifier::{CpiError, CpiErrorKind, CpiField};
 use cpi::reason::{Reason, ReasonCode};

@@ -2,28 +2,24 @@
 
 use super::reference::{DOCKER_HUB, Reference, is_hash};
 use super::{Image, ImageOptions};
-use crate::local::accelerators::tool;
 use crate::local::known::lock;
 use adapter_contract::vault::Secret;
+use adapter_machine::internal::Engine;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read, Seek as _, Write as _};
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-/// Prefixes of the node's variables that the engine gets.
-const VARIABLES: [&str; 9] =
-    ["PATH", "HOME", "XDG_", "DOCKER_", "CONTAINER", "SSL_CERT_", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 /// What the engines print if an image does not exist or a login is refused. Registries often hide which it is.
 const MISSING: [&str; 11] = [
     "manifest unknown",
@@ -65,31 +61,6 @@ impl PullFailure {
         } else {
             Self::Unavailable(Reason::new(ReasonCode::TransferFailed, detail))
         }
-    }
-}
-
-/// An installed engine.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Engine {
-    pub program: PathBuf,
-    variables: BTreeMap<String, String>,
-}
-
-impl Engine {
-    /// Finds the program that the setting names.
-    pub fn find(setting: &str) -> Option<Self> {
-        let find = |name| tool::find(name, Path::new(""));
-        let program = match setting {
-            "off" => return None,
-            "auto" => find("podman").or_else(|| find("docker"))?,
-            path if path.starts_with('/') => path.into(),
-            name => find(name)?,
-        };
-        let all = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let mut variables: BTreeMap<_, _> =
-            all.filter(|(name, _)| VARIABLES.iter().any(|prefix| name.to_uppercase().starts_with(prefix))).collect();
-        variables.entry("PATH".to_owned()).or_insert_with(|| "/usr/sbin:/usr/bin:/sbin:/bin".to_owned());
-        Some(Self { program, variables })
     }
 }
 

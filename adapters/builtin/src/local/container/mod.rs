@@ -7,23 +7,21 @@
 mod cache;
 mod engine;
 mod names;
-mod options;
 mod reference;
 mod start;
 
 pub use cache::unpack as unpack_image;
 pub(crate) use cache::{Access, IMAGE_GID};
 pub(crate) use engine::Cancel;
-pub use options::ImageOptions;
 pub(crate) use start::Start;
 
-use super::accelerators::tool;
 use super::folder::{self, RunFolder};
 use super::{Network, Warning};
 use adapter_contract::contract::AdapterError;
 use adapter_contract::vault::Secret;
+use adapter_machine::internal::{Engine, ImageOptions, tool};
 use cpi::reason::{Reason, ReasonCode};
-use engine::{Engine, PullFailure, Session};
+use engine::{PullFailure, Session};
 use names::NameRecord;
 use reference::Reference;
 use serde::{Deserialize, Serialize};

@@ -8,8 +8,8 @@ use super::etc::{ETC, Etc};
 use super::namespaces::{Namespaces, enter_user_namespace};
 use super::view::{self, Own, View};
 use super::{LaunchSettings, environment, idmap, image, sys};
-use crate::local::accelerators::Grant;
 use crate::local::{Network, Warning, folder};
+use adapter_machine::internal::Grant;
 use landlock::{
     ABI, Access as _, AccessFs, BitFlags, CompatLevel, Compatible as _, PathBeneath, PathFd, Ruleset, RulesetAttr as _,
     RulesetCreatedAttr as _, RulesetStatus, Scope,

@@ -6,7 +6,7 @@
 //! If that fails, it disconnects the run. It also restarts a slirp4netns that dies.
 
 use super::sys;
-use crate::local::network::{NFT, SLIRP, program};
+use adapter_machine::internal::{NFT, SLIRP, program};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{self, AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType};
