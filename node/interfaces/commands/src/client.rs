@@ -3,6 +3,8 @@
 
 mod takeover;
 
+pub(crate) use crate::internal::EmptyBody;
+
 use crate::exit::CliError;
 use crate::find::Target;
 use crate::https_proxy;
@@ -67,10 +69,6 @@ impl Extra<'_> {
         Self { body: Some(json!(body)), ..Self::default() }
     }
 }
-
-/// The body of a request that takes no parameters: `{}`.
-#[derive(Serialize)]
-pub(crate) struct EmptyBody {}
 
 /// An event of a stream.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,22 +1,22 @@
 //! The option `--deadline` of `region drain`, `pool drain` and `worker drain`.
 
 use crate::exit::{CliError, Exit};
-use crate::{Context, region, spot, worker};
+use crate::{Context, region, spot};
 use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand};
 use node_api::hosts::DrainRequest;
 
 /// The subcommands `C`, with `--deadline` added to their `drain`.
 #[derive(Debug)]
-pub struct WithDeadline<C> {
-    command: C,
-    drain: DrainRequest,
+pub struct Draining<C> {
+    pub command: C,
+    pub drain: DrainRequest,
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
     if matches!(text, "now" | "0" | "0s") { Ok(0) } else { Ok(crate::duration(text)?.as_secs()) }
 }
 
-impl<C: Subcommand> Subcommand for WithDeadline<C> {
+impl<C: Subcommand> Subcommand for Draining<C> {
     fn augment_subcommands(command: Command) -> Command {
         let help = "After this time (as in 2h, or now), the remaining runs get their grace period, save their checkpoints \
             and are placed again";
@@ -34,7 +34,7 @@ impl<C: Subcommand> Subcommand for WithDeadline<C> {
     }
 }
 
-impl<C: FromArgMatches> FromArgMatches for WithDeadline<C> {
+impl<C: FromArgMatches> FromArgMatches for Draining<C> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut drain = DrainRequest::default();
         drain.deadline_s = matches.subcommand_matches("drain").and_then(|drain| drain.get_one("deadline").copied());
@@ -46,23 +46,16 @@ impl<C: FromArgMatches> FromArgMatches for WithDeadline<C> {
     }
 }
 
-impl WithDeadline<region::RegionCommand> {
+impl Draining<region::RegionCommand> {
     /// Runs the subcommand.
     pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
         region::run_with(self.command, &self.drain, context).await
     }
 }
 
-impl WithDeadline<spot::PoolVerb> {
+impl Draining<spot::PoolVerb> {
     /// Runs the subcommand.
     pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
         spot::run(self.command, &self.drain, context).await
-    }
-}
-
-impl WithDeadline<worker::WorkerVerb> {
-    /// Runs the subcommand.
-    pub fn run(self, context: &Context) -> Result<Exit, CliError> {
-        worker::network::run(self.command, &self.drain, context)
     }
 }

@@ -1,4 +1,4 @@
-//! The CLI's subcommands and the HTTP client that they use.
+//! The CLI's client commands and the HTTP client that they use. `node-cli` adds the commands that need the sandbox.
 //!
 //! Data goes to standard output and messages to standard error; exit codes are stable ([`Exit`]). Commands use the
 //! request and response types of `node_api`. `-o json` prints the response unchanged, and tables select columns from it
@@ -7,7 +7,7 @@
 #![allow(missing_docs, reason = "clap takes the help of a flattened field from its type, so those fields have none")]
 
 pub mod access;
-pub mod adapter;
+mod adapter;
 pub mod alert;
 pub mod audit;
 pub mod billing;
@@ -18,16 +18,17 @@ pub mod data;
 pub mod debug;
 pub mod dict;
 pub mod doctor;
-pub mod drain;
+mod drain;
 pub mod enter;
 pub mod exit;
 pub mod find;
 pub mod gpus;
 pub mod help;
-pub mod host;
 mod https_proxy;
 pub mod id;
 pub mod installed;
+#[doc(hidden)]
+pub mod internal;
 pub mod machine;
 pub mod mail;
 pub mod member;
@@ -67,7 +68,7 @@ mod tls_files;
 pub mod vault;
 pub mod volume;
 pub mod webhook;
-pub mod worker;
+mod worker;
 pub mod workspace;
 
 pub use client::{Client, Extra, StreamEvent, encode};
@@ -274,6 +275,12 @@ pub struct ListArgs {
 }
 
 impl ListArgs {
+    /// Whether to fetch all pages.
+    #[doc(hidden)]
+    pub fn all(&self) -> bool {
+        self.all
+    }
+
     /// The paging query parameters.
     pub fn query(&self) -> Vec<(&'static str, Option<String>)> {
         let limit = self.limit.map(|limit| limit.to_string()).or_else(|| self.all.then(|| "1000".to_owned()));

@@ -79,14 +79,33 @@ impl ServerCertVerifier for OwnCertificate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use adapter_host::{Authority, NewCertificate};
-
     use node_api::auth::ApiKey;
     use node_config::HttpConfig;
     use node_http::server::{HttpServer, router, serve};
     use node_http::state::{AppState, Services};
     use node_telemetry::metrics::Metrics;
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
     use std::time::Duration;
+
+    struct NewCertificate {
+        cert_pem: String,
+        key_pem: String,
+    }
+
+    /// Issues two certificates from one authority. Neither names the server's address.
+    fn issue(names: [&str; 2]) -> [NewCertificate; 2] {
+        let mut authority = CertificateParams::default();
+        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let issuer = Issuer::new(authority, KeyPair::generate().expect("a key"));
+
+        names.map(|name| {
+            let key = KeyPair::generate().expect("a key");
+            let mut params = CertificateParams::new([format!("{name}.invalid")]).expect("a name");
+            params.distinguished_name.push(DnType::CommonName, name);
+            let certificate = params.signed_by(&key, &issuer).expect("issues");
+            NewCertificate { cert_pem: certificate.pem(), key_pem: key.serialize_pem() }
+        })
+    }
 
     /// Starts an HTTP server with the certificate `pass`, whose files are written to `folder`.
     async fn serving(folder: &Path, pass: &NewCertificate) -> HttpServer {
@@ -119,8 +138,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_is_identified_by_its_pinned_certificate_not_by_host_name() {
         let folder = tempfile::tempdir().expect("a folder");
-        let authority = Authority::open(&folder.path().join("authority")).expect("opens");
-        let [own, other] = ["own", "other"].map(|name| authority.issue(name, 1).expect("issues"));
+        let [own, other] = issue(["own", "other"]);
         let server = serving(folder.path(), &own).await;
         assert!(answers(&server, &own.cert_pem).await);
         assert!(!answers(&server, &other.cert_pem).await, "another certificate of the same authority is rejected");
@@ -130,8 +148,7 @@ mod tests {
     #[tokio::test]
     async fn a_renewed_certificate_is_served_without_a_restart_once_its_key_matches() {
         let folder = tempfile::tempdir().expect("a folder");
-        let authority = Authority::open(&folder.path().join("authority")).expect("opens");
-        let [old, new] = ["old", "new"].map(|name| authority.issue(name, 1).expect("issues"));
+        let [old, new] = issue(["old", "new"]);
         let server = serving(folder.path(), &old).await;
         let mut certificate = server.certificate().expect("the server uses TLS");
         let copy = folder.path().join("http.pem");

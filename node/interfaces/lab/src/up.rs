@@ -11,7 +11,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use node_api::node_file::NodeFile;
-use node_cli::client::Client;
+use node_commands::client::Client;
 use serde_json::Value;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};

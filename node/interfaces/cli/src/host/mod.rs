@@ -2,12 +2,13 @@
 
 mod shutdown;
 
-use crate::client::{EmptyBody, encode};
+use crate::client::encode;
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, wide};
 use crate::{Context, ListArgs};
 use clap::{Args, Subcommand};
 use node_api::hosts::{ExcludeHost, HostPart, HostView, ReturnHost};
+use node_commands::internal::EmptyBody;
 use serde_json::{Value, json};
 
 const COLUMNS: &[Column] = &[
@@ -83,7 +84,7 @@ pub async fn run(arguments: HostArgs, context: &Context) -> Result<Exit, CliErro
     let host = match arguments.command {
         HostCommand::Shutdown(arguments) => return shutdown::run(&arguments, context),
         HostCommand::List(list) => {
-            let page = context.client()?.list_as::<HostView>("/v1/hosts", list.query(), list.all).await?;
+            let page = context.client()?.list_as::<HostView>("/v1/hosts", list.query(), list.all()).await?;
             let items: Vec<_> = page.items.iter().flat_map(|host| rows(host, false)).collect();
             let table = json!({ "items": items, "next_page_token": page.next_page_token });
             return output.list(if is_table { &table } else { &page.json }, COLUMNS, "name").map(|()| Exit::Ok);

@@ -1,7 +1,6 @@
 //! `worker join`: enrols this machine, writes its files and starts it.
 
 use super::daemon::{self, CA, CERTIFICATE, CONFIG, Folder, KEY, WorkerConfig};
-use super::{hardware, systemd};
 use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::{bytes, thousandths};
@@ -9,6 +8,7 @@ use adapter_contract::vault::replace_file;
 use adapter_host::enrolment::{EnrolError, WorkerToken, enrol};
 use anyhow::Context as _;
 use clap::Args;
+use node_commands::internal::worker::{hardware, systemd};
 use node_import::values;
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -8,7 +8,7 @@ use std::path::Path;
 const RESERVE_BYTES: (u64, u64) = (256 << 20, 16 << 30);
 
 /// Returns the cores, the memory and the scratch space in `folder` that runs may use.
-pub(super) fn detect(folder: &Path) -> io::Result<Quantity> {
+pub fn detect(folder: &Path) -> io::Result<Quantity> {
     let meminfo = std::fs::read_to_string("/proc/meminfo")?;
     let total =
         meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok());
@@ -38,7 +38,7 @@ fn leading_bits(value: u64, count: u32) -> u64 {
 }
 
 /// The first label of the host name, as a worker's name.
-pub(super) fn host_name() -> String {
+pub fn host_name() -> String {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let label = host.trim().split('.').next().unwrap_or_default().chars().take(32);
     label.map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' }).collect()

@@ -1,20 +1,13 @@
-//! `causeway worker`: plain machines that join one of this region's pools.
-//!
-//! `join` and `run` are for the machine itself. The other verbs call the node.
+//! The `worker` verbs that call the node, and the steps of `worker join` that need no sandbox.
 
-mod daemon;
-mod hardware;
-mod join;
+pub mod hardware;
 pub(crate) mod network;
-mod systemd;
-
-pub(crate) use daemon::runs_dir;
-pub use network::WorkerVerb;
+pub mod systemd;
 
 use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print, wide};
-use crate::{Client, Context, Extra, ListArgs, block_on, confirm};
+use crate::{Client, Context, Extra, ListArgs, confirm};
 use clap::Subcommand;
 use node_api::hosts::DrainRequest;
 use node_api::pool_definitions::{DefinePool, PoolDefinition};
@@ -44,17 +37,6 @@ pub(crate) const COLUMNS: &[Column] = &[
     wide("JOINED", "joined_at", Kind::Age),
     wide("NOTES", "notes", Kind::Notes),
 ];
-
-/// The `worker` subcommands.
-#[derive(Debug, Subcommand)]
-pub enum WorkerCommand {
-    #[command(flatten)]
-    Manage(ManageCommand),
-    /// Enrols this machine with a token, and starts it as a worker.
-    Join(join::JoinArgs),
-    /// Runs this machine, which has joined before, as a worker until SIGTERM or SIGINT.
-    Run(daemon::Folder),
-}
 
 /// The subcommands that call the node.
 #[derive(Debug, Subcommand)]
@@ -106,27 +88,11 @@ pub enum ManageCommand {
     },
 }
 
-/// Runs a subcommand.
-pub fn run(command: WorkerCommand, context: &Context) -> Result<Exit, CliError> {
-    run_with(command, &DrainRequest::default(), context)
-}
-
-pub(crate) fn run_with(command: WorkerCommand, drain: &DrainRequest, context: &Context) -> Result<Exit, CliError> {
-    match command {
-        WorkerCommand::Manage(command) => block_on(manage(command, drain, context)),
-        WorkerCommand::Join(arguments) => join::run(&arguments, context),
-        WorkerCommand::Run(folder) => {
-            let folder = folder.path()?;
-            daemon::run(&folder, daemon::lock(&folder)?)
-        }
-    }
-}
-
 fn path(worker: &str) -> String {
     format!("/v1/workers/{}", encode(worker))
 }
 
-async fn manage(command: ManageCommand, drain: &DrainRequest, context: &Context) -> Result<Exit, CliError> {
+pub async fn manage(command: ManageCommand, drain: &DrainRequest, context: &Context) -> Result<Exit, CliError> {
     let (client, output) = (&context.client()?, &context.output);
     match command {
         ManageCommand::Invite { pool, ttl, address } => {

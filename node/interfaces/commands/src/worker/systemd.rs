@@ -4,15 +4,15 @@ use anyhow::Context as _;
 use std::path::Path;
 use std::process::Command;
 
-pub(super) const UNIT: &str = "causeway-worker";
+pub const UNIT: &str = "causeway-worker";
 
 /// Whether systemd runs, and this user may install units.
-pub(super) fn is_usable() -> bool {
+pub fn is_usable() -> bool {
     nix::unistd::geteuid().is_root() && Path::new("/run/systemd/system").is_dir()
 }
 
 /// Writes a unit that runs this program with `folder`, enables it, and starts or restarts it.
-pub(super) fn install(folder: &Path) -> anyhow::Result<()> {
+pub fn install(folder: &Path) -> anyhow::Result<()> {
     let path = format!("/etc/systemd/system/{UNIT}.service");
     std::fs::write(&path, unit(&std::env::current_exe()?, folder)).with_context(|| format!("cannot write {path}"))?;
     for arguments in [&["daemon-reload"][..], &["enable", "--quiet", UNIT], &["restart", UNIT]] {

@@ -75,7 +75,7 @@ pub enum AddCommand {
     },
 }
 
-pub(super) async fn run(command: AddCommand, context: &Context) -> Result<Exit, CliError> {
+pub async fn run(command: AddCommand, context: &Context) -> Result<Exit, CliError> {
     let mut context = context.clone();
     let job_timeout = context.timeout.take().unwrap_or(JOB_TIMEOUT);
     let (client, vault) = (context.client()?, open_vault(&context)?);

@@ -1,0 +1,20 @@
+//! What `node-cli` and the client program build their commands from. This is no API.
+
+pub use crate::drain::Draining;
+
+use serde::Serialize;
+
+/// Parts of `causeway adapter`.
+pub mod adapter {
+    pub use crate::adapter::{CASES, COLUMNS, SERVERS, VOLUMES, add, show};
+}
+
+/// Parts of `causeway worker`.
+pub mod worker {
+    pub use crate::worker::network::change;
+    pub use crate::worker::{ManageCommand, hardware, manage, systemd};
+}
+
+/// The body of a request that takes no parameters: `{}`.
+#[derive(Serialize)]
+pub struct EmptyBody {}
