@@ -3,9 +3,22 @@
 use std::process::Command;
 
 fn main() {
+    println!("cargo:rustc-check-cfg=cfg(stamped, test_build)");
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
+        println!("cargo:rustc-cfg=test_build");
+    }
+
+    // Whatever this script watches rebuilds the package's library, so `scripts/cargo.py` passes the commit to the program alone.
+    println!("cargo:rerun-if-env-changed=CAUSEWAY_STAMP");
+    if std::env::var_os("CAUSEWAY_STAMP").is_some() {
+        println!("cargo:rustc-cfg=stamped");
+        println!("cargo:rustc-env=BUILT_FROM_COMMIT=unknown");
+        return;
+    }
+
     println!("cargo:rerun-if-env-changed=CAUSEWAY_COMMIT");
     let commit = std::env::var("CAUSEWAY_COMMIT").ok().or_else(checked_out_commit);
-    println!("cargo:rustc-env=CAUSEWAY_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
+    println!("cargo:rustc-env=BUILT_FROM_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
 }
 
 fn checked_out_commit() -> Option<String> {

@@ -12,7 +12,6 @@ import fcntl
 import hashlib
 import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -136,17 +135,43 @@ def linked_clone(target: Path) -> Iterator[Path]:
         record_sources(target)
 
 
+def write_if_changed(path: Path, text: str) -> None:
+    if not path.exists() or path.read_bytes() != text.encode():
+        path.write_bytes(text.encode())
+
+
+def output_of(*command: str) -> str | None:
+    """None if the command fails or is not installed."""
+    try:
+        return subprocess.check_output(command, cwd=CLONE, text=True, stderr=subprocess.DEVNULL).strip()
+    except (subprocess.CalledProcessError, FileNotFoundError):
+        return None
+
+
 def lint_variables(target: Path, link: Path) -> dict[str, str]:
-    """Makes the build run clippy too. Cargo keeps builds with and without a wrapper apart."""
-    if subprocess.run(["cargo", "clippy", "--version"], capture_output=True, check=False).returncode != 0:
-        return {"RUSTC_WORKSPACE_WRAPPER": shutil.which("env") or "env"}
+    """Makes the build run clippy too. Cargo stores each wrapper's builds apart, so plain cargo never changes ours."""
+    if not output_of("clippy-driver", "--version"):
+        return {"RUSTC_WORKSPACE_WRAPPER": "/usr/bin/env"}
 
     # Clippy resolves links in the path of its settings, which would tie each build to one clone.
-    settings = (CLONE / "clippy.toml").read_bytes()
-    copy = target / "clippy.toml"
-    if not copy.exists() or copy.read_bytes() != settings:
-        copy.write_bytes(settings)
+    write_if_changed(target / "clippy.toml", (CLONE / "clippy.toml").read_text())
     return {"RUSTC_WORKSPACE_WRAPPER": str(link / "scripts/rustc.sh"), "CLIPPY_CONF_DIR": str(target)}
+
+
+def write_stamp(folder: Path) -> None:
+    """Writes the commit and the manual's table, which only the programs include; see `node_portal::internal::Stamp`."""
+    folder.mkdir(exist_ok=True)
+
+    # A source archive may be unpacked inside another repository, whose commit is not ours.
+    is_checkout = output_of("git", "ls-files", "--error-unmatch", "Cargo.toml")
+    commit = is_checkout and output_of("git", "rev-parse", "--short=12", "HEAD")
+    write_if_changed(folder / "commit", os.environ.get("CAUSEWAY_COMMIT", commit or "unknown"))
+
+    pages = (CLONE / "node/interfaces/portal/manual.txt").read_text().splitlines()
+    pages += [str(path.relative_to(CLONE)) for path in (CLONE / "docs").rglob("*")]
+    served = sorted(page for page in pages if page.endswith((".md", ".png", ".toml")) and "/." not in page)
+    rows = [f'(r#"{page}"#, include_bytes!(r#"../source/{page}"#)),\n' for page in served]
+    write_if_changed(folder / "manual.rs", f"&[\n{''.join(rows)}]\n")
 
 
 def main() -> int:
@@ -157,7 +182,10 @@ def main() -> int:
         arguments = sys.argv[1:]
         options_end = arguments.index("--") if "--" in arguments else len(arguments)
         arguments.insert(options_end, f"--manifest-path={link}/Cargo.toml")
-        variables = {**os.environ, **lint_variables(target, link), "CARGO_TARGET_DIR": str(target)}
+
+        write_stamp(target / "stamp")
+        variables = {**os.environ, **lint_variables(target, link)}
+        variables.update(CARGO_TARGET_DIR=str(target), CAUSEWAY_STAMP=str(target / "stamp"))
 
         # Open descriptors include make's job server.
         cargo = subprocess.Popen(["cargo", *arguments], cwd=CLONE, env=variables, close_fds=False)

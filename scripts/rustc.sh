@@ -5,8 +5,11 @@
 # then needs no compiler pass of its own: cargo stores the warnings, and `make check` reads them.
 set -euo pipefail
 
-[[ " $* " == *" --out-dir ${CARGO_TARGET_DIR:-}/debug/"* && " $* " != *" --crate-type lib "* ]] || exec "$@"
-[[ " $* " != *" --crate-type proc-macro "* ]] || exec clippy-driver "$@"
+[[ " $* " == *" --out-dir ${CARGO_TARGET_DIR:-}/debug/"* ]] || exec "$@"
+
+# LTO within a crate costs the build more time than it saves the tests. Cargo.toml says why it is not turned off there.
+set -- "$@" -C lto=off
+[[ " $* " != *" --crate-type lib "* ]] || exec "$@"
 
 # A program at a fixed address starts without relocating itself, which the tests would pay for thousands of times.
 exec clippy-driver "$@" -C relocation-model=dynamic-no-pic

@@ -1,5 +1,8 @@
 //! The `causeway` binary: daemon and command line.
 
+#[cfg(test_build)]
+mod flaw;
+
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -30,5 +33,14 @@ fn main() -> ExitCode {
         eprintln!("error: a crypto provider was installed before main");
         return ExitCode::FAILURE;
     }
+
+    #[cfg(test_build)]
+    flaw::inject_if_named(Path::new(&program));
+    #[cfg(stamped)]
+    node_portal::internal::set_stamp(node_portal::internal::Stamp {
+        commit: include_str!(concat!(env!("CAUSEWAY_STAMP"), "/commit")),
+        manual: include!(concat!(env!("CAUSEWAY_STAMP"), "/manual.rs")),
+    });
+
     node::cli::main()
 }

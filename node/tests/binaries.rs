@@ -3,6 +3,12 @@
 
 use std::process::Command;
 
+/// The commit that this program is built from; see `node/build.rs`.
+#[cfg(stamped)]
+const COMMIT: &str = include_str!(concat!(env!("CAUSEWAY_STAMP"), "/commit"));
+#[cfg(not(stamped))]
+const COMMIT: &str = env!("BUILT_FROM_COMMIT");
+
 #[test]
 fn causeway_prints_its_version() {
     let output = Command::new(env!("CARGO_BIN_EXE_causeway")).arg("--version").output().expect("starts");
@@ -20,8 +26,8 @@ fn the_demo_solves_a_small_system() {
         .expect("starts");
     assert!(output.status.success(), "{output:?}");
     let solution = std::fs::read(folder.path().join("solution.bin")).expect("written");
-    node::lab::check::check_solution(&solution, 65, 3).expect("right");
-    node::lab::check::check_solution(&solution, 65, 4).expect_err("and it is the solution of no other system");
+    node_lab::check::check_solution(&solution, 65, 3).expect("right");
+    node_lab::check::check_solution(&solution, 65, 4).expect_err("and it is the solution of no other system");
 }
 
 #[test]
@@ -47,7 +53,7 @@ fn version_names_the_commit() {
     command.env("XDG_CONFIG_HOME", no_nodes.path());
     let output = command.args(["version", "-o", "json"]).env("CAUSEWAY_NODES_DIR", no_nodes.path()).output();
     let version: serde_json::Value = serde_json::from_slice(&output.expect("starts").stdout).expect("JSON");
-    assert_eq!(version["commit"], env!("CAUSEWAY_COMMIT"));
+    assert_eq!(version["commit"], COMMIT);
 }
 
 #[test]

@@ -2,9 +2,14 @@
 
 use cpi::filter::{FilterField, GRAMMAR};
 
+/// Read when the test runs, so that an edit of the manual compiles nothing.
+fn page(name: &str) -> String {
+    std::fs::read_to_string(format!("{}/../docs/{name}", env!("CARGO_MANIFEST_DIR"))).expect("a page of the manual")
+}
+
 #[test]
 fn the_filter_reference_names_every_field() {
-    let reference = include_str!("../../../docs/filter.md");
+    let reference = page("filter.md");
     for (name, _, meaning) in FilterField::NAMED {
         assert!(reference.contains(&format!("| `{name}` | {meaning} |")), "docs/filter.md lacks {name}");
     }
@@ -13,7 +18,7 @@ fn the_filter_reference_names_every_field() {
 
 #[test]
 fn the_task_reference_names_every_field() {
-    let reference = include_str!("../../../docs/task.md");
+    let reference = page("task.md");
     let schema = cpi::task::schema();
     for field in schema["properties"].as_object().expect("the schema has properties").keys() {
         assert!(reference.contains(&format!("`{field}")), "docs/task.md lacks {field}");
@@ -24,7 +29,7 @@ fn the_task_reference_names_every_field() {
 fn documented_errors_match_actual_errors() {
     let dictionary = cpi::dictionary::Dictionary::first();
     let body = "cpi:1:C91210231MA00CP027A-GI6450-G210200-B01.IC-CT-1010PF16-8P-800G-NVH800S80_1024.GP-INX8480P-112-2048G-30T-128";
-    let reference = include_str!("../../../docs/identifier.md");
+    let reference = page("identifier.md");
     let check = body.replace("027A", "027B") + "~0000000";
     let error = dictionary.decode(&check, None).expect_err("a wrong check character").to_string();
     assert!(reference.contains(&error), "docs/identifier.md lacks: {error}");
@@ -32,7 +37,7 @@ fn documented_errors_match_actual_errors() {
     let error = dictionary.check(&unknown, None).expect_err("an unknown chip").to_string();
     assert!(reference.contains(&error), "docs/identifier.md lacks: {error}");
     let error = cpi::filter::Filter::parse("city = G110100 and fp16_plops >= 1").expect_err("an unknown field");
-    assert!(include_str!("../../../docs/filter.md").contains(&error.to_string()), "docs/filter.md lacks: {error}");
+    assert!(page("filter.md").contains(&error.to_string()), "docs/filter.md lacks: {error}");
 }
 
 #[test]
@@ -52,5 +57,5 @@ fn documented_binary_size_matches_actual_size() {
         .collect();
     let (least, most) = (shares.iter().min().expect("five"), shares.iter().max().expect("five"));
     let stated = format!("{least} to {most} %");
-    assert!(include_str!("../../../docs/identifier.md").contains(&stated), "docs/identifier.md lacks: {stated}");
+    assert!(page("identifier.md").contains(&stated), "docs/identifier.md lacks: {stated}");
 }

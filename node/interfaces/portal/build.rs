@@ -5,17 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The manual's files outside `docs`, by their paths in the repository.
-const PAGES: [&str; 9] = [
-    "README.md",
-    "README.zh.md",
-    "ARCHITECTURE.md",
-    "BENCHMARKS.md",
-    "CHANGELOG.md",
-    "configs/node.toml",
-    "examples/README.md",
-    "sdk/python/README.md",
-    "tests/released/README.md",
-];
+const PAGES: &str = include_str!("manual.txt");
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=dist");
@@ -26,8 +16,14 @@ fn main() -> io::Result<()> {
     let compressed = paths.iter().filter_map(|path| Some((path.strip_suffix(".gz")?, format!("/dist{path}"))));
     write_table("files.rs", compressed.collect())?;
 
-    let mut pages = PAGES.map(str::to_owned).to_vec();
-    for path in PAGES.iter().chain(&["docs"]) {
+    // With a stamp, the program contains the manual; see `internal::Stamp`.
+    println!("cargo::rerun-if-env-changed=CAUSEWAY_STAMP");
+    if std::env::var_os("CAUSEWAY_STAMP").is_some() {
+        return write_table("manual.rs", Vec::new());
+    }
+
+    let mut pages: Vec<String> = PAGES.lines().map(str::to_owned).collect();
+    for path in PAGES.lines().chain(["docs"]) {
         println!("cargo::rerun-if-changed=../../../{path}");
     }
     collect(Path::new("../../../docs"), "docs", &mut pages)?;

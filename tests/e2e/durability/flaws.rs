@@ -60,7 +60,11 @@ async fn violations(ring: &Ring) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_provider_that_forgets_its_leases_is_detected() {
-    let ring = ring("flawed").await;
+    let folder = tempfile::tempdir().unwrap();
+    let flawed = folder.path().join("causeway-flawed");
+    std::os::unix::fs::symlink(e2e::ring::binary("causeway").unwrap(), &flawed).unwrap();
+
+    let ring = ring(flawed.display().to_string().leak()).await;
     fill(&ring).await;
     let found = || async { violations(&ring).await.iter().any(|what| what.starts_with("no_overcommit")) };
     until(WAIT_TIMEOUT, found).await.expect("two runs on one server are seen");

@@ -1,10 +1,16 @@
 //! The client-only program, which the Python wheel installs as `causeway`. It has no node, and nothing that sets one up.
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use node_cli::drain::WithDeadline;
-use node_cli::program::{self, UserVerb};
-use node_cli::{CliError, Context, Exit, Global, block_on};
+use node_commands::internal::Draining;
+use node_commands::program::{self, UserVerb};
+use node_commands::{CliError, Context, Exit, Global, block_on};
 use std::process::ExitCode;
+
+/// The commit that this program is built from; see `node/build.rs`.
+#[cfg(stamped)]
+const COMMIT: &str = include_str!(concat!(env!("CAUSEWAY_STAMP"), "/commit"));
+#[cfg(not(stamped))]
+const COMMIT: &str = env!("BUILT_FROM_COMMIT");
 
 /// Runs jobs in a Causeway federation.
 #[derive(Debug, Parser)]
@@ -33,13 +39,13 @@ enum Command {
     User(UserVerb),
     /// Pools: list, describe.
     #[command(subcommand)]
-    Pool(WithDeadline<node_cli::spot::PoolVerb>),
+    Pool(Draining<node_commands::spot::PoolVerb>),
     /// Members of the federation: list, get.
     #[command(subcommand)]
-    Member(node_cli::member::MemberCommand),
+    Member(node_commands::member::MemberCommand),
     /// The data dictionary and its releases.
     #[command(subcommand)]
-    Dict(node_cli::dict::DictCommand),
+    Dict(node_commands::dict::DictCommand),
     /// Generates shell completions.
     Completion {
         /// The shell to generate completions for.
@@ -54,7 +60,7 @@ fn main() -> ExitCode {
     // This fails only if a provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let first = std::env::args_os().nth(1).unwrap_or_default();
-    if let Some(name) = node_cli::help::names().find(|name| first == *name)
+    if let Some(name) = node_commands::help::names().find(|name| first == *name)
         && Cli::command().find_subcommand(name).is_none()
     {
         eprintln!("error: this is only the client; `causeway {name}` comes with Causeway's system packages");
@@ -69,14 +75,14 @@ fn main() -> ExitCode {
     let result = match command {
         Command::User(verb) => verb.run(&context),
         Command::Pool(command) => block_on(command.run(&context)),
-        Command::Member(command) => block_on(node_cli::member::run(command, &context)),
-        Command::Dict(command) => block_on(node_cli::dict::run(command, &context)),
+        Command::Member(command) => block_on(node_commands::member::run(command, &context)),
+        Command::Dict(command) => block_on(node_commands::dict::run(command, &context)),
         Command::Completion { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "causeway", &mut text);
-            node_cli::output::print(&String::from_utf8_lossy(&text)).map(|()| Exit::Ok)
+            node_commands::output::print(&String::from_utf8_lossy(&text)).map(|()| Exit::Ok)
         }
-        Command::Version => block_on(node_cli::version(&context, env!("CAUSEWAY_COMMIT"))),
+        Command::Version => block_on(node_commands::version(&context, COMMIT)),
     };
     program::finish(result.map_err(for_client), &context, is_plan)
 }

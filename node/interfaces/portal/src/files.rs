@@ -9,12 +9,13 @@ pub(crate) const PAGE: &str = "/index.html";
 /// URL path and gzip-compressed content of each file.
 const EMBEDDED: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
-/// Path in the repository and content of each file of the manual.
+/// Path in the repository and content of each file of the manual. Empty if the program brings a stamp.
 static MANUAL: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/manual.rs"));
 
 /// The media type and content of a file of the manual. Markdown is plain text, which the portal renders.
 pub(crate) fn manual(path: &str) -> Option<(&'static str, &'static [u8])> {
-    let (_, content) = MANUAL.iter().find(|(name, _)| *name == path)?;
+    let files = crate::internal::stamp().map_or(MANUAL, |stamp| stamp.manual);
+    let (_, content) = files.iter().find(|(name, _)| *name == path)?;
     Some((if path.ends_with(".png") { "image/png" } else { "text/plain; charset=utf-8" }, *content))
 }
 

@@ -5,4 +5,6 @@
 //! credentials, and count towards neither rate limits nor the audit log. The application itself uses only `/v1`.
 
 mod files;
+#[doc(hidden)]
+pub mod internal;
 pub mod routes;
