@@ -6,7 +6,7 @@ use adapter_contract::vault::{Secret, Vault};
 use node_config::is_guarded;
 use reqwest::{StatusCode, Url};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Timeout for one request, and the longest wait for its turn.
@@ -65,19 +65,23 @@ impl Receiver {
 /// Signs and posts requests. It follows no redirects.
 pub struct Sender {
     vault: Arc<Vault>,
-    client: reqwest::Client,
+    /// Built at the first request, because reading the system's certificates slows down a node's start.
+    client: LazyLock<reqwest::Client>,
     /// The earliest time of the next request to each chat robot.
     turns: Mutex<BTreeMap<Url, Instant>>,
+}
+
+fn build_client() -> reqwest::Client {
+    let builder = || reqwest::Client::builder().timeout(REQUEST_MAX).redirect(reqwest::redirect::Policy::none());
+    // Building fails on a system without CA certificates. Plain HTTP must still work there.
+    let client = builder().build().or_else(|_| builder().tls_certs_only([]).build());
+    client.expect("a client that trusts no CA needs nothing from the system")
 }
 
 impl Sender {
     /// Creates a sender that reads the signing secret from `vault` for each request.
     pub fn new(vault: Arc<Vault>) -> Self {
-        let builder = || reqwest::Client::builder().timeout(REQUEST_MAX).redirect(reqwest::redirect::Policy::none());
-        // Building fails on a system without CA certificates. Plain HTTP must still work there.
-        let client = builder().build().or_else(|_| builder().tls_certs_only([]).build());
-        let client = client.expect("a client that trusts no CA needs nothing from the system");
-        Self { vault, client, turns: Mutex::default() }
+        Self { vault, client: LazyLock::new(build_client), turns: Mutex::default() }
     }
 
     /// Posts a JSON body once; a chat service gets it as text. The error never contains the URL.
