@@ -3,7 +3,8 @@
 # The ring, the checks and the tests use cargo's light default profile; packages and benchmarks use the release profile. The
 # target folder is outside the clone, so that it survives `git clean` and serves other clones.
 #
-# Cargo is always called with `--workspace`, because selecting fewer packages changes features and rebuilds dependencies.
+# Cargo is called through scripts/cargo.py, and always with `--workspace`, because selecting fewer packages changes
+# features and rebuilds dependencies.
 
 SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/causeway/target
@@ -11,16 +12,13 @@ CARGO   := $(CURDIR)/scripts/cargo.py
 BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count
-LINTED_SCRIPTS := $(wildcard node/interfaces/cli/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
-	$(wildcard adapters/entry/src/ranks/*.sh tests/e2e/jobs/entering/*.sh tests/e2e/jobs/serving/*.sh tests/e2e/jobs/gateway/*.sh) \
-	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
-	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh examples/run.sh examples/serve/run.sh examples/elastic/node.sh packaging/postinst packaging/prerm \
-	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/packages/host/*.sh) \
-	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh \
-	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/timed.sh scripts/api/rustdoc.sh
-LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench examples scripts/api tests/counterparts/chat tests/packages/helm
-# A stage uses all cores, not a share of make's job slots.
-TIMED   := MAKEFLAGS= MFLAGS= scripts/timed.sh
+STAGE   := scripts/ci/stage.py
+IDLE    := nice -n 19
+NEEDS   := scripts/ci/needs.py
+MISSING := $(CARGO_TARGET_DIR)/missing-needs
+NEXTEST  = env PATH="$$PATH:$$(dirname "$$(scripts/nextest.sh)")" $(CARGO) nextest run --workspace
+SHIPPED := causeway causeway-demo causeway-runner causeway-client $(addprefix causeway-adapter-,local slurm kubernetes openstack vmware rest)
+MAKEFLAGS += --no-print-directory
 PORTAL  := portal/node_modules/.package-lock.json
 NPM     := scripts/npm.sh $(CARGO_TARGET_DIR)/tmp
 
@@ -37,7 +35,7 @@ SEEDS   ?= 2000
 # make backends: which of scripts/backends/*.sh to run (there is also slurm24); KEEP=1 leaves the platforms running
 BACKENDS ?= local rest slurm kubernetes openstack vmware containers
 # make upgrade-test: the commit to upgrade from, or OLD=path/to/causeway for a program that is already built
-OLD_COMMIT ?= db17c1c
+OLD_COMMIT ?= 0d3bb1c
 # make focus
 PYTHON ?= python3.12
 PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
@@ -45,26 +43,38 @@ PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby sdk backends \
 	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
-	test-build test-rust test-simulator test-soak test-browser
+	test-build test-rust test-simulator test-soak test-browser release-tools profiling e2e quick check-slow check-scripts \
+	check-portal
 
-help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+FIRST_TARGETS := ring build unit test check package
+DESCRIBE := awk -F ':.*\#\# ' '/^[a-z0-9-]+:.*\#\# / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
+
+help:
+	@echo "Start with these:"
+	@for target in $(FIRST_TARGETS); do $(DESCRIBE) | grep "^  make $$target "; done
+	@printf '\nOther builds, trials and benchmarks:\n'
+	@$(DESCRIBE) | grep -v $(patsubst %,-e '^  make % ',$(FIRST_TARGETS))
 
 setup: ## install the system packages and the RocksDB library that the build needs
 	@scripts/setup.sh
 	@scripts/rocksdb.sh
 
-tools: setup $(PORTAL) ## install everything else that `make test` and `make check` need
-	@scripts/setup.sh test
-	@scripts/setup.sh lint
-	@$(NPM) >/dev/null
-	@for tool in seaweedfs python rotel promtool registry; do scripts/$$tool.sh >/dev/null || exit; done
+tools: setup ## install what the tests need, as far as this machine allows
+	@scripts/setup.sh test || test -z "$$CI"
+	@scripts/nextest.sh >/dev/null
+	@$(NEEDS) probe $(MISSING)
 
 build: setup ## all programs, with light optimisation
 	$(CARGO) build --workspace --bins
 
-release: setup ## all programs, with full optimisation
+release: setup ## the programs that ship, optimised
+	$(CARGO) build --release --workspace $(addprefix --bin ,$(SHIPPED))
+
+release-tools: setup ## those, and beside them netsim, bench and the trials' programs
 	$(CARGO) build --release --workspace --bins
+
+profiling: setup ## an optimised causeway for measuring, built incrementally; BINS="causeway bench" selects programs
+	$(CARGO) build --profile profiling --workspace $(addprefix --bin ,$(or $(BINS),causeway))
 
 runner: setup ## a static causeway-runner for any container image; prints its path
 	@CARGO="$(CARGO)" scripts/runner.sh
@@ -87,24 +97,24 @@ ring: setup ## five regions on this machine, three tasks placed across them, and
 	$(BIN)/causeway lab up --data $(DATA) --delay $(DELAY) --keep $(KEEP)
 
 test: setup ## all tests, the simulator's fault scenarios, a two-minute soak and the portal's browser tests
-	@$(MAKE) --no-print-directory --jobs 2 tools test-build
-	@$(MAKE) --no-print-directory --jobs 3 --keep-going test-simulator test-soak test-browser
+	@$(MAKE) --jobs 2 tools test-build
+	@$(MAKE) --jobs 4 --keep-going test-soak test-browser test-simulator $(BESIDE); code=$$?; $(NEEDS) report $(MISSING); exit $$code
 
 # The stages of `make test`. The simulator fills idle time; the soak and the browser mostly wait, so they run together.
 test-build: setup
-	$(TIMED) "compiling" $(CARGO) test --workspace --no-run
-	$(TIMED) "doc tests" $(CARGO) test --workspace --doc
+	$(STAGE) "compiling" $(CARGO) build --workspace --all-targets
+	$(STAGE) "doc tests" $(CARGO) test --workspace --doc
 test-rust:
-	$(TIMED) "Rust tests" "$$(scripts/nextest.sh)" nextest run --workspace
+	$(STAGE) "Rust tests" $(NEXTEST) --filterset "$$($(NEEDS) filter $(MISSING))"
 test-simulator:
-	$(TIMED) "simulator" nice -n 19 $(SWEEP) 4
+	$(STAGE) "simulator" $(IDLE) $(SWEEP) 4
 test-soak: test-rust
-	$(TIMED) "soak" $(BIN)/soak --minutes 2 --rate 3 --seed $(SEED) --skip-unprivileged --output $(CARGO_TARGET_DIR)/soak
+	$(NEEDS) left-out $(MISSING) soak || $(STAGE) "soak" $(BIN)/soak --minutes 2 --rate 3 --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
 test-browser: test-rust
-	@$(TIMED) "browser tests" $(MAKE) --no-print-directory test-portal
+	$(NEEDS) left-out $(MISSING) browser || $(STAGE) "browser tests" make test-portal
 
 test-portal: $(PORTAL) ## the portal in Chromium, against the programs of the last `make build` or `make test`
-	@scripts/setup.sh test
+	@scripts/setup.sh browser
 	cd portal && npx vite build --logLevel warn && node scripts/pack.js --check
 	cd portal && CAUSEWAY_BIN=$(BIN) npm test
 
@@ -112,50 +122,74 @@ portal: $(PORTAL) ## rebuild node/interfaces/portal/dist after a change in porta
 	cd portal && npm run build
 
 $(PORTAL): portal/package-lock.json
-	@scripts/setup.sh lint
+	@scripts/setup.sh node
 	cd portal && npm ci --include=dev --ignore-scripts --no-audit --no-fund --no-update-notifier
 
-unit: setup ## the unit tests of one crate: CRATE=node-cli, optionally TEST=part_of_a_name
-	$(CARGO) test --lib --package workspace-features --package $(or $(CRATE),$(error name a crate, as in CRATE=node-cli)) -- $(TEST)
+unit: setup ## the unit tests of one crate: CRATE=node-commands, optionally TEST=part_of_a_name
+	$(CARGO) test --lib --package workspace-features --package $(or $(CRATE),$(error name a crate, as in CRATE=node-commands)) -- $(TEST)
 
-check: setup $(PORTAL) ## formatting, lints and documentation; changes nothing
+e2e: build ## end-to-end tests: TEST=part_of_a_name
+	$(STAGE) "end-to-end tests" $(NEXTEST) --test e2e $(TEST)
+
+LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
+	$(wildcard adapters/entry/src/ranks/*.sh tests/e2e/jobs/entering/*.sh tests/e2e/jobs/serving/*.sh tests/e2e/jobs/gateway/*.sh) \
+	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
+	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh examples/run.sh examples/serve/run.sh examples/elastic/node.sh packaging/postinst packaging/prerm \
+	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/packages/host/*.sh) \
+	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh \
+	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh
+LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench examples scripts/api scripts/ci scripts/cargo.py tests/counterparts/chat tests/packages/helm
+
+quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
-	cargo fmt --all --check
+	$(STAGE) "rustfmt" cargo fmt --all --check
+	$(STAGE) "tidy rules and links" $(CARGO) test --quiet --package tidy
+	$(STAGE) "ruff format" "$$(scripts/python.sh)/ruff" format --check --no-cache $(LINTED_PYTHON)
+	$(STAGE) "prettier" env -C portal npx prettier --check --log-level warn .
+
+check: quick check-slow ## formatting, lints, types and the public Rust items; changes nothing
+
+check-slow: setup $(PORTAL)
+	$(STAGE) "clippy" scripts/ci/lints.py
+	$(STAGE) "checks of scripts" $(IDLE) make check-scripts
+	$(STAGE) "checks of the portal" $(IDLE) make check-portal
+	$(STAGE) "rustdoc and the API check" $(IDLE) make api-check
+check-scripts:
 	shellcheck $(LINTED_SCRIPTS)
 	cmp configs/kubernetes/rbac.yaml packaging/helm/files/rbac.yaml
 	modules=$$($(NPM))/node_modules && cd tests/counterparts/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
-	tools=$$(scripts/python.sh) && $$tools/ruff format --check --no-cache $(LINTED_PYTHON) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
+	tools=$$(scripts/python.sh) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
 		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples \
-		&& $$tools/mypy --strict --cache-dir=/dev/null scripts/api/check.py tests/packages/helm
-	cd portal && npm run typecheck && npm run lint
-	$(TIMED) "clippy" $(CARGO) clippy --workspace --all-targets -- -D warnings
-	@$(TIMED) "rustdoc and the API check" $(MAKE) --no-print-directory api-check
+		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ scripts/api scripts/ci scripts/cargo.py tests/packages/helm
+	python3 -B -m unittest discover scripts/ci
+check-portal:
+	cd portal && npm run typecheck && npx eslint .
 
-api-check: setup ## rustdoc's lints, and that every public Rust item of the last release is unchanged
+api-check: setup ## rustdoc's lints, and that every public Rust item is as released, or listed as new
 	python3 -B scripts/api/test_check.py
-	python3 -B scripts/api/check.py tests/released/db17c1c/api.txt.xz
+	CARGO="$(CARGO)" python3 -B scripts/api/check.py --additions tests/released/api-additions.txt tests/released/*/api.txt.xz
 
 fix: setup $(PORTAL) ## apply the formatters' and clippy's corrections
 	cd portal && npm run format
 	$$(scripts/python.sh)/ruff format --no-cache $(LINTED_PYTHON)
 	cargo fmt --all
-	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 
-bench: release ## the default benchmarks of BENCHMARKS.md (about 40 minutes)
+bench: release-tools ## the default benchmarks of BENCHMARKS.md (about 40 minutes)
 	scripts/bench.sh
 
-bench-transfers: release ## the benchmarks of large files; needs root, sshd and rsync
+bench-transfers: release-tools ## the benchmarks of large files; needs root, sshd and rsync
 	for one in input distance rsync 'rsync 1024 117 1000' change transfer-latency; do $(RELEASE)/bench $$one || exit; done
 
-bench-exec: release ## the benchmarks of exec and scp; needs root and sshd
+bench-exec: release-tools ## the benchmarks of exec and scp; needs root and sshd
 	$(CARGO) test --release --workspace --test e2e -- --ignored --nocapture entering::measure
 
 GATEWAY_TOOLS = $(CARGO_TARGET_DIR)/gateway-tools
 gateway-tools:
 	python3 -m venv $(GATEWAY_TOOLS) && $(GATEWAY_TOOLS)/bin/pip install --quiet openai==3.76.1 sglang-router==0.3.2
 
-bench-gateway: release gateway-tools ## the benchmarks of /openai/v1; MOONCAKE=FILE adds the router on that trace
+bench-gateway: release-tools gateway-tools ## the benchmarks of /openai/v1; MOONCAKE=FILE adds the router on that trace
 	ulimit -n 16384 && PYTHON=$(GATEWAY_TOOLS)/bin/python NGINX_PROGRAM=$$(scripts/nginx.sh) \
 		$(CARGO) test --release --workspace --test e2e -- --ignored --nocapture --test-threads=1 gateway::measure
 	$(if $(MOONCAKE),MOONCAKE=$(abspath $(MOONCAKE)) $(CARGO) test --release --lib --package workspace-features --package node-gateway -- --ignored --nocapture mooncake)
@@ -166,7 +200,7 @@ trial-gateway: build gateway-tools ## the official openai client against /openai
 trial-exec: build ## real mpirun across workers, and a real JupyterLab cell; needs Open MPI, and downloads JupyterLab
 	$(CARGO) test --workspace --test e2e -- --ignored entering::real
 
-evaluate: release ## compare with the figures of the paper (docs/paper.md); SITES=dir with sites.csv and sites_rtt.csv
+evaluate: release-tools ## compare with the figures of the paper (docs/paper.md); SITES=dir with sites.csv and sites_rtt.csv
 	@mkdir -p $(RELEASE)/../bench
 	@# A measurement that fails on this machine is shown as not run.
 	-$(RELEASE)/bench resolve 20000 5 > $(RELEASE)/../bench/new && mv $(RELEASE)/../bench/new $(RELEASE)/../bench/resolve.json
@@ -179,20 +213,20 @@ sim: build ## every fault scenario of the simulator, with 20 seeds
 goodput: build ## simulate 30 days of long jobs under restarts, crashes and partitions
 	$(BIN)/netsim goodput
 
-sim-long: release ## every fault scenario with SEEDS seeds (2000 take about 90 minutes)
+sim-long: release-tools ## every fault scenario with SEEDS seeds (2000 take about 90 minutes)
 	$(RELEASE)/netsim sweep --seed $(SEED) --count $(SEEDS)
 
 fuzz: setup ## every fuzz target under libFuzzer, for MINUTES minutes each. TARGETS="imports tokens" selects some
 	scripts/fuzz.sh $(MINUTES) $(TARGETS)
 
-chaos: release ## kill -9 nodes at POINTS seeded points of a working federation
+chaos: release-tools ## kill -9 nodes at POINTS seeded points of a working federation
 	$(RELEASE)/chaos --points $(POINTS) --seed $(SEED)
 
-soak: release ## five nodes under load and seeded faults for MINUTES minutes, 30 by default (needs root)
+soak: release-tools ## five nodes under load and seeded faults for MINUTES minutes, 30 by default (needs root)
 	@scripts/setup.sh soak
 	$(RELEASE)/soak --minutes $(if $(filter file,$(origin MINUTES)),30,$(MINUTES)) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
 
-soak-standby: release ## both nodes of a region under seeded faults for MINUTES minutes (needs root)
+soak-standby: release-tools ## both nodes of a region under seeded faults for MINUTES minutes (needs root)
 	@scripts/setup.sh soak
 	$(RELEASE)/soak --standby --minutes $(MINUTES) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
 
@@ -203,7 +237,7 @@ upgrade-test: build ## a rolling upgrade from the last release under load (OLD_C
 .PHONY: test-host
 test-host: ## the packages on a host with systemd, in a QEMU guest (needs root; slow; options: tests/packages/host/run.sh)
 	@scripts/setup.sh host
-	@$(if $(DEB)$(PROGRAMS),,$(MAKE) --no-print-directory setup &&) CARGO="$(CARGO)" OLD_COMMIT=$(OLD_COMMIT) tests/packages/host/run.sh
+	@$(if $(DEB)$(PROGRAMS),,$(MAKE) setup &&) CARGO="$(CARGO)" OLD_COMMIT=$(OLD_COMMIT) tests/packages/host/run.sh
 
 .PHONY: idle-traffic
 idle-traffic: build ## measure the idle traffic of 30 regions (POOLS=20 each; OLD=path/to/causeway runs one of them; needs root)

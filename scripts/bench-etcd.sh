@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 bench=$CARGO_TARGET_DIR/release/bench
 out=${OUT:-$CARGO_TARGET_DIR/bench}
 mkdir -p "$out"
-[ -x "$bench" ] || { echo "bench-etcd.sh: $bench is not built: run 'make release' first" >&2; exit 1; }
+[ -x "$bench" ] || { echo "bench-etcd.sh: $bench is not built: run 'make release-tools' first" >&2; exit 1; }
 
 if ! command -v etcd >/dev/null; then
   echo "bench-etcd.sh: etcd is not here; installing Debian's etcd-server" >&2

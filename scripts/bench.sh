@@ -35,9 +35,9 @@ run() {
   printf '\n== %s\n' "$1" >&2
   case $1 in
     # as tests, so that nothing but the benchmark itself is compiled: `cargo bench` has a profile of its own
-    cpi)      cargo test --release --workspace --bench identifier -- --bench ;;
-    conversion | negotiator) cargo test --release --workspace --bench "$1" -- --bench ;;
-    close)    cargo test --release --workspace --bench close -- "${RECEIPTS:-1000000}" | tee "$out/close.json" ;;
+    cpi)      scripts/cargo.py test --release --workspace --bench identifier -- --bench ;;
+    conversion | negotiator) scripts/cargo.py test --release --workspace --bench "$1" -- --bench ;;
+    close)    scripts/cargo.py test --release --workspace --bench close -- "${RECEIPTS:-1000000}" | tee "$out/close.json" ;;
     local)    shell_loop | tee "$out/shell-loop.json"; "$CARGO_TARGET_DIR/release/bench" local | tee "$out/local.json" ;;
     array)
       python3 -m venv "$out/hyperqueue" && "$out/hyperqueue/bin/pip" install --quiet hyperqueue==0.27.0

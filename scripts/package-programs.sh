@@ -18,7 +18,7 @@ if [ "${GLIBC:-}" != system ]; then
   # A RocksDB that scripts/rocksdb.sh compiled needs this machine's glibc.
   grep -qs 'conda-forge"$' .cargo/rocksdb.toml || export ROCKSDB_COMPILE=1
 fi
-"${CARGO:-cargo}" build --locked --profile "$PROFILE" --workspace "${programs[@]/#/--bin=}"
+"${CARGO:-scripts/cargo.py}" build --locked --profile "$PROFILE" --workspace "${programs[@]/#/--bin=}"
 install -D -t "$folder" "${programs[@]/#/$CARGO_TARGET_DIR/${PROFILE/#dev/debug}/}"
 if [ "${RUNNER:-}" != no ]; then
   runner=$(scripts/runner.sh)

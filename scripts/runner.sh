@@ -34,7 +34,7 @@ trap 'rm -rf "$folder"' EXIT
 # `--workspace` keeps the features that it is tested with; a program that is built already would not be linked again
 touch adapters/src/bin/causeway-runner.rs
 CAUSEWAY_STATIC_TO=$folder RUSTC_WRAPPER=$PWD/scripts/runner.sh \
-  ${CARGO:-cargo} build --profile "$PROFILE" ${CARGO_SCOPE:---workspace} --bin causeway-runner >&2
+  ${CARGO:-scripts/cargo.py} build --profile "$PROFILE" ${CARGO_SCOPE:---workspace} --bin causeway-runner >&2
 built=$(find "$folder" -type f -name 'causeway_runner*' ! -name '*.d')
 [ -n "$built" ] || { echo "runner.sh: cargo did not link causeway-runner" >&2; exit 1; }
 linked=$(LC_ALL=C ldd "$built" 2>&1 || true)

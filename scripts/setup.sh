@@ -3,7 +3,7 @@
 # why it is needed, and installs it where that is allowed: with apt, or for building and packaging also with dnf.
 #
 #   scripts/setup.sh          install what is missing
-#   scripts/setup.sh test     also what `make test` needs; likewise `soak`, `lint`, `package`, `image`, `helm` and `host`
+#   scripts/setup.sh test     also what `make test` needs; likewise `soak`, `lint`, `node`, `browser`, `package`, `image`, `helm` and `host`
 #   scripts/setup.sh --check  only say what is missing; exit code 1 if anything is
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -38,6 +38,7 @@ want() { # want PACKAGE "reason" test...
   "$@" >/dev/null 2>&1 || { missing+=("$package"); say "missing: $package ($reason)"; }
 }
 want make         "the targets of this Makefile"                       command -v make
+want python3      "scripts/cargo.py, which calls cargo"                command -v python3
 want gcc          "cc links every Rust program"                        command -v cc
 want clang        "compiles RocksDB, in half of g++'s time"            command -v clang++
 want g++          "the C++ standard library's headers for RocksDB"     sh -c 'ls -d /usr/include/c++/* || ls -d /usr/lib/gcc/*/*/include/c++'
@@ -48,8 +49,6 @@ case ${1:-} in
            want curl       "downloads the runner in its tests"    command -v curl
            want wget       "likewise"                             command -v wget
            want hledger    "checks the exported ledger"           command -v hledger
-           want chromium   "the portal's browser tests"           command -v "${CHROMIUM:-chromium}"
-           want fonts-wqy-microhei "Chinese text in those tests"  sh -c 'fc-list :lang=zh | grep -q .'
            want openssl    "the certificate of the mail tests"    command -v openssl
            want python3-aiosmtpd "the SMTP server of the mail tests" /usr/bin/python3 -c 'import aiosmtpd'
            want openssh-client "a program of the sandbox's tests"  command -v ssh
@@ -82,13 +81,15 @@ case ${1:-} in
                want util-linux "creates their namespaces"          command -v unshare ;;
 esac
 case ${1:-} in
-  test | lint) want python3-venv "the Python SDK's tests, ruff and mypy" python3 -c 'import ensurepip'
+  test | lint) want python3-venv "the Python SDK's tests, ruff and mypy" python3 -c 'import ensurepip' ;;&
+  test | lint | node)
                want nodejs "the portal, test fixtures and ESLint" command -v node
-               want npm    "installs them"                            command -v npm ;;
+               want npm    "installs them"                            command -v npm ;;&
+  test | browser)
+               want chromium   "the portal's browser tests"           command -v "${CHROMIUM:-chromium}"
+               want fonts-wqy-microhei "Chinese text in those tests"  sh -c 'fc-list :lang=zh | grep -q .' ;;
 esac
-# Not through apt-get install: see that script.
-fetch_registry() { [ "${1:-}" != test ] || { scripts/registry.sh && scripts/nginx.sh; } >/dev/null; }
-[ ${#missing[@]} -eq 0 ] && { fetch_registry "$@"; exit 0; }
+[ ${#missing[@]} -eq 0 ] && exit 0
 
 if command -v apt-get >/dev/null; then
   installer=(apt-get install -y --no-install-recommends)
@@ -118,5 +119,4 @@ log=$(mktemp); trap 'rm -f "$log"' EXIT
 try_install() { "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive "${installer[@]}" "${missing[@]}" >"$log" 2>&1; }
 try_install || { [ "${installer[0]}" = dnf ] || "${as_root[@]}" apt-get update -q >>"$log" 2>&1 || true; try_install; } \
   || { tail -n 20 "$log" >&2; die "${installer[0]} could not install them (its last lines are above). Fix that, or install by hand: sudo $install"; }
-fetch_registry "$@"
 say "done"

@@ -17,7 +17,7 @@ BIN=${PROGRAMS:-$CARGO_TARGET_DIR/debug}
 RESULTS=${CAUSEWAY_RESULTS_DIR:-$CARGO_TARGET_DIR/backends}
 export CAUSEWAY_RESULTS_DIR=$RESULTS
 # How cargo is called; ours has to be built with the workspace's features.
-CARGO=${CARGO:-cargo}
+CARGO=${CARGO:-$root/scripts/cargo.py}
 
 say() { printf '%s\n' "$name: $*" >&2; }
 die() { say "$@"; exit 1; }
