@@ -1,8 +1,7 @@
 //! The two compatibility promises: programs written against a release keep working, and its data opens whole.
 
+mod configuration;
 mod formats;
-mod interface;
-mod public_paths;
 mod stored_data;
 pub(crate) mod upgrade;
 
@@ -17,9 +16,10 @@ struct Release {
     recorded_at: &'static str,
 }
 
-const RELEASES: [Release; 2] = [
+const RELEASES: [Release; 3] = [
     Release { name: "0.1.0", recorded_at: "2026-12-25T19:00:00Z" },
     Release { name: "db17c1c", recorded_at: "2026-12-27T10:00:00Z" },
+    Release { name: "0d3bb1c", recorded_at: "2026-12-31T05:00:00Z" },
 ];
 
 impl Release {

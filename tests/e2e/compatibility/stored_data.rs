@@ -1,6 +1,7 @@
 //! Three nodes of this build start on the data folders of a release, and show everything that the release showed.
 
 use super::{RELEASES, Release};
+use cpi::ids::ContentDigest;
 use e2e::ports::Port;
 use e2e::ring::{binary, causeway, items, kill_runs_below};
 use serde_json::{Value, json};
@@ -27,6 +28,16 @@ const VOLATILE: &[&str] = &[
     "text",
     "message",
     "last_used_at",
+];
+/// The commands whose lists of names are recorded from 0.3.0 on.
+const NAME_LISTS: &[&str] = &[
+    "data list",
+    "volume list",
+    "workspace list",
+    "service list",
+    "service key list chat",
+    "booking list",
+    "voucher list",
 ];
 
 /// Compiles a library into `folder` that sets the wall clock of a process to `time`.
@@ -174,6 +185,10 @@ impl ReleasedRing {
         for task in tasks {
             let (id, name) = (task["id"].as_str().unwrap(), task["name"].as_str().unwrap());
             let status = || self.json("beijing", &["task", "status", id]);
+            // The service and the workspace start and stop their own tasks.
+            if name.starts_with("chat") || name.starts_with("lab") {
+                continue;
+            }
             if name == "sweep" {
                 found["array"] = json!([task["state"], self.text("beijing", &["task", "logs", "sweep.2"])]);
                 continue;
@@ -199,6 +214,42 @@ impl ReleasedRing {
                 found["output"] = std::fs::read_to_string(fetched.join("out.txt")).unwrap().into();
             }
         }
+
+        if found.get("task saves").is_some() {
+            found["files"] = self.read_files();
+        }
+        found
+    }
+
+    /// The kinds of data that 0.3.0 added. Runs a task that reads a checkpoint, a volume and a dataset.
+    fn read_files(&self) -> Value {
+        let run = |words: &str, rest: &[&str]| {
+            let arguments: Vec<&str> = words.split(' ').chain(rest.iter().copied()).collect();
+            self.text("beijing", &arguments)
+        };
+
+        let mut found = json!({});
+        for list in NAME_LISTS {
+            let output = run(list, &["-o", "name"]);
+            let mut names: Vec<&str> = output.lines().collect();
+            names.sort_unstable();
+            found[*list] = names.into();
+        }
+
+        let corpus = self.folder.path().join("corpus");
+        run("data get corpus", &[corpus.to_str().unwrap()]);
+        for name in ["large.txt", "small.txt"] {
+            let content = std::fs::read(corpus.join(name)).unwrap();
+            found["dataset"][name] = ContentDigest::of(&content).hex().into();
+        }
+
+        let workdir = self.folder.path().join("empty");
+        std::fs::create_dir(&workdir).unwrap();
+        let output = run(
+            "run -q --resume saves --volume notes:notes --input data:corpus --workdir",
+            &[workdir.to_str().unwrap(), "--", "cat", "state/s", "notes/n", "corpus/small.txt"],
+        );
+        found["a run reads them"] = output.into();
         found
     }
 }
@@ -262,6 +313,11 @@ fn the_data_of_0_1_0_opens_whole_in_the_default_project() {
 #[test]
 fn the_data_of_db17c1c_opens_whole() {
     opens_whole_with_its_metrics(RELEASES[1]);
+}
+
+#[test]
+fn the_data_of_0d3bb1c_opens_whole() {
+    opens_whole_with_its_metrics(RELEASES[2]);
 }
 
 #[test]
