@@ -6,7 +6,7 @@ use e2e::registry::{arrives, status, voters};
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, ended, identifier, items, output, shell_task, submit, until,
 };
-use node::lab::process::NodeProcess;
+use node_lab::process::NodeProcess;
 use serde_json::{Value, json};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +26,7 @@ pub fn is_first_release() -> bool {
     !std::process::Command::new(old_program()).args(["ledger", "--help"]).output().unwrap().status.success()
 }
 
+/// Release 0.3.0 supports version 7, but only a region with a standby raises the ring to it.
 fn old_ring_version() -> u32 {
     if is_first_release() { 5 } else { 6 }
 }

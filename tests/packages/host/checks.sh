@@ -195,7 +195,9 @@ upgrade_asks_nothing_and_keeps_the_runs() {
   apt-get install -y /srv/causeway.deb </dev/null
   [ "$(dpkg-query -Wf '${db:Status-Abbrev}' causeway)" = 'ii ' ]
   cmp before $config
-  causeway config check $config 2>&1 | grep 'sets no `network`'
+  causeway config check $config > out 2>&1
+  # From 0.3.0 on, `setup` chooses the pool's network.
+  grep -E '^network = "(host|none|outbound)"' before || grep 'sets no `network`' out
   systemctl restart causeway causeway-worker
   eventually ready
   eventually worker_is_ready
