@@ -31,8 +31,3 @@ impl Release {
         serde_json::from_slice(&std::fs::read(self.file("expected.json")).unwrap()).unwrap()
     }
 }
-
-/// The names in the JSON array `released` for which `exists` is false.
-fn missing(released: &Value, exists: impl Fn(&str) -> bool) -> Vec<&str> {
-    released.as_array().unwrap().iter().map(|name| name.as_str().unwrap()).filter(|name| !exists(name)).collect()
-}
