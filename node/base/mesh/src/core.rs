@@ -18,7 +18,7 @@ use cpi::ids::MemberId;
 use libp2p::gossipsub::{MessageAcceptance, MessageId};
 use libp2p::{Multiaddr, PeerId};
 use libp2p_stream::Control;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -61,8 +61,8 @@ pub(super) struct Core {
     pub links: ArcSwap<BTreeMap<MemberId, Arc<Link>>>,
     /// Expelled keys, stored apart from the roster so that the roster can be updated alone.
     pub denied: Mutex<Vec<[u8; 32]>>,
-    /// Peers with a join request in flight.
-    pub joining: Mutex<HashSet<PeerId>>,
+    /// Peers with an open join stream.
+    pub joining: crate::join::Joining,
     pub handlers: Handlers,
     pub endpoints: ArcSwap<Vec<Arc<Registration>>>,
     /// Whether the node has registered all its endpoints.
@@ -183,11 +183,6 @@ impl Core {
         old.cancel.cancel();
         capabilities::forget(self, old.member);
         let _ = self.commands.send(Command::Reconcile);
-    }
-
-    /// Whether `peer` has a join request in flight.
-    pub fn is_joining(&self, peer: &PeerId) -> bool {
-        self.joining.lock().unwrap_or_else(PoisonError::into_inner).contains(peer)
     }
 
     /// Records a protocol violation and penalises the peer.

@@ -14,9 +14,11 @@ use libp2p::swarm::SwarmEvent;
 use libp2p::swarm::dial_opts::DialOpts;
 use libp2p::{PeerId, Stream, StreamProtocol};
 use libp2p_stream::IncomingStreams;
-use std::sync::{Arc, PoisonError};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 /// The protocol's name.
 pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/causeway/join/1.0.0");
@@ -114,6 +116,56 @@ async fn ask_peer(
     }
 }
 
+/// The one open join stream of each peer.
+///
+/// A peer's next request can arrive before the close of its last stream does, since each has its own connection. So a
+/// new stream replaces one whose request has been handled.
+#[derive(Default)]
+pub(super) struct Joining(Mutex<HashMap<PeerId, JoinStream>>);
+
+struct JoinStream {
+    is_handled: bool,
+    replaced: CancellationToken,
+}
+
+impl Joining {
+    fn streams(&self) -> MutexGuard<'_, HashMap<PeerId, JoinStream>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn contains(&self, peer: &PeerId) -> bool {
+        self.streams().contains_key(peer)
+    }
+
+    /// Registers a stream, unless the peer has a request in flight. The token is cancelled if it is replaced.
+    fn open(&self, peer: PeerId) -> Option<CancellationToken> {
+        let mut streams = self.streams();
+        if let Some(previous) = streams.get(&peer) {
+            if !previous.is_handled {
+                return None;
+            }
+            previous.replaced.cancel();
+        }
+
+        let replaced = CancellationToken::new();
+        streams.insert(peer, JoinStream { is_handled: false, replaced: replaced.clone() });
+        Some(replaced)
+    }
+
+    fn mark_handled(&self, peer: &PeerId) {
+        if let Some(stream) = self.streams().get_mut(peer) {
+            stream.is_handled = true;
+        }
+    }
+
+    fn close(&self, peer: &PeerId, replaced: &CancellationToken) {
+        let mut streams = self.streams();
+        if !replaced.is_cancelled() {
+            streams.remove(peer);
+        }
+    }
+}
+
 /// Serves the join protocol until the mesh stops.
 pub(super) async fn serve(core: Arc<Core>, mut incoming: IncomingStreams) {
     let permits = Arc::new(Semaphore::new(SERVING_MAX));
@@ -127,15 +179,14 @@ pub(super) async fn serve(core: Arc<Core>, mut incoming: IncomingStreams) {
             continue;
         };
         let Some(transport_key) = transport_key(&peer) else { continue };
-        let joining = |core: &Core| core.joining.lock().unwrap_or_else(PoisonError::into_inner).insert(peer);
-        if !joining(&core) {
-            continue;
-        }
+        let Some(replaced) = core.joining.open(peer) else { continue };
         let core = Arc::clone(&core);
         core.tasks.clone().spawn(async move {
-            let served = tokio::time::timeout(SERVE_TIMEOUT, async {
+            let serving = tokio::time::timeout(SERVE_TIMEOUT, async {
                 let (_, request) = read(&mut stream, REQUEST_BYTES_MAX).await?;
-                match handler.on_join(JoinPeer { transport_key }, request).await {
+                let response = handler.on_join(JoinPeer { transport_key }, request).await;
+                core.joining.mark_handled(&peer);
+                match response {
                     Ok(response) => write(&mut stream, 0, &response).await?,
                     Err(message) => write(&mut stream, 1, message.as_bytes()).await?,
                 }
@@ -143,12 +194,11 @@ pub(super) async fn serve(core: Arc<Core>, mut incoming: IncomingStreams) {
                 // and closed the stream.
                 let _ = tokio::time::timeout(OPEN_TIMEOUT, stream.read(&mut [0])).await;
                 Ok::<_, std::io::Error>(())
-            })
-            .await;
-            if !matches!(served, Ok(Ok(()))) {
+            });
+            if let Some(Err(_) | Ok(Err(_))) = replaced.run_until_cancelled(serving).await {
                 tracing::debug!(%peer, "failed to respond to a join request");
             }
-            core.joining.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
+            core.joining.close(&peer, &replaced);
             let _ = core.commands.send(Command::Reconcile);
             drop(permit);
         });
@@ -156,7 +206,7 @@ pub(super) async fn serve(core: Arc<Core>, mut incoming: IncomingStreams) {
 }
 
 /// `length u32 | status u8 | payload`
-async fn write(stream: &mut Stream, status: u8, payload: &[u8]) -> std::io::Result<()> {
+pub(super) async fn write(stream: &mut Stream, status: u8, payload: &[u8]) -> std::io::Result<()> {
     let mut out = Vec::with_capacity(5 + payload.len());
     out.extend_from_slice(&(payload.len() as u32).to_be_bytes());
     out.push(status);
@@ -165,7 +215,7 @@ async fn write(stream: &mut Stream, status: u8, payload: &[u8]) -> std::io::Resu
     stream.flush().await
 }
 
-async fn read(stream: &mut Stream, bytes_max: usize) -> std::io::Result<(u8, Bytes)> {
+pub(super) async fn read(stream: &mut Stream, bytes_max: usize) -> std::io::Result<(u8, Bytes)> {
     let mut head = [0; 5];
     stream.read_exact(&mut head).await?;
     let [a, b, c, d, status] = head;
@@ -176,4 +226,26 @@ async fn read(stream: &mut Stream, bytes_max: usize) -> std::io::Result<(u8, Byt
     let mut payload = vec![0; length];
     stream.read_exact(&mut payload).await?;
     Ok((status, payload.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_has_one_request_in_flight_and_joins_until_its_last_stream_closes() {
+        let joining = Joining::default();
+        let peer = PeerId::random();
+        let first = joining.open(peer).expect("the peer has no stream");
+        assert!(joining.open(peer).is_none());
+
+        joining.mark_handled(&peer);
+        let second = joining.open(peer).expect("the first request is handled");
+        assert!(first.is_cancelled());
+
+        joining.close(&peer, &first);
+        assert!(joining.contains(&peer));
+        joining.close(&peer, &second);
+        assert!(!joining.contains(&peer));
+    }
 }

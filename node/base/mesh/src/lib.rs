@@ -119,7 +119,7 @@ impl Mesh {
             tunnels: std::sync::OnceLock::new(),
             links: ArcSwap::default(),
             denied: Mutex::default(),
-            joining: Mutex::default(),
+            joining: join::Joining::default(),
             handlers,
             endpoints: ArcSwap::default(),
             mute: std::sync::OnceLock::new(),

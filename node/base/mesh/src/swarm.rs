@@ -111,7 +111,7 @@ impl SwarmTask {
             match roster.member_of(&peer) {
                 // A non-member connection supports only the join protocol. Replace it once the new member has its
                 // response.
-                Some(member) if !connections.is_empty() && !core.is_joining(&peer) => {
+                Some(member) if !connections.is_empty() && !core.joining.contains(&peer) => {
                     tracing::info!(%member, %peer, "peer admitted; closing its join-only connection");
                     for connection in connections {
                         self.swarm.close_connection(connection);

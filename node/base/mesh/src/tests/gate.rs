@@ -1,6 +1,9 @@
 //! Admission tests: members may use all protocols, non-members only the join protocol, and expelled peers none.
 
 use super::*;
+use crate::behaviour::{keypair, swarm_of};
+use futures::StreamExt as _;
+use libp2p::swarm::SwarmEvent;
 use std::time::Duration;
 
 async fn join(seed_of: u64, node: &Node, frame: &'static [u8]) -> Result<Bytes, AskError> {
@@ -16,17 +19,7 @@ async fn a_non_member_can_use_only_the_join_protocol() {
         member.mesh.set_roster(vec![entry(1, &member)]);
         let response = join(2, &member, b"may I").await.expect("answered");
         assert_eq!(&response[..], [&transport_key(2)[..], b"may I"].concat(), "its key is proven by the connection");
-        // A key has one request at a time, and the first counts until the member sees its stream close. Retry, as a
-        // joining node does.
-        let refused = within(async {
-            loop {
-                match join(2, &member, b"no").await {
-                    Err(AskError::Refused) => tokio::time::sleep(Duration::from_millis(100)).await,
-                    response => return response,
-                }
-            }
-        })
-        .await;
+        let refused = join(2, &member, b"no").await;
         assert!(matches!(&refused, Err(AskError::Answered(text)) if text == "not invited"), "{refused:?}");
 
         // The non-member puts itself in its own roster and tries streams and gossip.
@@ -137,4 +130,28 @@ async fn a_dial_map_overrides_the_roster() {
     two.mesh.set_roster(vec![entry(2, &two), third]);
     three.set_roster(vec![entry(1, &one), hidden]);
     within(three.connected(MemberId(2))).await.expect("dialled by the map");
+}
+
+#[tokio::test]
+async fn a_join_request_is_served_while_the_stream_of_the_previous_one_is_open() {
+    let member = start(1, TCP).await;
+    member.mesh.set_roster(vec![entry(1, &member)]);
+
+    let streams = libp2p_stream::Behaviour::new();
+    let mut control = streams.new_control();
+    let mut swarm = swarm_of(keypair(&seed(2)).expect("a key"), TIMEOUT, None, |_| streams).expect("a swarm");
+    swarm.dial(member.mesh.listening()[0].parse::<libp2p::Multiaddr>().expect("an address")).expect("dialled");
+    let peer = loop {
+        if let SwarmEvent::ConnectionEstablished { peer_id, .. } = within(swarm.select_next_some()).await {
+            break peer_id;
+        }
+    };
+    tokio::spawn(swarm.count());
+
+    let mut first = within(control.open_stream(peer, crate::join::PROTOCOL)).await.expect("opened");
+    crate::join::write(&mut first, 0, b"may I").await.expect("sent");
+    within(crate::join::read(&mut first, 1024)).await.expect("the first response");
+
+    let second = join(2, &member, b"again").await.expect("the second response");
+    assert!(second.ends_with(b"again"));
 }
