@@ -255,6 +255,30 @@ impl ApiCaller {
     }
 }
 
+/// The route of uploads in chunks, which has required query parameters.
+const CHUNKS: &str = "/v1/artifacts/{digest}/chunks";
+
+/// Uploads a new artifact as one chunk, which no example alone can do, and checks both responses against the schema.
+async fn upload_in_chunks(caller: &ApiCaller) {
+    let content = b"one chunk";
+    let digest = cpi::ids::ContentDigest::of(content);
+    let list = [&digest.0[..], &(content.len() as u32).to_be_bytes()].concat();
+    let operations = caller.api.operations();
+
+    for (method, query, body) in
+        [("POST", format!("size_bytes={}", content.len()), list), ("PUT", "from=0&to=1".to_owned(), content.to_vec())]
+    {
+        let url = format!("{}/v1/artifacts/{digest}/chunks?{query}", caller.url);
+        let request = caller.http.request(method.parse().expect("a method"), url).bearer_auth(&caller.key);
+        let view: Value = request.body(body).send().await.expect("a response").json().await.expect("JSON");
+        assert_eq!(view["is_stored"], method == "PUT", "{method}: {view}");
+
+        let operation = operations.iter().find(|it| it.path == CHUNKS && it.method == method).expect("documented");
+        let response = &operation.about["responses"]["200"]["content"]["application/json"];
+        assert_eq!(caller.api.conforms(&response["schema"], &view, &operation.name), Ok(()));
+    }
+}
+
 /// Existing resources, keyed by the name of their path parameter.
 async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
     let client = ring.client(0).expect("runs");
@@ -307,6 +331,8 @@ const NAMES_OTHERS: &[&str] =
 async fn examples_are_accepted_and_responses_match_the_schema() {
     let ring = one_node().await;
     let (caller, things) = (ApiCaller::open(&ring).await, things(&ring).await);
+    upload_in_chunks(&caller).await;
+
     let mut wrong = Vec::new();
     let mut operations = caller.api.operations();
     // PUTs go first so that there is something to read. Drain and cordon go last.
@@ -322,10 +348,14 @@ async fn examples_are_accepted_and_responses_match_the_schema() {
             // A series takes only points near the present.
             (kind, text.replace("2027-01-31T09:00:00+08:00", &jiff::Timestamp::now().to_string()))
         });
-        // The body and the query of an upload in chunks depend on each other, so no example alone is valid.
-        if (operation.about["requestBody"].is_object() && body.is_none()) || operation.path.ends_with("/chunks") {
+        if operation.about["requestBody"].is_object() && body.is_none() {
             continue;
         }
+        let target = match (operation.method.as_str(), operation.path.as_str()) {
+            ("POST", CHUNKS) => format!("{target}?size_bytes=6"),
+            ("PUT", CHUNKS) => format!("{target}?from=0&to=1"),
+            _ => target,
+        };
         let headers = vec![("If-Match".to_owned(), "\"1\"".to_owned())];
         let answer = caller.send(&operation.method, &Request { target, headers, body }).await;
         let (status, name) = (answer.status().as_u16(), &operation.name);
