@@ -83,8 +83,10 @@ fn downloaded_mib(messages: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_plans_find_it() {
-    let each = vec![String::new(), String::new(), "[transfers]\nreceive_bytes_per_second = 32000000".to_owned()];
+async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_attracts_tasks() {
+    // On one machine, round trips and response times measure only how busy it is.
+    let origin = "[negotiation]\nask_timeout_ms = 15000\n[negotiation.weights]\nlatency = 0".to_owned();
+    let each = vec![origin, String::new(), "[transfers]\nreceive_bytes_per_second = 32000000".to_owned()];
     let mut ring = Ring::start(RingOptions { each, ..RingOptions::default() }).await.unwrap();
     let (source, mut content) = (ring.folder().join("set"), random(65 * MIB));
     std::fs::create_dir(&source).unwrap();
@@ -112,22 +114,16 @@ async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_plans_find_it()
         .unwrap();
     ring.kill_and_restart(0).await.unwrap();
     ring.all_see_all().await.unwrap();
-    // A busy region may respond too late for one plan. Each plan holds capacity, so there are only a few.
     let client = ring.client(0).unwrap();
-    let knows_holder = |plan: &Value| {
-        let offers = plan["offers"].as_array().unwrap();
-        let moved = |region: &str| offers.iter().find(|it| it["region"] == region)?["data_bytes"].as_u64();
-        moved("r2") == Some(0) && moved("r1") > Some(65 << 20)
-    };
-    let mut plan = Value::Null;
-    for _ in 0..20 {
-        plan = client.post("/v1/plans", reader(&["r1", "r2"])).await.unwrap();
-        if knows_holder(&plan) {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-    }
-    assert!(knows_holder(&plan), "{plan}");
+    let accepted = submit(&client, &reader(&["r1", "r2"]), "second").await.unwrap();
+    let task = succeeded(&ring, accepted["id"].as_str().unwrap()).await;
+    assert_eq!(task["place"]["region"], "r2", "{task}");
+
+    let plan = client.post("/v1/plans", reader(&["r1", "r2"])).await.unwrap();
+    let offers = plan["offers"].as_array().unwrap();
+    let moved = |region: &str| offers.iter().find(|it| it["region"] == region)?["data_bytes"].as_u64();
+    assert!(moved("r2") == Some(0) && moved("r1") > Some(65 << 20), "{plan}");
+    assert_eq!(offers[0]["region"], "r2", "{plan}");
 
     // A download takes what an older version's folder has.
     cli(&ring, &["data", "get", "set", "saved"]);

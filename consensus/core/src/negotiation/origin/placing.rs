@@ -3,6 +3,7 @@
 use super::projects::Projects;
 use super::queueing::is_full;
 use super::round::{AskStatus, Asked, Round};
+use super::seeking::prefer_holders;
 use super::spending::keep_payable;
 use super::spread::Spreader;
 use super::starts::add_carbon_price;
@@ -71,7 +72,9 @@ impl Origin {
             self.spreader.in_proportion(&mut ranking.candidates, me, own, &mut self.rng);
         } else {
             let tie = self.config.tie_permille * 10;
-            Spreader::choose_of_two(&mut ranking.candidates, tie, me, own, &mut self.rng);
+            let request = ranking_request(&self.directory, &self.config, me, task, now, false);
+            let preferred = prefer_holders(&request, &self.directory, &mut ranking.candidates, tie);
+            Spreader::choose_of_two(preferred, tie, me, own, &mut self.rng);
         }
         task.phase = Phase::Placing(Box::new(Round::new(fence, now.mono, ranking.candidates, ranking.refusals)));
         self.placing += 1;
@@ -211,6 +214,10 @@ impl Origin {
         for member in members {
             let region = self.directory.get(*member);
             timeout_ms = timeout_ms.max(region.map_or(0, |r| r.answers.timeout_ms(r.rtt_ms)));
+        }
+        if members.iter().any(|member| self.has_large_inputs(now, id, *member)) {
+            // Moving on to another region would cost a transfer.
+            timeout_ms = self.config.ask_deadline_ms_max;
         }
         let mut ttl_ms = timeout_ms.clamp(self.config.ask_deadline_ms_min, self.config.ask_deadline_ms_max);
         if mode == AskMode::CommitIf {

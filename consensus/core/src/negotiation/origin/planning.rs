@@ -5,7 +5,7 @@ use super::funding::Payer;
 use super::placing::in_place;
 use super::plan::Plan;
 use super::round::{AskStatus, Asked, Round};
-use super::seeking::seek;
+use super::seeking::{SEEK_BYTES_MIN, seek};
 use super::spending::keep_payable;
 use super::starts::add_carbon_price;
 use super::task::Phase;
@@ -104,6 +104,10 @@ impl Origin {
             waiting.insert(candidate.member, now.mono);
             let region = self.directory.get(candidate.member);
             timeout_ms = timeout_ms.max(region.map_or(0, |r| r.answers.timeout_ms(r.rtt_ms)));
+        }
+        if request.need.input_bytes >= SEEK_BYTES_MIN {
+            // The slowest region may be the one that has the inputs.
+            timeout_ms = self.config.ask_deadline_ms_max;
         }
         let plan = Plan {
             request,

@@ -4,20 +4,24 @@
 use super::placing::ranked;
 use super::task::Phase;
 use super::{Due, Origin};
+use crate::negotiation::decision::Ranked;
+use crate::negotiation::directory::Directory;
 use crate::negotiation::message::{Attempt, Message};
 use crate::negotiation::need::Preferences;
 use crate::negotiation::outbox::Outbox;
+use crate::negotiation::ranking::request::RankingRequest;
+use crate::negotiation::ranking::score::moved_bytes;
 use crate::time::Now;
 use cpi::ids::{ContentDigest, MemberId, PlanId, TaskId};
 use std::collections::BTreeSet;
 
 /// Minimum input size that justifies the wait: about 5 s at 100 Mbit/s.
-const SEEK_BYTES_MIN: u64 = 64 << 20;
+pub(super) const SEEK_BYTES_MIN: u64 = 64 << 20;
 /// Maximum number of regions asked, best first.
 const ASKED_MAX: usize = 64;
 /// A reply is worth a tenth of the transfer that it may save: 1 ms for this many bytes, at 100 Mbit/s.
 const BYTES_PER_WAITED_MS: u64 = 125_000;
-/// The longest wait for replies.
+/// The most that a reply is worth.
 const WAIT_MS_MAX: u64 = 10_000;
 
 impl Origin {
@@ -45,13 +49,11 @@ impl Origin {
             // The best candidate needs no transfer, so do not spend time asking.
             return false;
         }
-        let mut timeout_ms = self.config.ask_deadline_ms_min;
         let mut asked = BTreeSet::new();
         for member in ranking.candidates.iter().take(ASKED_MAX).map(|candidate| candidate.member) {
-            let Some(region) = self.directory.get(member).filter(|_| member != self.me && !has_all(member)) else {
+            if member == self.me || has_all(member) {
                 continue;
-            };
-            timeout_ms = timeout_ms.max(region.answers.timeout_ms(region.rtt_ms));
+            }
             out.send(member, seek(Attempt { task: id, fence: task.custody.fence }, &task.wishes));
             asked.insert(member);
         }
@@ -59,7 +61,7 @@ impl Origin {
             return false;
         }
         let worth_ms = (bytes / BYTES_PER_WAITED_MS).min(WAIT_MS_MAX);
-        let mut until = now.mono.plus_ms(timeout_ms.min(self.config.ask_deadline_ms_max).max(worth_ms));
+        let mut until = now.mono.plus_ms(self.config.ask_deadline_ms_max.max(worth_ms));
         if let Some(deadline) = task.deadline_at {
             // Leave time to place the task.
             until = until.min(now.mono.plus_ms(deadline.since_ms(now.mono) / 2));
@@ -69,6 +71,12 @@ impl Origin {
         task.phase = Phase::Waiting;
         self.timers.arm(Due::Task(id), until);
         true
+    }
+
+    /// Whether a region is known to have enough of a task's inputs to be worth a wait.
+    pub(super) fn has_large_inputs(&self, now: Now, id: TaskId, member: MemberId) -> bool {
+        let (Some(task), Some(region)) = (self.tasks.get(&id), self.directory.get(member)) else { return false };
+        region.contents.bytes_of(&task.wishes.inputs, now.mono) >= SEEK_BYTES_MIN
     }
 
     /// Records which artifacts a region has, and updates the plan that asked. The last reply ends a task's wait.
@@ -96,6 +104,34 @@ impl Origin {
             self.timers.arm_by(Due::Task(about.task), now.mono);
         }
     }
+}
+
+/// Breaks a tie in favour of the regions that have the task's inputs. Moves them to the front, and returns the
+/// candidates over which the load may be spread.
+///
+/// With the default weights, a transfer of up to 25 s is within `tie`, so the score alone would leave it to chance.
+pub(super) fn prefer_holders<'a>(
+    request: &RankingRequest<'_>,
+    directory: &Directory,
+    candidates: &'a mut [Ranked],
+    tie: u32,
+) -> &'a mut [Ranked] {
+    if request.need.input_bytes < SEEK_BYTES_MIN || request.weights.data == 0 {
+        return candidates;
+    }
+
+    let best = candidates.first().map_or(0, |best| best.score);
+    let count = candidates.iter().take_while(|candidate| candidate.score <= best.saturating_add(tie)).count();
+    let tied = &mut candidates[..count];
+
+    let moved =
+        |it: &Ranked| directory.get(it.member).map_or(u64::MAX, |region| moved_bytes(request, it.member, region));
+    let least = tied.iter().map(moved).min().unwrap_or(0);
+    let is_holder = |candidate: &Ranked| moved(candidate) - least < SEEK_BYTES_MIN;
+    tied.sort_by_cached_key(|candidate| !is_holder(candidate));
+
+    let holders = tied.partition_point(is_holder);
+    &mut tied[..holders]
 }
 
 /// Builds a `Seek` for the task's large inputs.

@@ -82,7 +82,7 @@ fn left_over_permille(class: &ClassDigest, chip_milli: u64) -> u32 {
 }
 
 /// Bytes of the inputs that would move between regions.
-fn moved_bytes(request: &RankingRequest<'_>, member: MemberId, region: &Region) -> u64 {
+pub(crate) fn moved_bytes(request: &RankingRequest<'_>, member: MemberId, region: &Region) -> u64 {
     if member == request.me {
         region.contents.remote_bytes(&request.wishes.inputs)
     } else {

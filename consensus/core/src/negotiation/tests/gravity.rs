@@ -57,6 +57,77 @@ fn the_region_that_has_the_inputs_is_asked_for_them_and_wins() {
     }
 }
 
+/// Places twelve small tasks, each with its own input of 65 MiB that only region 2 has. Returns their regions.
+fn regions_of_tied_tasks(config: NegotiationConfig, holder_rtt_ms: u32) -> Vec<usize> {
+    let mut net = Net::of(&[(0, 0), (64, 0), (64, 0)], config);
+    net.feed(0, Input::Rtt { member: MemberId(2), rtt_ms: Some(10) });
+    net.feed(0, Input::Rtt { member: MemberId(3), rtt_ms: Some(holder_rtt_ms) });
+
+    let mut regions = Vec::new();
+    for n in 1..=12_u64 {
+        let digest = ContentDigest::of(&n.to_be_bytes());
+        let mut spec = with_data();
+        spec.inputs[0].digest = Some(digest);
+        spec.inputs[0].size_bytes = Some(65 << 20);
+        net.feed(0, Input::Submit(Box::new(submission(n, &spec))));
+
+        for (_, to, message) in net.mail.clone() {
+            if let Message::Seek(about, _) = message {
+                let message = Message::Has(about, vec![(digest, to == 2)]);
+                net.feed(0, Input::Message { from: MemberId(to as u64 + 1), message });
+            }
+        }
+        net.wait(1);
+        net.settle();
+        regions.push(net.holder(0, task_id(n)).expect("it is placed"));
+    }
+    regions
+}
+
+#[test]
+fn the_region_that_has_the_inputs_wins_a_tie() {
+    for commit_if in [true, false] {
+        // At 60 ms, the holder has the slightly worse score.
+        for holder_rtt_ms in [10, 60] {
+            let config = NegotiationConfig { commit_if, ..NegotiationConfig::default() };
+            assert_eq!(regions_of_tied_tasks(config, holder_rtt_ms), [2; 12], "{commit_if}, {holder_rtt_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn inputs_break_no_tie_if_the_policy_gives_them_no_weight() {
+    let mut config = NegotiationConfig::default();
+    config.weights.data = 0;
+
+    let regions = regions_of_tied_tasks(config, 10);
+    assert!(regions.contains(&1) && regions.contains(&2), "{regions:?}");
+}
+
+#[test]
+fn a_slow_region_that_has_the_inputs_gets_the_whole_ask_timeout() {
+    let mut net = Net::of(&[(0, 0), (4, 0), (4, 0)], NegotiationConfig::default());
+    let delay_ms = net.config.ask_deadline_ms_max - 1;
+    let asked = |net: &Net| -> Vec<usize> {
+        net.mail.iter().filter(|(.., message)| matches!(message, Message::Ask(_))).map(|(_, to, _)| *to).collect()
+    };
+    let mut spec = with_data();
+    spec.inputs[0].size_bytes = Some(65 << 20);
+    net.feed(0, Input::Submit(Box::new(submission(1, &spec))));
+    net.settle();
+
+    net.wait(delay_ms);
+    assert!(asked(&net).is_empty(), "the origin still waits to learn who has the inputs");
+
+    deliver_replies(&mut net, 2, task_id(1));
+    net.wait(0);
+    net.wait(delay_ms);
+    assert_eq!(asked(&net), [2]);
+
+    net.settle();
+    assert_eq!(net.holder(0, task_id(1)), Some(2));
+}
+
 #[test]
 fn a_late_reply_is_awaited_and_a_missing_one_is_not() {
     for replies in [true, false] {
@@ -116,6 +187,7 @@ fn plan_reports_the_bytes_to_transfer_per_region() {
     let request = PlanRequest { plan, document, need, wishes: preferences, deadline_ms: None, hold: true, scores };
     net.feed(0, Input::Plan(Box::new(request)));
     assert_eq!(sought(&net), [1, 2]);
+    net.wait(net.config.ask_deadline_ms_max - 1);
     deliver_replies(&mut net, 2, task_id(1));
     net.settle();
     let offers = &net.plans[0].offers;
