@@ -535,6 +535,10 @@ impl Seller {
             self.prompt_refilled_at.0 += every_ms;
             return false;
         }
+
+        // The allowance refills only once runs end more slowly. Otherwise single receipts would follow every pass.
+        self.prompt_refilled_at = Timestamp(empty_at);
+
         let at = Timestamp(now.0 + GATHER_MS);
         let retry = self.retries.entry(buyer).or_insert(Retry::first(at));
         (retry.at, retry.is_gathering) = (retry.at.min(at), true);

@@ -61,7 +61,7 @@ fn a_busy_provider_gathers_final_receipts_and_loses_none_in_a_crash() {
     }
     world.pass(500);
     let batches = world.sent.iter().filter(|(.., message)| matches!(message, Message::Receipts(_))).count();
-    assert!(batches < deals.len() / 2, "{batches}");
+    assert!(batches < deals.len() / 3, "{batches}");
     world.restart(1);
     world.pass(10_000);
     assert!(deals.iter().all(|deal| world.agreed(*deal) == 500));
