@@ -331,10 +331,36 @@ async fn requests_per_second() {
     }
 }
 
+/// Members 1 to `count`, connected to member 2, which alone has an address.
+///
+/// In a [`ring`], both ends dial if a handshake is slow. One connection then replaces the other, and a stream that is
+/// opened at that moment falls back to the mesh's connection.
+async fn star(count: u64, listen: &str) -> Vec<Node> {
+    let hub = MemberId(2);
+    let mut nodes = Vec::new();
+    for member in 1..=count {
+        nodes.push(start(member, listen).await);
+    }
+
+    let mut everyone = roster(&nodes);
+    for entry in everyone.iter_mut().filter(|entry| entry.member != hub) {
+        entry.addresses.clear();
+    }
+    for node in &nodes {
+        node.mesh.set_roster(everyone.clone());
+    }
+
+    for node in &nodes {
+        within(node.mesh.connected(hub)).await.expect("in the roster");
+        within(nodes[1].mesh.connected(node.mesh.me())).await.expect("in the roster");
+    }
+    nodes
+}
+
 #[tokio::test]
 async fn parallel_streams_are_direct_if_the_member_has_a_tcp_address() {
     for (listen, is_wanted) in [(TCP, true), (TCP, false), (QUIC, true)] {
-        let nodes = ring(2, listen).await;
+        let nodes = star(2, listen).await;
         let opening = nodes[0].mesh.open_parallel(MemberId(2), Bytes::from_static(b"h:"), is_wanted);
         let mut bulk = within(opening).await.expect("served");
         assert_eq!(bulk.is_direct(), is_wanted && listen == TCP, "{listen}");
@@ -348,15 +374,9 @@ async fn parallel_streams_are_direct_if_the_member_has_a_tcp_address() {
 
 #[tokio::test]
 async fn a_direct_connection_needs_the_token_of_its_member() {
-    let nodes = ring(3, TCP).await;
+    let nodes = star(3, TCP).await;
     let header = Bytes::from_static(b"h:");
-    // While a connection is being replaced, the stream is an ordinary one and no token is granted.
-    within(async {
-        while !nodes[0].mesh.open_parallel(MemberId(2), header.clone(), true).await.is_ok_and(|it| it.is_direct()) {
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
-    })
-    .await;
+    assert!(within(nodes[0].mesh.open_parallel(MemberId(2), header.clone(), true)).await.expect("served").is_direct());
     let link = |from: usize| nodes[from].mesh.core.link(MemberId(2)).expect("a member");
     // Member 3 presents what member 1 was granted, is refused, and asks for its own.
     let granted = std::mem::take(&mut *link(0).direct.lock().await);
