@@ -2,8 +2,12 @@
 
 import os
 import signal
+from collections import Counter
 
-from common import chat, eventually, new_key, node_pid, result, up
+from common import chat, new_key, node_pid, result, up
+
+# A replica takes twice its `concurrency`.
+SLOTS = 4
 
 
 def replicas(**fields):
@@ -12,12 +16,33 @@ def replicas(**fields):
     return {response.headers["X-Causeway-Replica"] for response in responses}
 
 
+def fill(count):
+    """Takes every slot of `count` replicas. With a slot to spare, the router could leave out the most distant one."""
+    connections = [chat(key, stream=True, hold=600) for _ in range(count * SLOTS)]
+    responses = [connection.getresponse() for connection in connections]
+    assert all(response.status == 200 for response in responses)
+    names = [response.headers["X-Causeway-Replica"] for response in responses]
+    assert list(Counter(names).values()) == [SLOTS] * count, names
+
+    # Each replica also completes a request, in the only free slot.
+    for name in set(names):
+        connections[names.index(name)].close()
+        assert result(chat(key))["response"]["X-Causeway-Replica"] == name
+        connections.append(chat(key, stream=True, hold=600))
+        responses.append(connections[-1].getresponse())
+
+    for connection in connections:
+        connection.close()
+    return set(names)
+
+
 up("m", "model: org/m, replicas: 3, concurrency: 2")
 key = new_key("m", "app")
-eventually(lambda: len(replicas()) == 3 and len(replicas(stream=True)) == 3)
+fill(3)
 os.kill(node_pid(2), signal.SIGSTOP)
 try:
-    replicas()
+    served = replicas()
+    assert served <= fill(2)
 finally:
     os.kill(node_pid(2), signal.SIGKILL)
 os.kill(node_pid(1), signal.SIGKILL)
