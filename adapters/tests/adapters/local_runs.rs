@@ -302,17 +302,18 @@ async fn a_run_queued_at_a_killed_launcher_still_starts() {
 async fn huge_logs_keep_their_beginning_and_their_end() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = common::config(&dir.path().join("runs"));
-    config.log_bytes_max = 100_000;
+    // Each eighth of the limit is a file that is created and deleted, so this takes 400 of them.
+    config.log_bytes_max = 1_000_000;
     let adapter = LocalAdapter::new(config).await.unwrap();
-    let wanted = shell("echo first; head -c 5000000 /dev/zero; echo last; echo end >&2");
+    let wanted = shell("echo first; head -c 50000000 /dev/zero; echo last; echo end >&2");
     let key = wanted.key;
     let ended = run(&adapter, wanted).await;
     assert_eq!(code(&ended), None, "{ended:?}");
     let head = adapter.logs(key, LogStream::Stdout, 0, 1 << 20).await.unwrap();
-    assert!(head.bytes.len() == 50_000 && head.bytes.starts_with(b"first\n") && !head.end);
-    let tail = adapter.logs(key, LogStream::Stdout, 50_000, 1 << 20).await.unwrap();
+    assert!(head.bytes.len() == 500_000 && head.bytes.starts_with(b"first\n") && !head.end);
+    let tail = adapter.logs(key, LogStream::Stdout, 500_000, 1 << 20).await.unwrap();
     assert!(tail.bytes.starts_with(b"\n[causeway: ") && tail.bytes.ends_with(b"last\n") && tail.end);
-    assert!(tail.bytes.len() < 50_200 && tail.offset + tail.bytes.len() as u64 == 5_000_011);
+    assert!(tail.bytes.len() < 500_200 && tail.offset + tail.bytes.len() as u64 == 50_000_011);
     let err = adapter.logs(key, LogStream::Stderr, 0, 100).await.unwrap();
     assert_eq!(err.bytes, b"end\n");
 }
