@@ -28,6 +28,8 @@ pub(crate) const TICK_MS: u64 = 500;
 const TIMEOUT_MS: u64 = 100_000;
 /// Time allowed for the statements of two months, in ms.
 const CLOSE_MS: u64 = 8_000;
+/// The least time for which the tariff still has nights after the last submission, in ms.
+pub(crate) const LATE_NIGHTS_MS: u64 = 300_000;
 const PROJECT: &str = "default";
 const NO_FAILURE: &str = "a store in memory does not fail";
 
@@ -83,7 +85,10 @@ fn remember(disk: &MemoryStore, record: &Record, rows: &RowExtensions) {
 
 impl World {
     /// Turns billing on. Call it before the first submission.
-    pub(crate) fn start_billing(&mut self, seed: u64, bug: Option<BillingBug>) {
+    ///
+    /// The tariff has nights for `nights_ms`. Each is listed in every offer and every record of a run, and encoding
+    /// the longest possible list would take most of a simulation's time.
+    pub(crate) fn start_billing(&mut self, seed: u64, bug: Option<BillingBug>, nights_ms: u64) {
         let config = Config {
             interim_every_ms: 15_000,
             tolerance_ms: SKEW_MS,
@@ -94,7 +99,10 @@ impl World {
         };
         let keys: Vec<_> = (0..self.nodes.len()).map(|index| SigningKey::from_bytes(&[index as u8; 32])).collect();
         let regions = keys.iter().enumerate().map(|(index, key)| open(index, key, &config, MemoryStore::default()));
-        let (regions, rng, histories) = (regions.collect(), ChaCha8Rng::seed_from_u64(seed), Histories::new(bug));
+        let regions = regions.collect();
+        let rng = ChaCha8Rng::seed_from_u64(seed);
+        let now = self.nodes[0].clock.now(self.now_us).wall;
+        let histories = Histories::new(bug, Timestamp(now.0.saturating_add(nights_ms)));
         self.billing = Some(BillingState { regions, keys, config, rng, histories });
         (0..self.nodes.len()).for_each(|index| self.set_tariff(index));
         self.after_ms(TICK_MS, Event::Billing);

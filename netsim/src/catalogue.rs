@@ -2,6 +2,7 @@
 
 use cpi::task::Durability;
 use serde::Deserialize;
+use std::sync::LazyLock;
 
 /// The kind of fault or action that a scenario applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -129,13 +130,17 @@ struct File {
     scenario: Vec<Scenario>,
 }
 
-/// All scenarios, in file order.
-pub fn all() -> Vec<Scenario> {
+static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
     let file: File = toml::from_str(include_str!("../scenarios.toml")).expect("scenarios.toml is validated by a test");
     file.scenario
+});
+
+/// All scenarios, in file order.
+pub fn all() -> Vec<Scenario> {
+    SCENARIOS.clone()
 }
 
 /// Looks up a scenario by name.
 pub fn find(name: &str) -> Option<Scenario> {
-    all().into_iter().find(|scenario| scenario.name == name)
+    SCENARIOS.iter().find(|scenario| scenario.name == name).cloned()
 }

@@ -44,10 +44,11 @@ pub enum BillingBug {
 #[derive(Debug)]
 struct DayAndNight {
     night_divisor: u64,
+    nights_until: Timestamp,
 }
 
-fn is_night(at: Timestamp) -> bool {
-    !(at.0 / DAY_MS).is_multiple_of(2)
+fn is_night(at: Timestamp, nights_until: Timestamp) -> bool {
+    at.0 / DAY_MS < nights_until.0 / DAY_MS && !(at.0 / DAY_MS).is_multiple_of(2)
 }
 
 impl PriceSchedule for DayAndNight {
@@ -56,6 +57,9 @@ impl PriceSchedule for DayAndNight {
     }
 
     fn rate_at(&self, at: Timestamp) -> (Option<&PriceList>, Timestamp) {
+        if at >= self.nights_until {
+            return (None, Timestamp(u64::MAX));
+        }
         (None, Timestamp((at.0 / DAY_MS + 1) * DAY_MS))
     }
 
@@ -64,7 +68,8 @@ impl PriceSchedule for DayAndNight {
     }
 
     fn quote(&self, request: &QuoteRequest<'_>) -> u64 {
-        let is_all_night = is_night(request.from) && request.from.0 % DAY_MS + request.duration_ms <= DAY_MS;
+        let is_all_night =
+            is_night(request.from, self.nights_until) && request.from.0 % DAY_MS + request.duration_ms <= DAY_MS;
         request.declared.hour_micro(request.quantity) / if is_all_night { self.night_divisor } else { 1 }
     }
 }
@@ -123,13 +128,15 @@ impl History {
 pub(crate) struct Histories {
     runs: BTreeMap<(usize, Attempt), History>,
     bug: Option<BillingBug>,
+    /// When the tariff's last night is over.
+    nights_until: Timestamp,
     /// Whether the regions' wall clocks have ever been more than [`SKEW_MS`] apart.
     pub have_clocks_differed: bool,
 }
 
 impl Histories {
-    pub fn new(bug: Option<BillingBug>) -> Self {
-        Self { bug, ..Self::default() }
+    pub fn new(bug: Option<BillingBug>, nights_until: Timestamp) -> Self {
+        Self { bug, nights_until, ..Self::default() }
     }
 
     /// How long a run has been frozen. A backend includes that in the elapsed time.
@@ -150,8 +157,9 @@ impl World {
     pub(crate) fn set_tariff(&mut self, index: usize) {
         let Some(billing) = &self.billing else { return };
         let night_divisor = if billing.histories.bug == Some(BillingBug::NoNightRate) { 1 } else { NIGHT_DIVISOR };
+        let nights_until = billing.histories.nights_until;
         for pool in self.nodes[index].pools.iter().map(|pool| pool.spec.name.clone()).collect::<Vec<_>>() {
-            self.feed(index, Input::PriceSchedule(pool, Some(Arc::new(DayAndNight { night_divisor }))));
+            self.feed(index, Input::PriceSchedule(pool, Some(Arc::new(DayAndNight { night_divisor, nights_until }))));
         }
     }
 
@@ -178,7 +186,13 @@ impl World {
         let nodes = self.nodes.iter().enumerate();
         let runs: Vec<_> = nodes.flat_map(|(index, node)| node.runs.keys().map(move |run| (index, *run))).collect();
         for (index, run) in runs {
-            self.sample_run(index, run, histories.runs.entry((index, run)).or_default(), histories.bug);
+            self.sample_run(
+                index,
+                run,
+                histories.runs.entry((index, run)).or_default(),
+                histories.bug,
+                histories.nights_until,
+            );
         }
         // A power cut takes the runs with it, and the clock may have jumped just before a run ended.
         for ((index, run), history) in histories.runs.iter_mut().filter(|(_, history)| history.is_active) {
@@ -193,7 +207,14 @@ impl World {
         }
     }
 
-    fn sample_run(&mut self, index: usize, run: Attempt, history: &mut History, bug: Option<BillingBug>) {
+    fn sample_run(
+        &mut self,
+        index: usize,
+        run: Attempt,
+        history: &mut History,
+        bug: Option<BillingBug>,
+        nights_until: Timestamp,
+    ) {
         let node = &self.nodes[index];
         let Some(state) = node.runs.get(&run) else { return };
         let (now, phase, is_active) = (node.clock.now(self.now_us).wall, state.phase, state.is_active(self.now_ms));
@@ -217,7 +238,8 @@ impl World {
             history.frozen_ms += TICK_MS;
             return;
         }
-        *(if is_night(now) { &mut history.work.night_ms } else { &mut history.work.day_ms }) += TICK_MS;
+        let is_night = is_night(now, nights_until);
+        *(if is_night { &mut history.work.night_ms } else { &mut history.work.day_ms }) += TICK_MS;
         history.work.unwatched_ms += if self.is_up(index) { 0 } else { TICK_MS };
         if history.work.ms().is_multiple_of(CHECKPOINT_EVERY_MS) && !crate::trace::number(run.task).is_multiple_of(3) {
             history.checkpoints += 1;

@@ -85,8 +85,9 @@ fn simulate(scenario: &Scenario, has_spot: bool, lines: bool) -> (Report, World)
         }
     }
     world.exchange_catalogues();
+    let span_ms = 120_000;
     if !has_spot {
-        world.start_billing(scenario.seed, None);
+        world.start_billing(scenario.seed, None, span_ms + crate::billing::LATE_NIGHTS_MS);
     }
     if lines {
         world.keep_lines();
@@ -95,7 +96,6 @@ fn simulate(scenario: &Scenario, has_spot: bool, lines: bool) -> (Report, World)
         node.run_ms = rng.random_range(1..20_000) + if has_spot { 15_000 } else { 0 };
     }
     let mut down: Vec<usize> = Vec::new();
-    let span_ms = 120_000;
     let mut moments: Vec<(u64, bool, u64)> =
         (0..scenario.tasks).map(|n| (rng.random_range(0..span_ms), true, n)).collect();
     moments.extend((0..scenario.faults).map(|n| (rng.random_range(0..span_ms), false, n)));

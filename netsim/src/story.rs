@@ -1,6 +1,7 @@
 //! Runs a catalogue scenario: submits tasks generated from the seed, applies the timed faults, heals them and checks
 //! the final state.
 
+use crate::billing::LATE_NIGHTS_MS;
 use crate::bug::Bug;
 use crate::catalogue::{self, Act, Scenario, What};
 use crate::charges::BillingBug;
@@ -112,7 +113,13 @@ fn simulate(
         world.keep_with_others();
     }
     world.wake_all();
-    world.start_billing(seed, billing_bug);
+
+    // A clock may jump to any time, so those scenarios have endless nights. They also cover the largest terms.
+    let span_ms = scenario.span_s * 1000;
+    let has_jumps = scenario.acts.iter().any(|act| act.what == What::ClockJump);
+    let nights_ms = if has_jumps { u64::MAX } else { span_ms + LATE_NIGHTS_MS.max(2 * scenario.run_ms_max) };
+    world.start_billing(seed, billing_bug, nights_ms);
+
     world.bug = bug;
     if lines {
         world.keep_lines();
@@ -120,7 +127,6 @@ fn simulate(
     for node in &mut world.nodes {
         node.run_ms = rng.random_range(1..scenario.run_ms_max);
     }
-    let span_ms = scenario.span_s * 1000;
     let mut moments: Vec<(u64, Option<usize>, u64)> =
         (0..scenario.tasks).map(|n| (rng.random_range(0..span_ms), None, n + 1)).collect();
     moments.extend(scenario.acts.iter().enumerate().map(|(i, act)| ((act.at_s * 1000.0) as u64, Some(i), 0)));

@@ -168,7 +168,7 @@ impl Default for Invariants {
                 Box::new(fences_grow::FencesGrow::default()),
                 Box::new(fresh_is_fresh::FreshIsFresh),
                 Box::new(one_owner::OneOwner::default()),
-                Box::new(queues_bounded::QueuesBounded),
+                Box::new(queues_bounded::QueuesBounded::default()),
                 Box::new(all_end::AllEnd),
                 Box::new(start_after_bind::StartAfterBind),
             ],

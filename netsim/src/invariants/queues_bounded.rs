@@ -9,7 +9,10 @@ use consensus_core::negotiation::NegotiationConfig;
 const OVERSHOOT: usize = 4_096;
 
 /// Checks the queue lengths after a step.
-pub struct QueuesBounded;
+#[derive(Default)]
+pub struct QueuesBounded {
+    bounds: NegotiationConfig,
+}
 
 impl Invariant for QueuesBounded {
     fn name(&self) -> &'static str {
@@ -18,7 +21,7 @@ impl Invariant for QueuesBounded {
 
     fn observe(&mut self, _: u64, fact: &Fact<'_>) -> Result<(), String> {
         let Fact::Step { node, machine, backlog, unsynced } = fact else { return Ok(()) };
-        let bounds = NegotiationConfig::default();
+        let bounds = &self.bounds;
         let stats = machine.origin_stats();
         for (what, have, most) in [
             ("inputs waiting", *backlog, BACKLOG_MAX),

@@ -8,9 +8,9 @@ use netsim::story::{live_under, live_with_billing_bug};
 #[test]
 fn each_planted_error_is_detected() {
     for (bug, name) in [
-        (BillingBug::ForgetCheckpoints, "node_dies_for_longer_than_leases"),
-        (BillingBug::CountUndelivered, "node_dies_for_longer_than_leases"),
-        (BillingBug::HideFreezes, "origin_cut_off_longer_than_leases"),
+        (BillingBug::ForgetCheckpoints, "providers_cut_off_then_lose_power"),
+        (BillingBug::CountUndelivered, "providers_cut_off_then_lose_power"),
+        (BillingBug::HideFreezes, "frozen_runs_resume"),
         (BillingBug::NoNightRate, "calm"),
     ] {
         let scenario = catalogue::find(name).unwrap();
@@ -18,7 +18,9 @@ fn each_planted_error_is_detected() {
             let violations = live_with_billing_bug(&NegotiationConfig::default(), &scenario, seed, bug).violations;
             violations.iter().any(|violation| violation.starts_with("charges_follow_rule"))
         };
-        assert!((1..=40).any(is_detected), "{bug:?}");
+        // Most seeds must show it, or a short sweep could miss a real error of this kind.
+        let detected = (1..=6).filter(|seed| is_detected(*seed)).take(4).count();
+        assert_eq!(detected, 4, "{bug:?}");
     }
 }
 

@@ -145,22 +145,16 @@ fn start_after_bind_can_fail() {
     fails("start_after_bind", Bug::StartUnbound, &["calm"]);
 }
 
+/// `netsim sweep`, which `make test` runs, finds the scenarios by name.
 #[test]
-fn every_scenario_keeps_every_invariant() {
+fn the_sweep_reaches_every_scenario() {
     let scenarios: Vec<Scenario> = catalogue::all();
     assert!(scenarios.len() >= 40, "{} scenarios", scenarios.len());
     let names: BTreeSet<&str> = scenarios.iter().map(|s| s.name.as_str()).collect();
     assert_eq!(names.len(), scenarios.len(), "names are unique");
-    let mut failed = Vec::new();
-    for scenario in &scenarios {
-        for seed in 1..=2 {
-            let lived = live(scenario, seed, None, false);
-            if let Some(what) = lived.violations.first() {
-                failed.push(format!("netsim replay --seed {seed} --scenario {}: {what}", scenario.name));
-            }
-        }
-    }
-    assert_eq!(failed, Vec::<String>::new());
+
+    let swept = netsim::story::names();
+    assert!(scenarios.iter().all(|scenario| swept.contains(&scenario.name)));
 }
 
 #[test]

@@ -19,3 +19,7 @@ mod registry;
 mod running;
 mod standby;
 mod start_failures;
+
+/// The allocator of the `netsim` program, which is faster for the many small allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -6,12 +6,12 @@ use netsim::standby::{ALL, StandbyBug};
 fn no_acknowledged_write_is_lost_and_only_one_node_acknowledges() {
     for scenario in ALL {
         let mut generations = 0;
-        for seed in 1..=25 {
+        for seed in 1..=100 {
             let lived = scenario.live(seed, None, false);
             assert_eq!(lived.violations, Vec::<String>::new(), "{}, seed {seed}", scenario.name);
             generations += lived.ends["generations"];
         }
-        assert!(generations >= 50, "{} hardly changes the active node: {generations}", scenario.name);
+        assert!(generations >= 200, "{} hardly changes the active node: {generations}", scenario.name);
     }
 }
 
