@@ -2,8 +2,18 @@
 
 use consensus_core::time::Timestamp;
 
+/// No API: it may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    /// Replaces the system's clock in a test program, so that it can follow tokio's paused time.
+    pub static TEST_CLOCK: std::sync::OnceLock<fn() -> u64> = std::sync::OnceLock::new();
+}
+
 /// The Unix time in milliseconds.
 pub fn now_ms() -> u64 {
+    if let Some(clock) = internal::TEST_CLOCK.get() {
+        return clock();
+    }
     u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0)
 }
 

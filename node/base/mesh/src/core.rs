@@ -68,6 +68,8 @@ pub(super) struct Core {
     /// Whether the node has registered all its endpoints.
     pub is_started: AtomicBool,
     pub mute: std::sync::OnceLock<Mute>,
+    /// Set only in tests.
+    pub simulated_links: std::sync::OnceLock<Arc<dyn crate::internal::SimulatedLinks>>,
     pub subscriptions: ArcSwap<Vec<Arc<Subscription>>>,
     /// What each connected member announced on its current connection.
     pub capabilities: watch::Sender<BTreeMap<MemberId, Capabilities>>,

@@ -11,6 +11,7 @@ use crate::{
 };
 use bytes::Bytes;
 use consensus_core::capability::Capabilities;
+use consensus_core::internal::Shared;
 use cpi::ids::MemberId;
 use node_telemetry::background::supervise;
 use node_telemetry::trace::TraceId;
@@ -22,7 +23,7 @@ use tokio::sync::{broadcast, mpsc, watch};
 /// Sends messages to other members. Messages to this node's own id are delivered without the network.
 #[derive(Clone)]
 pub struct MeshHandle {
-    pub(super) core: Arc<Core>,
+    pub(super) core: Shared<Arc<Core>>,
     pub(super) local: Arc<Vec<mpsc::Sender<(TraceId, Bytes)>>>,
 }
 
@@ -63,6 +64,8 @@ impl MeshHandle {
     fn enqueue(&self, to: MemberId, class: StreamClass, frame: Bytes, condition: Condition) -> Result<(), MeshError> {
         let sent = if to == self.core.me {
             self.send_local(class, frame)
+        } else if let Some(links) = self.core.simulated_links.get() {
+            links.send(to, class, frame)
         } else {
             let link = self.core.link(to)?;
             self.core.keep(&link);
@@ -94,7 +97,10 @@ impl MeshHandle {
         deadline: Duration,
     ) -> Result<Bytes, MeshError> {
         if to == self.core.me {
-            return self.request_local(channel, frame, deadline).await;
+            return self.request_local(to, channel, frame, deadline).await;
+        }
+        if let Some(links) = self.core.simulated_links.get() {
+            return self.request_simulated(&**links, to, channel, frame, deadline).await;
         }
         let began = Instant::now();
         let link = self.core.reach(to, deadline).await?;
@@ -176,6 +182,9 @@ impl MeshHandle {
 
     /// Whether `member` is connected. A node is always connected to itself.
     pub fn is_connected(&self, member: MemberId) -> bool {
+        if let Some(links) = self.core.simulated_links.get() {
+            return member == self.core.me || links.peer(member).is_some();
+        }
         member == self.core.me || self.core.link(member).is_ok_and(|link| *link.connected.borrow())
     }
 
@@ -280,12 +289,18 @@ impl MeshHandle {
         })
     }
 
-    async fn request_local(&self, channel: Channel, frame: Bytes, deadline: Duration) -> Result<Bytes, MeshError> {
+    pub(super) async fn request_local(
+        &self,
+        from: MemberId,
+        channel: Channel,
+        frame: Bytes,
+        deadline: Duration,
+    ) -> Result<Bytes, MeshError> {
         let member = self.core.me;
         if !self.core.serves(channel) {
             return Err(MeshError::Refused { member, reason: "not served here" });
         }
-        match tokio::time::timeout(deadline, self.core.dispatch(member, channel, frame)).await {
+        match tokio::time::timeout(deadline, self.core.dispatch(from, channel, frame)).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(message)) => Err(MeshError::Remote { member, message }),
             Err(_) => Err(missed(member, channel.class(), deadline)),

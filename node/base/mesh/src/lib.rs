@@ -26,6 +26,8 @@ mod gossip;
 mod handle;
 mod handlers;
 mod inbound;
+#[doc(hidden)]
+pub mod internal;
 mod join;
 mod lane;
 mod link;
@@ -60,6 +62,7 @@ pub use topic::{GossipTopic, Topic};
 pub use tunnel::{Tunnel, TunnelIo};
 
 use arc_swap::ArcSwap;
+use consensus_core::internal::Shared;
 use core::Core;
 use futures::StreamExt as _;
 use libp2p::swarm::SwarmEvent;
@@ -123,6 +126,7 @@ impl Mesh {
             handlers,
             endpoints: ArcSwap::default(),
             mute: std::sync::OnceLock::new(),
+            simulated_links: std::sync::OnceLock::new(),
             is_started: false.into(),
             subscriptions: ArcSwap::default(),
             capabilities: tokio::sync::watch::Sender::default(),
@@ -165,7 +169,7 @@ impl Mesh {
         };
         core.tasks.spawn(supervise("mesh_swarm", task.run()));
         let local = handle::serve_local(&core);
-        let mesh = MeshHandle { core, local };
+        let mesh = MeshHandle { core: Shared::new(core), local };
         let accept = direct::accept(Arc::clone(&mesh.core), direct::grant(&mesh)?, diverted_in);
         mesh.core.tasks.spawn(supervise("mesh_direct", accept));
         for topic in Topic::ALL {

@@ -21,6 +21,8 @@ mod flaw;
 mod handle;
 mod inbox;
 mod index;
+#[doc(hidden)]
+pub mod internal;
 pub(crate) mod labels;
 mod orders;
 mod outgoing;

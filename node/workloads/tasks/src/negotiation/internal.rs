@@ -1,0 +1,40 @@
+//! A negotiator for the tests of features that only ask it for prices and policy. No API: it may change in any release.
+
+use super::control::Control;
+use super::{NegotiationHandle, TaskReadModel};
+use consensus_core::internal::Shared;
+use consensus_core::negotiation::Negotiator;
+use consensus_core::time::{Monotonic, Now};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// Returns a handle to `machine`, and the task that serves its `inspect`, `update` and `feed`. Unlike the driver, that
+/// task has no timers and performs no actions, so it can run on paused time.
+pub fn without_driver(
+    mut machine: Negotiator,
+    read_model: TaskReadModel,
+) -> (NegotiationHandle, impl Future<Output = ()>) {
+    let (control, mut requests) = mpsc::channel(64);
+    let handle = NegotiationHandle {
+        gauges: Shared::default(),
+        work: Shared::new(control.clone()),
+        control: Shared::new(control),
+        read_model: Shared::new(Arc::new(read_model)),
+        admission: Shared::default(),
+        scorer: None,
+        refusal: Arc::default(),
+        funds: Arc::default(),
+    };
+
+    let serve = async move {
+        while let Some(request) = requests.recv().await {
+            let now = Now { mono: Monotonic(0), wall: node_api::time::now() };
+            match request {
+                Control::Update(change) => change(&mut machine, now),
+                Control::Feed(input) => machine.handle(now, *input),
+                _ => {}
+            }
+        }
+    };
+    (handle, serve)
+}
