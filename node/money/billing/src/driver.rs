@@ -21,6 +21,7 @@ use node_mesh::{MeshHandle, StreamClass};
 use node_supply::operations::service::OperationService;
 use node_tasks::negotiation::{NegotiationHandle, TaskReadModel};
 use node_telemetry::background;
+use node_telemetry::internal::spawn_blocking;
 use node_telemetry::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
@@ -64,7 +65,37 @@ pub struct BillingParts<'a> {
 
 /// Returns the service for the routes, and the driver, which runs until `stop`.
 pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, impl Future<Output = ()> + use<>) {
-    let BillingParts { config, identity, inbox, records, tasks, basis, members, mesh, metrics, .. } = parts;
+    let BillingParts { identity, inbox, records, tasks, negotiation, operations, basis, members, mesh, .. } = parts;
+    let store = NodeStore { records, tasks, basis, index: Arc::new(ReceiptIndex::new(identity.me)) };
+    let watch = AllocationWatch {
+        inbox: Arc::clone(&inbox),
+        store: store.clone(),
+        operations,
+        negotiation: negotiation.clone(),
+    };
+
+    let driver = DriverParts { identity, inbox, store, negotiation, members, mesh, allocations: Some(watch) };
+    start_driver(driver, parts.config, parts.metrics, stop)
+}
+
+pub(crate) struct DriverParts {
+    pub identity: Identity,
+    pub inbox: Arc<Inbox>,
+    pub store: NodeStore,
+    pub negotiation: NegotiationHandle,
+    pub members: KnownMembers,
+    pub mesh: MeshHandle,
+    /// `None` in tests, which have no machines.
+    pub allocations: Option<AllocationWatch>,
+}
+
+pub(crate) fn start_driver(
+    parts: DriverParts,
+    config: &NodeConfig,
+    metrics: &Metrics,
+    stop: CancellationToken,
+) -> (Accounts, impl Future<Output = ()> + use<>) {
+    let DriverParts { identity, inbox, store, members, mesh, allocations, .. } = parts;
     let (section, negotiation) = (&config.billing, &config.negotiation);
     let settings = Config {
         interim_every_ms: section.interim_every_s * 1000,
@@ -81,7 +112,6 @@ pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, imp
     };
     let unconfirmed = gauge("receipts_unconfirmed", "Receipts of this provider that are not countersigned");
     let disputes = gauge("disputes_open", "Runs whose receipt is in dispute");
-    let store = NodeStore { records, tasks, basis, index: Arc::new(ReceiptIndex::new(identity.me)) };
     let (indexed, index_stop) = (store.clone(), stop.clone());
     let (me, federation, own_key) = (identity.me, identity.federation, identity.key.verifying_key().to_bytes());
     let accounts = Accounts {
@@ -93,8 +123,7 @@ pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, imp
         calendar: settings.settlement.calendar.clone(),
     };
     accounts.serve_discounts(&mesh);
-    let (negotiation, operations, records) = (parts.negotiation.clone(), parts.operations, store.records.clone());
-    let allocations = AllocationWatch { inbox: Arc::clone(&inbox), store: store.clone(), operations, negotiation };
+    let records = store.records.clone();
     let (is_enabled, negotiation, queue, stopping) = (section.enabled, parts.negotiation, inbox.clone(), stop.clone());
     let open = move || {
         let mut billing = Billing::open(identity, settings, store.clone())?;
@@ -106,6 +135,7 @@ pub fn start(parts: BillingParts<'_>, stop: CancellationToken) -> (Accounts, imp
         Ok(Driver { me, own_key, billing, store, inbox: queue, members, mesh, unsent, unconfirmed, disputes })
     };
     let meter = async move {
+        let Some(allocations) = allocations else { return drive(open, &stopping).await };
         tokio::select! {
             result = drive(open, &stopping) => result,
             () = allocations.run() => Ok(()),
@@ -148,11 +178,11 @@ async fn drive(
     open: impl FnOnce() -> Result<Driver, Error> + Send + 'static,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
-    let mut driver = tokio::task::spawn_blocking(open).await??;
+    let mut driver = spawn_blocking(open).await??;
     loop {
         let is_last = stop.is_cancelled();
         let written;
-        (written, driver) = tokio::task::spawn_blocking(move || (driver.tick(), driver)).await?;
+        (written, driver) = spawn_blocking(move || (driver.tick(), driver)).await?;
         if is_last {
             return Ok(written?);
         }
@@ -283,3 +313,6 @@ impl Driver {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

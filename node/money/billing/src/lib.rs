@@ -19,6 +19,8 @@ mod driver;
 pub mod evidence;
 mod inbox;
 mod index;
+#[doc(hidden)]
+pub mod internal;
 mod labels;
 mod planned_stop;
 mod recovery;
