@@ -16,6 +16,8 @@ mod quotas;
 mod rent;
 pub mod routes;
 mod tasks;
+#[cfg(test)]
+mod tests;
 
 pub use owned::Volumes;
 pub use tasks::Mounts;

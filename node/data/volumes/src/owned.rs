@@ -371,8 +371,26 @@ impl Volumes {
         })
     }
 
+    /// Asks for the period that an unanswered creation or growth may have begun. The response to a deletion does not name
+    /// it, and billing never countersigns a period that it does not know.
+    async fn learn_missed_period(&self, owned: &mut Owned, order: &Order, asked_at: Timestamp) {
+        let size_bytes = owned.status.size_bytes;
+        let is_unconfirmed = owned.status.state == VolumeState::Creating || owned.wanted_bytes > size_bytes;
+        if !is_unconfirmed {
+            return;
+        }
+
+        // With the confirmed size, the request starts no growth. A failure must not hold up the deletion.
+        let request = Request::Keep(Order { size_bytes, ..order.clone() });
+        if let Ok(Ok(status)) = self.call(owned.member, &request).await {
+            owned.rent.follow(&status, asked_at, now());
+            owned.status = status;
+        }
+    }
+
     /// Stores the intent, sends it to the volume's region, and stores the response. The caller holds the volume's turn.
     async fn sync(&self, key: &Key, owned: &mut Owned) -> Result<(), SyncError> {
+        let was_unanswered = owned.asked_at.is_some();
         let asked_at = *owned.asked_at.get_or_insert_with(now);
         self.store(key, owned).await.map_err(SyncError::Unanswered)?;
         let (id, periods) = (owned.id, owned.rent.last_number());
@@ -380,6 +398,9 @@ impl Volumes {
         let order = Order { id, size_bytes: owned.wanted_bytes, pool, host, periods };
         let members = self.parts.members.load();
         let response = if members.contains_key(&owned.member) || members.is_empty() {
+            if owned.is_deleting && was_unanswered {
+                self.learn_missed_period(owned, &order, asked_at).await;
+            }
             self.call(owned.member, &if owned.is_deleting { Request::Delete(id) } else { Request::Keep(order) }).await
         } else {
             let problem = Some("its region has left the federation".to_owned());
