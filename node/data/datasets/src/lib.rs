@@ -21,9 +21,12 @@ pub mod routes;
 mod rows;
 mod settings;
 mod staging;
+#[cfg(test)]
+mod tests;
 mod transfer;
 mod upkeep;
 
+use consensus_core::internal::Shared;
 use consensus_store::Records;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -36,6 +39,7 @@ use node_runs::backends::Backends;
 use node_runs::cache::RegionCache;
 use node_tasks::negotiation::NegotiationHandle;
 use node_tasks::service::TaskService;
+use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -67,10 +71,10 @@ pub struct DatasetParts {
 
 /// The service. Share it in an `Arc`.
 pub struct Datasets {
-    parts: DatasetParts,
+    parts: Shared<DatasetParts>,
     me: MemberId,
-    tasks: OnceLock<Weak<TaskService>>,
-    accounts: OnceLock<Option<node_billing::Accounts>>,
+    tasks: Shared<OnceLock<Weak<TaskService>>>,
+    accounts: Shared<OnceLock<Option<node_billing::Accounts>>>,
     /// Held while the catalogue changes.
     catalogue_lock: tokio::sync::Mutex<()>,
     /// Held while the stored copies change.
@@ -88,9 +92,9 @@ impl Datasets {
     pub fn open(parts: DatasetParts) -> Arc<Self> {
         let datasets = Self {
             me: parts.mesh.me(),
-            parts,
-            tasks: OnceLock::new(),
-            accounts: OnceLock::new(),
+            parts: Shared::new(parts),
+            tasks: Shared::default(),
+            accounts: Shared::default(),
             catalogue_lock: Default::default(),
             copies_lock: Default::default(),
             outputs_lock: Default::default(),
@@ -145,7 +149,7 @@ impl Datasets {
         step: impl FnOnce(&ArtifactStore) -> Result<T, Reason> + Send + 'static,
     ) -> Result<T, Reason> {
         let store = self.store().clone();
-        tokio::task::spawn_blocking(move || step(&store)).await.map_err(failed)?
+        spawn_blocking(move || step(&store)).await.map_err(failed)?
     }
 }
 

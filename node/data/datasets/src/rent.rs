@@ -195,7 +195,8 @@ impl Datasets {
         for row in PURCHASES.rows(self.records()) {
             let (key, purchase) = row.map_err(failed)?;
             let interval_ms = match purchase.period {
-                None => now().0.abs_diff(purchase.asked_at.0).clamp(SYNC_EVERY_MS.0, RETRY_MS_MAX),
+                // Each pause is as long as all earlier ones together.
+                None => purchase.synced_at.0.saturating_sub(purchase.asked_at.0).clamp(SYNC_EVERY_MS.0, RETRY_MS_MAX),
                 Some(_) if self.still_stored(&purchase, key.1)?.is_none() => SYNC_EVERY_MS.0,
                 Some(_) => SYNC_EVERY_MS.1,
             };

@@ -19,7 +19,7 @@ const REATTACHED_AFTER: Duration = Duration::from_secs(900);
 /// A hold without a run ends after this time, which lets a cancelled run finish.
 const ORPHANED_AFTER: Duration = Duration::from_secs(3 * 3600);
 /// Maximum number of copies that a home drives at once.
-const ORDERS_AT_ONCE: usize = 16;
+pub(crate) const ORDERS_AT_ONCE: usize = 16;
 
 impl Datasets {
     pub(crate) fn start_upkeep(self: &Arc<Self>) {
@@ -78,7 +78,13 @@ impl Datasets {
         let mut orders: Vec<_> = ORDERS.rows(self.records()).collect::<Result<_, _>>().map_err(failed)?;
         orders.retain(|(_, order)| order.failure.is_none());
         lock(&self.ordered).retain(|key, _| orders.iter().any(|(ordered, _)| ordered == key));
-        orders.sort_by_key(|((_, member), _)| !self.is_reachable(*member));
+
+        // Transfers keep their places. The other orders take turns, since some may wait for an absent source for weeks.
+        orders.sort_by_cached_key(|(key, _)| {
+            let is_fetching = matches!(lock(&self.ordered).get(key), Some(CopyStatus::Fetching(_)));
+            (!self.is_reachable(key.1), !is_fetching, rand::random::<u32>())
+        });
+
         let first = orders.into_iter().take(ORDERS_AT_ONCE);
         let sent: Vec<_> = first.map(|((id, member), order)| self.send_order(id, member, order)).collect();
         join_all(sent).await.into_iter().collect()

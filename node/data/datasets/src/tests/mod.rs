@@ -1,0 +1,171 @@
+//! Regions on paused time, each with its loops, records, artifact store, cache and billing.
+
+mod copies;
+mod rent;
+mod runs;
+
+use crate::catalogue::Entry;
+use crate::rows::{Content, Version};
+use crate::transfer::stored_artifacts;
+use crate::{DatasetParts, Datasets, random_id};
+use adapter_contract::sync::lock;
+use adapter_files::folder::{FilePart, Manifest};
+use async_trait::async_trait;
+use bytes::Bytes;
+use cpi::dictionary::Dictionary;
+use cpi::ids::MemberId;
+use node_api::datasets::DatasetView;
+use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, ByteStream, StreamOpener};
+use node_billing::internal as billing;
+use node_mesh::MeshHandle;
+use node_runs::RunTable;
+use node_runs::cache::RegionCache;
+use node_runs::logs::LogService;
+use node_tasks::negotiation::NoResults;
+use node_tasks::service::arrivals::Arrivals;
+use node_tasks::service::{TaskParts, TaskService};
+use node_testkit::{FEDERATION, HOME, HOST, Network, Node, PROJECT, SECOND, run_for};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The dataset of most tests, and the contents of its only file.
+const NAME: &str = "corpus";
+const FILE: &str = "data.txt";
+
+type Servers = Arc<Mutex<BTreeMap<MemberId, ArtifactServer>>>;
+
+/// Carries one region's transfers while its mesh is connected.
+struct Pipes {
+    mesh: MeshHandle,
+    servers: Servers,
+}
+
+#[async_trait]
+impl StreamOpener for Pipes {
+    async fn open_stream(&self, to: MemberId, header: Bytes) -> io::Result<Box<dyn ByteStream>> {
+        if !self.mesh.is_connected(to) {
+            return Err(io::ErrorKind::NotConnected.into());
+        }
+
+        let from = self.mesh.me();
+        let server = lock(&self.servers)[&to].clone();
+        let (ours, theirs) = tokio::io::duplex(4096);
+        tokio::spawn(async move { server.serve(from, &header, theirs).await });
+        Ok(Box::new(ours))
+    }
+}
+
+struct Region {
+    node: Node,
+    datasets: Arc<Datasets>,
+    servers: Servers,
+    /// The datasets hold it only weakly.
+    _tasks: Arc<TaskService>,
+}
+
+impl Region {
+    fn start(node: Node, servers: Servers) -> Self {
+        let me = node.mesh.me();
+        let store = ArtifactStore::open(node.dir().join("artifacts"), &node.dir().join("key"), 0).unwrap();
+        lock(&servers).insert(me, ArtifactServer::new(store.clone(), |_, _| false));
+        let pipes = Pipes { mesh: node.mesh.clone(), servers: servers.clone() };
+
+        let datasets = Datasets::open(DatasetParts {
+            records: node.records.clone(),
+            mesh: node.mesh.clone(),
+            members: node.network.members.clone(),
+            negotiation: node.negotiation.clone(),
+            fetcher: ArtifactFetcher::new(me, store.clone(), Arc::new(pipes)),
+            cache: RegionCache::open(&node.dir().join("cache"), 0).unwrap(),
+            backends: node.backends.clone(),
+            runs: RunTable::default(),
+            data_dir: node.dir().to_owned(),
+            stop: node.stop.clone(),
+        });
+        let tasks = task_service(&node, store);
+        datasets.start(&tasks);
+
+        let accounts =
+            billing::spawn(node.identity(), &node.negotiation, &node.network.members, &node.mesh, &node.stop);
+        node.network.receive_frames(me, billing::frame_receiver(&accounts));
+        datasets.start_billing(Some(accounts));
+
+        Self { node, datasets, servers, _tasks: tasks }
+    }
+
+    /// Starts another region of the same federation.
+    async fn add_peer(&self, member: MemberId) -> Self {
+        Self::start(Node::start(&self.node.network, member).await, self.servers.clone())
+    }
+
+    async fn restart_after(self, downtime: Duration) -> Self {
+        Self::start(self.node.restart_after(downtime).await, self.servers)
+    }
+
+    /// Uploads a dataset whose only file contains its name.
+    async fn put(&self, name: &str) -> Content {
+        let store = self.datasets.store();
+        let file = store.put_bytes(name.to_owned().into()).await.unwrap();
+        let part = FilePart { path: FILE.into(), digest: file.digest, size_bytes: file.size_bytes, executable: false };
+        let manifest = store.put_bytes(Manifest::new(Vec::new(), vec![part]).to_bytes().into()).await.unwrap();
+
+        let content = Content { digest: manifest.digest, size_bytes: manifest.size_bytes + file.size_bytes };
+        let version = Version::new(random_id(), Some(content), "ada");
+        self.datasets.add(PROJECT, &name.parse().unwrap(), version).await.unwrap();
+        content
+    }
+
+    fn versions(&self, name: &str) -> Vec<Entry> {
+        self.datasets.versions(PROJECT, &name.parse().unwrap()).unwrap()
+    }
+
+    fn entry(&self) -> Entry {
+        self.versions(NAME).remove(0)
+    }
+
+    fn view(&self) -> DatasetView {
+        self.datasets.view(&self.entry()).unwrap()
+    }
+
+    /// Orders a copy, and gives it time to complete.
+    async fn copy_to(&self, member: MemberId) {
+        self.datasets.order_copy(&self.entry(), member).await.unwrap();
+        run_for(5 * SECOND).await;
+    }
+
+    async fn delete(&self) {
+        assert!(self.datasets.delete(PROJECT, &NAME.parse().unwrap(), false).await.unwrap());
+    }
+
+    /// Whether the manifest and all parts are in its store.
+    fn has(&self, content: Content) -> bool {
+        stored_artifacts(self.datasets.store(), content).is_some()
+    }
+}
+
+fn task_service(node: &Node, store: ArtifactStore) -> Arc<TaskService> {
+    Arc::new(TaskService::new(TaskParts {
+        negotiation: node.negotiation.clone(),
+        members: node.network.members.clone(),
+        mesh: node.mesh.clone(),
+        federation: FEDERATION,
+        signing_key: Arc::new(node.identity().key),
+        logs: LogService::new(RunTable::default()),
+        store,
+        arrivals: Arrivals::new(Arc::new(NoResults)),
+        results_ms: 0,
+        dictionary: Arc::new(Dictionary::first),
+        idempotency_ttl_ms: 0,
+        classifications: BTreeMap::new(),
+        submits_max: 1,
+    }))
+}
+
+async fn regions() -> (Network, Region, Region) {
+    let network = Network::default();
+    let home = Region::start(Node::start(&network, HOME).await, Servers::default());
+    let host = home.add_peer(HOST).await;
+    (network, home, host)
+}

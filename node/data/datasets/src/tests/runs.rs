@@ -1,0 +1,160 @@
+//! A run at the host that reads or writes a dataset of the home.
+
+use super::{FILE, NAME, Region, regions};
+use crate::rows::COPIES;
+use consensus_core::negotiation::{FileRef, RunOutcome, TaskState};
+use cpi::ids::LeaseId;
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::{Format, TaskDocument, parse_task};
+use node_runs::channel::RunLease;
+use node_runs::shared::{Delivery, FolderSource as _, StagingRun};
+use node_tasks::service::datasets::DatasetCatalogue as _;
+use node_telemetry::trace::TraceId;
+use node_testkit::{DAY, HOME, HOST, HOUR, MINUTE, POOL, PROJECT, RUN, SECOND, agreed_receipts, run_for, skip};
+use std::sync::Arc;
+use tokio::task::JoinHandle;
+
+fn document(fields: &str) -> TaskDocument {
+    parse_task(format!("name: train\nrun: ./train\n{fields}").as_bytes(), Format::Yaml).unwrap()
+}
+
+fn lease() -> RunLease {
+    RunLease {
+        key: RUN,
+        trace: TraceId::current(),
+        lease: LeaseId(RUN.task.0),
+        origin: HOME,
+        custodians: vec![HOME],
+        pool: POOL.into(),
+        class: POOL.into(),
+        variant: 0,
+        need: Default::default(),
+        document: Default::default(),
+        lease_ttl_ms: 30_000,
+        freeze_on_lapse: false,
+    }
+}
+
+/// Submits a task that reads the dataset, and begins to stage it. The result is the file that the run sees.
+async fn stage_reader(home: &Region, host: &Region) -> JoinHandle<Result<String, Reason>> {
+    let mut task = document(&format!("inputs: [{{ path: in, from: \"data:{NAME}@1\" }}]"));
+    let (_, pinned) = home.datasets.resolve(PROJECT, &NAME.parse().unwrap()).await.unwrap().unwrap();
+    task.job.datasets[0].pinned = Some(pinned);
+    home.node.store_task(&task, TaskState::Staging);
+
+    let run = StagingRun::without_executor(lease(), Arc::new(task), host.node.backend.clone());
+    let datasets = host.datasets.clone();
+    tokio::spawn(async move {
+        let Delivery::Mount(mount) = datasets.stage(&run).await?.remove(0) else { panic!("expected a mount") };
+        Ok(std::fs::read_to_string(mount.source.join(FILE)).unwrap())
+    })
+}
+
+async fn submit_writer(home: &Region) -> TaskDocument {
+    let task = document(&format!("outputs: [{{ path: {FILE}, to: \"data:{NAME}\" }}]"));
+    home.datasets.expect_outputs(RUN.task).await.unwrap();
+    home.node.store_task(&task, TaskState::Running);
+    task
+}
+
+async fn write_output(host: &Region, task: &TaskDocument) {
+    let stored = host.datasets.store().put_bytes(NAME.into()).await.unwrap();
+    let output = FileRef { path: FILE.into(), digest: stored.digest, size_bytes: stored.size_bytes };
+    let mut outcome = RunOutcome { outputs: vec![output], ..RunOutcome::default() };
+
+    host.datasets.keep_outputs(&lease(), task, &mut outcome).await.unwrap();
+    assert_eq!(outcome.outputs, [], "the output stays at the host");
+}
+
+#[tokio::test(start_paused = true)]
+async fn staging_outlasts_a_planned_stop_of_the_home_and_the_cache_needs_no_home() {
+    let (network, home, host) = regions().await;
+    home.put(NAME).await;
+    network.cut_off(HOME);
+    let staging = stage_reader(&home, &host).await;
+    run_for(SECOND).await;
+
+    let home = home.restart_after(30 * MINUTE).await;
+    network.reconnect(HOME);
+    run_for(11 * SECOND).await;
+    assert!(staging.is_finished(), "attempts are at most 10 s apart");
+    assert_eq!(staging.await.unwrap().unwrap(), NAME);
+
+    network.cut_off(HOME);
+    assert_eq!(stage_reader(&home, &host).await.await.unwrap().unwrap(), NAME);
+}
+
+#[tokio::test(start_paused = true)]
+async fn staging_gives_up_after_forty_minutes() {
+    let (network, home, host) = regions().await;
+    home.put(NAME).await;
+    network.cut_off(HOME);
+    let staging = stage_reader(&home, &host).await;
+    run_for(SECOND).await;
+
+    skip(39 * MINUTE).await;
+    assert!(!staging.is_finished());
+    skip(2 * MINUTE).await;
+    assert!(staging.is_finished());
+    assert_eq!(staging.await.unwrap().unwrap_err().code, ReasonCode::PeerUnreachable);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_output_of_a_two_week_run_is_kept_until_its_home_can_claim_it() {
+    let (network, home, host) = regions().await;
+    let task = submit_writer(&home).await;
+    skip(14 * DAY).await;
+
+    write_output(&host, &task).await;
+    network.cut_off(HOST);
+    home.node.store_task(&task, TaskState::Succeeded);
+    let home = home.restart_after(14 * DAY).await;
+    let latest = home.datasets.find(PROJECT, &NAME.parse().unwrap()).await;
+    assert_eq!(latest.unwrap_err().code, ReasonCode::PeerUnreachable);
+
+    // The response to the first claim is lost.
+    network.cut_off_after("datasets.claim");
+    for versions in [0, 1] {
+        network.reconnect(HOST);
+        run_for(5 * SECOND).await;
+        assert_eq!(home.versions(NAME).len(), versions);
+    }
+
+    skip(14 * DAY).await;
+    assert_eq!(home.view().stored_in, ["host"]);
+    assert!(host.has(home.entry().1.content.unwrap()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_output_of_a_cancelled_task_expires_after_seven_days() {
+    let (_network, home, host) = regions().await;
+    let task = submit_writer(&home).await;
+    write_output(&host, &task).await;
+    home.node.store_task(&task, TaskState::Cancelled);
+
+    skip(DAY).await;
+    skip(6 * DAY - HOUR).await;
+    assert_eq!(COPIES.rows(&host.node.records).count(), 1);
+
+    skip(2 * HOUR).await;
+    assert_eq!(COPIES.rows(&host.node.records).count(), 0);
+    assert!(home.versions(NAME).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_output_is_charged_as_egress_once_when_it_leaves() {
+    let (_network, home, host) = regions().await;
+    let task = submit_writer(&home).await;
+    write_output(&host, &task).await;
+    home.node.store_task(&task, TaskState::Succeeded);
+    run_for(5 * SECOND).await;
+    assert_eq!(agreed_receipts(&home.node, &host.node), []);
+
+    home.copy_to(HOME).await;
+    home.datasets.remove_copy(&home.entry(), HOME).await.unwrap();
+    home.copy_to(HOME).await;
+    assert_eq!(home.view().stored_in, ["host", "home"]);
+
+    let amounts: Vec<_> = agreed_receipts(&home.node, &host.node).iter().map(|it| it.amount.micro()).collect();
+    assert_eq!(amounts, [NAME.len() as u64]);
+}
