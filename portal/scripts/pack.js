@@ -24,7 +24,9 @@ const changed = [...new Set([...built.keys(), ...committed.keys()])].filter((nam
 
 if (process.argv.includes('--check')) {
   if (changed.length > 0) {
-    console.error(`node/interfaces/portal/dist does not match portal/src (${changed.length} files differ). Run: make portal`);
+    console.error(
+      `node/interfaces/portal/dist does not match portal/src (${changed.length} files differ). Run: make portal`,
+    );
     process.exit(1);
   }
 } else {

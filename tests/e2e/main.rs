@@ -1,4 +1,4 @@
-//! End-to-end tests with real nodes, and checks of the repository itself.
+//! End-to-end tests with real nodes.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test reports its line")]
 
@@ -12,4 +12,3 @@ mod money;
 mod observability;
 mod platforms;
 mod supply;
-mod tidy;

@@ -211,8 +211,8 @@ impl<'a> RequestGenerator<'a> {
                 },
             };
             match parameter["in"].as_str() {
-                Some("path") => path = path.replace(&format!("{{{name}}}"), &node::cli::encode(&value)),
-                Some("query") => query.push(format!("{name}={}", node::cli::encode(&value))),
+                Some("path") => path = path.replace(&format!("{{{name}}}"), &node_cli::encode(&value)),
+                Some("query") => query.push(format!("{name}={}", node_cli::encode(&value))),
                 _ if value.bytes().all(|byte| (b' '..=b'~').contains(&byte)) => headers.push((name.to_owned(), value)),
                 _ => {}
             }

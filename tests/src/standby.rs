@@ -2,9 +2,9 @@
 
 use crate::ring::{WAIT_TIMEOUT, shell_task, until};
 use anyhow::{Context as _, ensure};
-use node::http::NodeFile;
-use node::http::auth::read_key;
-use node::lab::process::NodeProcess;
+use node_api::auth::read_key;
+use node_api::node_file::NodeFile;
+use node_lab::process::NodeProcess;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::PathBuf;

@@ -236,8 +236,8 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Registry(command) => block_on(registry::run(command, context)),
         Command::Audit(command) => block_on(audit::run(command, context)),
         Command::Doctor(arguments) => block_on(doctor::run(arguments, context)),
-        Command::Debug(command) => block_on(node_cli::debug::run(command, context, env!("CAUSEWAY_COMMIT"))),
-        Command::Version => block_on(version(context, env!("CAUSEWAY_COMMIT"))),
+        Command::Debug(command) => block_on(node_cli::debug::run(command, context, crate::commit())),
+        Command::Version => block_on(version(context, crate::commit())),
         Command::Lab(node_lab::LabCommand::Up(arguments)) => lab_up(arguments),
     }
 }

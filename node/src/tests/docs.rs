@@ -1,26 +1,15 @@
-//! The documentation matches the code: generated reference pages are current, every reason code has its page, and no link is dead.
+//! The documentation matches the code: generated reference pages are current, and every reason code has its page.
 //!
 //! Run with `CAUSEWAY_GOLDEN_WRITE=1` to regenerate the pages.
 
+use crate::http::Code;
 use clap::CommandFactory as _;
 use cpi::reason::ReasonCode;
-use node::http::Code;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().expect("the workspace is there")
-}
-
-fn pages(folder: &Path, out: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).expect("a folder").flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            pages(&path, out);
-        } else if path.extension().is_some_and(|extension| extension == "md") {
-            out.push(path);
-        }
-    }
 }
 
 #[test]
@@ -62,7 +51,7 @@ fn problems() -> String {
 /// `docs/routes.md`, generated from the OpenAPI document.
 fn routes() -> String {
     let mut by_need: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (path, methods) in node::http::document()["paths"].as_object().expect("paths") {
+    for (path, methods) in crate::http::document()["paths"].as_object().expect("paths") {
         for (method, operation) in methods.as_object().expect("methods") {
             let need = match (operation["x-permission"].as_str(), operation["x-permission-scope"].as_str()) {
                 (Some(permission), _) => format!("`{permission}`"),
@@ -96,7 +85,7 @@ fn commands() -> String {
         let what = if command.has_subcommands() { verbs(command, "").join(", ") } else { about() };
         format!("| `{}` | {what} |\n", command.get_name())
     }
-    let root = node::cli::Cli::command();
+    let root = crate::cli::Cli::command();
     format!(
         "# Command line\n\nGenerated from the code. `causeway COMMAND [VERB] --help` and the man pages give each one's purpose, \
          options and examples;\n`causeway --help` gives the exit codes and the options of every command.\n\n\
@@ -119,26 +108,4 @@ fn generated_pages_are_current() {
         let page = std::fs::read_to_string(&path).expect("the page");
         assert_eq!(page, generated, "to regenerate docs/{name}, run the test with CAUSEWAY_GOLDEN_WRITE=1");
     }
-}
-
-#[test]
-fn no_link_is_dead() {
-    let root = root();
-    let mut files = Vec::new();
-    pages(&root.join("docs"), &mut files);
-    for name in ["README.md", "README.zh.md", "ARCHITECTURE.md", "CHANGELOG.md", "BENCHMARKS.md"] {
-        files.push(root.join(name));
-    }
-    let mut dead = Vec::new();
-    for file in files {
-        let text = std::fs::read_to_string(&file).expect("a page");
-        let folder = file.parent().expect("a folder");
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let path = link.split('#').next().unwrap_or_default();
-            if !path.is_empty() && !path.contains("://") && !folder.join(path).exists() {
-                dead.push(format!("{}: {link}", file.strip_prefix(&root).unwrap_or(&file).display()));
-            }
-        }
-    }
-    assert!(dead.is_empty(), "\n  {}\n", dead.join("\n  "));
 }

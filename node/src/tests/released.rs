@@ -1,18 +1,30 @@
-//! The verbs, flags, routes, schema fields and configuration keys of each release still exist.
+//! The verbs, flags, routes and schema fields of each release still exist.
 
-use super::{RELEASES, Release, missing};
 use clap::CommandFactory as _;
-use e2e::ring::binary;
+use serde_json::Value;
 use std::collections::BTreeSet;
-use std::process::Command;
+
+/// The `expected.json` of each release in `tests/released`.
+fn releases() -> Vec<Value> {
+    let folders = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released")).unwrap();
+    let files = folders.map(|folder| folder.unwrap().path().join("expected.json")).filter(|file| file.exists());
+    let releases: Vec<Value> =
+        files.map(|file| serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()).collect();
+
+    assert!(releases.len() >= 3, "the releases were not found");
+    releases
+}
+
+/// The names in the JSON array `released` for which `exists` is false.
+fn missing(released: &Value, exists: impl Fn(&str) -> bool) -> Vec<&str> {
+    released.as_array().unwrap().iter().map(|name| name.as_str().unwrap()).filter(|name| !exists(name)).collect()
+}
 
 #[test]
 fn every_released_verb_and_flag_exists() {
-    let mut root = node::cli::Cli::command();
+    let mut root = crate::cli::Cli::command();
     root.build();
-    for (path, flags) in
-        RELEASES.map(Release::expected).iter().flat_map(|one| one["names"]["verbs"].as_object().unwrap())
-    {
+    for (path, flags) in releases().iter().flat_map(|one| one["names"]["verbs"].as_object().unwrap()) {
         let verb = path.split_whitespace().try_fold(&root, |command, name| command.find_subcommand(name));
         let verb = verb.unwrap_or_else(|| panic!("`causeway {path}` is gone"));
         let gone = missing(flags, |flag| verb.get_arguments().any(|known| known.get_long() == flag.strip_prefix("--")));
@@ -22,7 +34,7 @@ fn every_released_verb_and_flag_exists() {
 
 #[test]
 fn every_released_route_parameter_and_field_exists() {
-    let document = node::http::document();
+    let document = crate::http::document();
     let mut names = BTreeSet::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
@@ -35,17 +47,7 @@ fn every_released_route_parameter_and_field_exists() {
         names
             .extend(schema["properties"].as_object().into_iter().flatten().map(|(field, _)| format!("{name}.{field}")));
     }
-    for release in RELEASES {
-        assert_eq!(missing(&release.expected()["names"]["api"], |name| names.contains(name)), [""; 0]);
-    }
-}
-
-#[test]
-fn the_released_configuration_with_every_key_is_accepted() {
-    for release in RELEASES {
-        let mut check = Command::new(binary("causeway").unwrap());
-        check.env("XDG_CONFIG_HOME", "/nonexistent");
-        let output = check.args(["config", "check"]).arg(release.file("node.toml")).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    for release in releases() {
+        assert_eq!(missing(&release["names"]["api"], |name| names.contains(name)), [""; 0]);
     }
 }

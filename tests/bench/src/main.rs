@@ -66,6 +66,8 @@ fn durability(arguments: &mut Vec<String>) -> Result<Option<Durability>, ()> {
 }
 
 fn main() -> ExitCode {
+    e2e::ring::poll_promptly();
+
     let mut arguments: Vec<String> = std::env::args().skip(1).collect();
     let Ok(durability) = durability(&mut arguments) else {
         eprintln!("{USAGE}");
@@ -131,7 +133,10 @@ fn main() -> ExitCode {
             Some("fifty") => fifty::run(or(1, 50).max(2) as usize).await.map(Some),
             Some("thirty") => thirty::run(or(1, 1_050).max(1) as f64, or(2, 30), or(3, 0), durability).await.map(Some),
             Some("gossip") => gossip::run(or(1, 5).max(2) as usize, or(2, 60) as usize).await.map(Some),
-            Some("predict") => predict::run(or(1, 300) as usize, or(2, 1)).await.map(Some),
+            Some("predict") => {
+                let policy = node::drivers::placement::negotiation_config(&Default::default());
+                predict::run(or(1, 300) as usize, or(2, 1), policy).await.map(Some)
+            }
             _ => Ok(None),
         }
     });

@@ -1,7 +1,7 @@
 //! Runs the procedures of `docs/audit.md` on real processes.
 
 use consensus::store::{RecordBatch, Records, Table};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, items, shell_task, submit, timers, until};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -53,8 +53,7 @@ async fn start(ring: &mut Ring, at: usize) {
 }
 
 async fn two_regions() -> Ring {
-    let extra = "[audit]\ncheckpoint_interval_ms = 100\n".to_owned();
-    Ring::start(RingOptions { nodes: 2, extra, ..RingOptions::default() }).await.unwrap()
+    Ring::start(RingOptions { nodes: 2, timers: &[timers::AUDIT], ..RingOptions::default() }).await.unwrap()
 }
 
 #[track_caller]

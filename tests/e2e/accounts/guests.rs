@@ -1,8 +1,10 @@
 //! What one region can do with another region's tasks and data.
 
 use cpi::ids::ContentDigest;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, output, shell_task, submit, until};
-use node::cli::{CliError, Client};
+use e2e::ring::{
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, output, shell_task, submit, timers, until,
+};
+use node_cli::{CliError, Client};
 use serde_json::{Value, json};
 
 async fn start(client: &Client, document: &Value) -> String {
@@ -114,8 +116,8 @@ async fn a_custodian_cancels_only_what_it_adopted_and_the_history_names_its_regi
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_tasks_of_an_expelled_region_are_cancelled() {
-    let extra = "[negotiation]\ncustody_orphan_after_ms = 2000\n".to_owned();
-    let mut ring = Ring::start(RingOptions { extra, ..RingOptions::default() }).await.expect("starts");
+    let mut ring =
+        Ring::start(RingOptions { timers: &[timers::ADOPTION], ..RingOptions::default() }).await.expect("starts");
     let mut document = shell_task("long", "sleep 600", &["r1"]);
     document["max_runtime"] = json!("600s");
     let id = start(&ring.client(2).unwrap(), &document).await;

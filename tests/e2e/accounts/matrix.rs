@@ -5,7 +5,7 @@
 use super::user;
 use e2e::openapi::{Api, Operation};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, shell_task, submit};
-use node::cli::Client;
+use node_cli::Client;
 use reqwest::{Method, header};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +53,7 @@ impl Holder {
 
 /// The built-in roles as documented.
 fn documented_roles(all: &BTreeSet<String>) -> BTreeMap<String, BTreeSet<String>> {
-    let page = include_str!("../../../docs/access.md");
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/access.md")).unwrap();
     let table = page.lines().skip_while(|line| !line.starts_with("| role |")).skip(2);
     let row = |line: &str| {
         let mut words = line.split('`').skip(1).step_by(2).map(str::to_owned);

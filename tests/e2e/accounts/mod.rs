@@ -12,7 +12,7 @@ mod sessions;
 mod signin;
 mod tickets;
 
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::json;
 
 /// Creates a user with a grant, if `role` is not empty, and returns its token.

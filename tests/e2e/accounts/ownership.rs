@@ -3,7 +3,7 @@
 use cpi::ids::{ContentDigest, TaskId};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, input, items, output, shell_task, submit, until};
 use futures::{Stream, StreamExt as _};
-use node::cli::{CliError, Client, Extra, StreamEvent, Target};
+use node_cli::{CliError, Client, Extra, StreamEvent, Target};
 use reqwest::Method;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Quotas of projects and partner regions, set with the CLI and enforced by real nodes.
 
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, shell_task, submit, until};
-use node::cli::{CliError, Client, Target};
+use node_cli::{CliError, Client, Target};
 use reqwest::Method;
 use serde_json::{Value, json};
 

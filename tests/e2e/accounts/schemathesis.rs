@@ -2,7 +2,7 @@
 
 use super::user;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, shell_task, submit};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 
 /// Everything that a request could change, without the fields that change by themselves.

@@ -2,21 +2,15 @@
 
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, files_below, history, holds, input, output, shell_task, submit,
-    until,
+    timers, until,
 };
 use futures::TryStreamExt as _;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 fn options() -> RingOptions {
-    let keys = [
-        "durability = \"quorum\"",
-        "custody_orphan_after_ms = 2000",
-        "custody_return_after_ms = 1000",
-        "custody_replace_after_ms = 10000",
-    ];
-    let extra = format!("[negotiation]\n{}\n", keys.join("\n"));
-    RingOptions { nodes: 4, extra, ..RingOptions::default() }
+    let extra = "[negotiation]\ndurability = \"quorum\"\n".to_owned();
+    RingOptions { nodes: 4, extra, timers: &[timers::ADOPTION, timers::REPLACEMENT], ..RingOptions::default() }
 }
 
 /// Submits a task that runs on node 1 until a file `go` appears in its directory. Returns its ID and custodians.
@@ -328,7 +322,8 @@ async fn a_replaced_origin_receives_the_outcome_and_the_result() {
 async fn an_origin_that_missed_the_end_serves_all_results() {
     let mut ring = Ring::start(options()).await.expect("starts");
     // Larger than the limit for copies to custodians.
-    let size_bytes = node::drivers::custody_copies::COPIED_BYTES_MAX + 1;
+    // One byte more than custodians copy.
+    let size_bytes: u64 = (64 << 20) + 1;
     let script = format!("echo last words; head -c {size_bytes} /dev/zero > out");
     let (id, custodians) = kept_task_ending(&ring, &script).await;
     ring.nodes[0].kill().expect("dies");

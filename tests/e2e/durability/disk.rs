@@ -1,11 +1,9 @@
 //! Full disks: writes and startup report the error, nothing is half-written, and the node recovers once space is freed.
 //!
-//! The node runs on a small tmpfs. If mounting is not permitted, the test prints that it was skipped.
+//! The node runs on a small tmpfs. Mounting it needs root.
 
-use e2e::ring::{
-    Disk, Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until,
-};
-use node::cli::CliError;
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until};
+use node_cli::CliError;
 use serde_json::json;
 use std::fs::File;
 use std::io::Write as _;
@@ -51,26 +49,8 @@ async fn refused_at(folder: &Path, ask: impl AsyncFn(u64) -> Result<serde_json::
     panic!("the node accepted new work on a full disk");
 }
 
-/// Whether this process may mount a small disk. Prints a notice if not.
-fn may_mount() -> bool {
-    let trial = tempfile::tempdir().expect("a folder");
-    if let Err(error) = Disk::mount(trial.path(), 1) {
-        let fault = error.downcast_ref::<nix::errno::Errno>();
-        let forbidden = matches!(fault, Some(nix::errno::Errno::EPERM | nix::errno::Errno::EACCES));
-        assert!(forbidden, "mounting failed for a reason other than permissions: {error:#}");
-        // Bypass the harness's output capture, so that the notice shows although the test passes.
-        let notice = format!("SKIPPED: the full-disk test needs permission to mount: {error:#}\n");
-        std::io::stderr().write_all(notice.as_bytes()).expect("the standard error is open");
-        return false;
-    }
-    true
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_is_reported_and_loses_nothing_acknowledged() {
-    if !may_mount() {
-        return;
-    }
     let options = RingOptions { nodes: 1, disk_mib: Some(192), ..RingOptions::default() };
     let mut ring = Ring::start(options).await.expect("starts");
     let folder = ring.nodes[0].data_dir.clone();
@@ -163,9 +143,6 @@ fn sleeper(seconds: &str) -> Option<nix::unistd::Pid> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_region_stops_offering_and_keeps_results_until_there_is_space() {
-    if !may_mount() {
-        return;
-    }
     let options = RingOptions { nodes: 2, disk_mib: Some(256), ..RingOptions::default() };
     let mut ring = Ring::start(options).await.expect("starts");
     // Raise the minimum, so that the node's records stay writable on a disk that counts as full.

@@ -1,6 +1,6 @@
 //! A run through planned stops and a crash of its nodes, in a federation of two.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, history, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, history, items, output, shell_task, submit, timers, until};
 use serde_json::{Value, json};
 
 /// Steps of at least 0.1 s, which together outlast a lease.
@@ -14,8 +14,8 @@ struct Case {
 impl Case {
     /// Starts a task of r0 in r1, with one attempt. It counts its steps until it finds the file `done`.
     async fn start() -> Self {
-        let extra = "[negotiation]\nlease_ttl_ms = 5000\nlease_renew_ms = 500\n".to_owned();
-        let ring = Ring::start(RingOptions { nodes: 2, extra, ..RingOptions::default() }).await.unwrap();
+        let ring =
+            Ring::start(RingOptions { nodes: 2, timers: &[timers::LEASES], ..RingOptions::default() }).await.unwrap();
         let mut document = shell_task("long", "until [ -e done ]; do printf x >> out; sleep 0.1; done", &["r1"]);
         (document["max_runtime"], document["retry"]) = (json!("1h"), json!({ "max_attempts": 1 }));
         let task = submit(&ring.client(0).unwrap(), &document, "long").await.unwrap();

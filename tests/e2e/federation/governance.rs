@@ -3,7 +3,7 @@
 use crate::federation::joining::newcomer;
 use e2e::registry::{status, voters};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, enterprise, items, until};
-use node::lab::process::NodeProcess;
+use node_lab::process::NodeProcess;
 use serde_json::{Value, json};
 use std::process::Output;
 

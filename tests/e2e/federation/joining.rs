@@ -4,8 +4,8 @@ mod catching_up;
 
 use e2e::ports::Port;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, enterprise, items, until};
-use node::cli::Client;
-use node::lab::process::NodeProcess;
+use node_cli::Client;
+use node_lab::process::NodeProcess;
 use serde_json::{Value, json};
 use std::process::{Child, Stdio};
 

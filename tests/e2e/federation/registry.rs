@@ -3,7 +3,7 @@
 
 use e2e::history::{Recorder, check};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, enterprise, identifier, items, until};
-use node::cli::{Client, Extra};
+use node_cli::{Client, Extra};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::PathBuf;

@@ -6,7 +6,7 @@ use cpi::identifier::{Cpi, NewerCpi};
 use cpi::ids::StableKey;
 use e2e::registry::{arrives, commit, status};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, enterprise, identifier, items, until};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,9 +3,9 @@
 
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, history, identifier, items, output, shell_task, submit,
-    until,
+    timers, until,
 };
-use node::cli::Extra;
+use node_cli::Extra;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::process::Stdio;
@@ -23,8 +23,24 @@ async fn register(ring: &Ring, at: usize, text: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_runs_in_the_required_region_and_returns_its_result() {
-    let ring = Ring::start(RingOptions::default()).await.expect("starts");
+async fn tasks_run_in_an_undisturbed_federation() {
+    let ring = Ring::start(RingOptions::production()).await.expect("starts");
+    e2e::share!(
+        &ring,
+        [
+            a_task_runs_in_the_required_region_and_returns_its_result,
+            a_task_gets_its_volume_and_the_size_counts_as_storage,
+            a_submissions_trace_id_appears_in_the_providers_log,
+            an_impossible_task_gets_a_reason_from_each_region,
+            logs_of_failed_attempts_are_readable_after_a_retry_succeeds,
+            remote_logs_stream_within_two_seconds,
+            cancel_really_stops_the_run
+        ]
+    )
+    .await;
+}
+
+async fn a_task_runs_in_the_required_region_and_returns_its_result(ring: &Ring) {
     let client = ring.client(0).expect("runs");
     let document = shell_task("hello", "echo to the log; printf 'from %s' \"$CAUSEWAY_TASK\" > out", &["r2"]);
     let task = submit(&client, &document, "once").await.expect("is accepted");
@@ -48,13 +64,11 @@ async fn a_task_runs_in_the_required_region_and_returns_its_result() {
     assert_eq!(refused.status.code(), Some(3), "{}", String::from_utf8_lossy(&refused.stderr));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_gets_its_volume_and_the_size_counts_as_storage() {
-    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.expect("starts");
+async fn a_task_gets_its_volume_and_the_size_counts_as_storage(ring: &Ring) {
     let client = ring.client(0).expect("runs");
     let mut document = shell_task("spills", "echo much > tmp/spill/file && cat tmp/spill/file > out", &[]);
     document["volumes"] = json!([{ "name": "spill", "size": "2 GiB", "path": "tmp/spill" }]);
-    let task = submit(&client, &document, "once").await.expect("is accepted");
+    let task = submit(&client, &document, "spills").await.expect("is accepted");
     let done = ended(&client, &id_of(&task), WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
     assert_eq!(output(&client, &done, "out").await.expect("is here"), b"much\n");
@@ -65,9 +79,7 @@ async fn a_task_gets_its_volume_and_the_size_counts_as_storage() {
     assert!(reason["detail"].as_str().is_some_and(|detail| detail.contains("MiB storage")), "{plan}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_submissions_trace_id_appears_in_the_providers_log() {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.expect("starts");
+async fn a_submissions_trace_id_appears_in_the_providers_log(ring: &Ring) {
     let client = ring.client(0).expect("runs");
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
     let headers = vec![("traceparent", format!("00-{trace}-00f067aa0ba902b7-01"))];
@@ -76,13 +88,11 @@ async fn a_submissions_trace_id_appears_in_the_providers_log() {
     let task = client.call(Method::POST, "/v1/tasks", extra).await.expect("is accepted");
     ended(&client, &id_of(&task), WAIT_TIMEOUT).await.expect("ends");
     let log = std::fs::read_to_string(&ring.nodes[1].log).expect("the node's log");
-    let line = log.lines().find(|line| line.contains("starting run")).expect("it ran here");
+    let line = log.lines().rfind(|line| line.contains("starting run")).expect("it ran here");
     assert!(line.contains(trace) && line.contains(&id_of(&task)), "{line}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_impossible_task_gets_a_reason_from_each_region() {
-    let ring = Ring::start(RingOptions::default()).await.expect("starts");
+async fn an_impossible_task_gets_a_reason_from_each_region(ring: &Ring) {
     let client = ring.client(1).expect("runs");
     let mut document = shell_task("impossible", "true", &[]);
     document["resources"]["chips"] = json!({ "model": "NVB200", "count": 1 });
@@ -100,7 +110,7 @@ async fn an_impossible_task_gets_a_reason_from_each_region() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_is_killed_and_writes_resume_within_five_seconds() {
-    let mut ring = Ring::start(RingOptions::default()).await.expect("starts");
+    let mut ring = Ring::start(RingOptions::production()).await.expect("starts");
     for round in 0..2u64 {
         let leader = ring.leader().await.expect("somebody leads");
         let other = (leader + 1) % 3;
@@ -145,7 +155,7 @@ async fn the_leader_is_killed_and_writes_resume_within_five_seconds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_run_outlives_its_node_and_its_origin() {
-    let mut ring = Ring::start(RingOptions::default()).await.expect("starts");
+    let mut ring = Ring::start(RingOptions::production()).await.expect("starts");
     let client = ring.client(0).expect("runs");
     let document = shell_task("long", "echo begun; while [ ! -e go ]; do sleep 0.1; done; printf done > out", &["r1"]);
     let id = id_of(&submit(&client, &document, "long").await.expect("accepted"));
@@ -177,9 +187,7 @@ fn release(ring: &Ring, at: usize, text: &str) {
     walk(&ring.nodes[at].data_dir.join("runs"), text);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn logs_of_failed_attempts_are_readable_after_a_retry_succeeds() {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.expect("starts");
+async fn logs_of_failed_attempts_are_readable_after_a_retry_succeeds(ring: &Ring) {
     let client = ring.client(0).expect("runs");
     let script =
         "echo run \"$CAUSEWAY_FENCE\"; while [ ! -s go ]; do sleep 0.1; done; printf done > out; exit $(cat go)";
@@ -193,7 +201,7 @@ async fn logs_of_failed_attempts_are_readable_after_a_retry_succeeds() {
         })
         .await
         .expect("it runs");
-        release(&ring, 1, code);
+        release(ring, 1, code);
     }
     let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
@@ -211,9 +219,7 @@ async fn logs_of_failed_attempts_are_readable_after_a_retry_succeeds() {
     assert!(status.contains("Run 1 in r1: exit code 75, exit_nonzero\n"), "{status}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn remote_logs_stream_within_two_seconds() {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.expect("starts");
+async fn remote_logs_stream_within_two_seconds(ring: &Ring) {
     let client = ring.client(0).expect("runs");
     // The run prints the time until it is released, so every line seen before then comes from a live run.
     let script = "while [ ! -e go ]; do date +%s%3N; sleep 0.1; done; printf done > out";
@@ -231,17 +237,14 @@ async fn remote_logs_stream_within_two_seconds() {
         let written_ms: i64 = line.parse().expect("ms since 1970");
         ages_ms.push(jiff::Timestamp::now().as_millisecond() - written_ms);
     }
-    release(&ring, 1, "");
+    release(ring, 1, "");
     let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_moves_to_another_region_if_its_provider_is_lost() {
-    let options = RingOptions {
-        extra: "[negotiation]\nlease_ttl_ms = 5000\nlease_renew_ms = 1500\n".to_owned(),
-        ..RingOptions::default()
-    };
+    let options = RingOptions { timers: &[timers::LEASES], ..RingOptions::default() };
     let mut ring = Ring::start(options).await.expect("starts");
     let client = ring.client(0).expect("runs");
     let document =
@@ -262,9 +265,7 @@ async fn a_task_moves_to_another_region_if_its_provider_is_lost() {
     assert_eq!(ends.iter().filter(|event| event.starts_with("ended ")).count(), 1, "{ends:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cancel_really_stops_the_run() {
-    let ring = Ring::start(RingOptions::default()).await.expect("starts");
+async fn cancel_really_stops_the_run(ring: &Ring) {
     let client = ring.client(0).expect("runs");
     let document = shell_task("endless", "trap '' TERM; while true; do sleep 0.1; done", &["r1"]);
     let id = id_of(&submit(&client, &document, "endless").await.expect("accepted"));

@@ -4,7 +4,7 @@ use crate::federation::governance::{get, replicated, run, shows};
 use e2e::ports::Port;
 use e2e::registry::{arrives, commit, voters};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until};
-use node::identity::KeyFiles;
+use node_identity::KeyFiles;
 use serde_json::{Value, json};
 
 async fn signing_key(ring: &Ring, at: usize) -> Value {

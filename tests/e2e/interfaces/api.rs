@@ -5,9 +5,9 @@ mod places;
 
 use e2e::openapi::{Api, Request, RequestGenerator};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, shell_task, submit};
-use node::cli::{CliError, Client};
-use node::http::NodeFile;
-use node::http::auth::read_key;
+use node_api::auth::read_key;
+use node_api::node_file::NodeFile;
+use node_cli::{CliError, Client};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -177,8 +177,16 @@ fn scraped(text: &str) -> BTreeMap<String, Option<BTreeSet<String>>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_metrics_page_matches_the_exported_metrics() {
+async fn an_undisturbed_node_matches_its_references() {
     let ring = one_node().await;
+    e2e::share!(
+        &ring,
+        [the_metrics_page_matches_the_exported_metrics, the_test_vectors_decode_with_and_without_a_node]
+    )
+    .await;
+}
+
+async fn the_metrics_page_matches_the_exported_metrics(ring: &Ring) {
     let client = ring.client(0).expect("runs");
     let id = id_of(&submit(&client, &task("one"), "one").await.expect("accepted"));
     ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
@@ -339,7 +347,7 @@ async fn examples_are_accepted_and_responses_match_the_schema() {
     operations.sort_by_key(|one| (one.method != "PUT", one.path.contains("drain") || one.path.contains("cordon")));
     for operation in operations {
         let target = things.iter().fold(operation.path.clone(), |path, (name, value)| {
-            path.replace(&format!("{{{name}}}"), &node::cli::encode(value))
+            path.replace(&format!("{{{name}}}"), &node_cli::encode(value))
         });
         let bodies = operation.about["requestBody"]["content"].as_object().cloned().unwrap_or_default();
         let body = bodies.into_iter().find(|(_, content)| !content["example"].is_null()).map(|(kind, content)| {
@@ -418,22 +426,23 @@ fn alone(arguments: &[&str]) -> std::process::Output {
     command.args(arguments).env("CAUSEWAY_NODES_DIR", empty.path()).output().expect("the program runs")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_test_vectors_decode_with_and_without_a_node() {
-    let ring = one_node().await;
+async fn the_test_vectors_decode_with_and_without_a_node(ring: &Ring) {
     let files = tempfile::tempdir().expect("a folder");
-    for (at, vector) in fuzz::VECTORS.iter().enumerate() {
+    let vectors: Vec<Value> = serde_json::from_str(include_str!("../../../cpi/tests/golden/identifiers.json")).unwrap();
+    assert_eq!(vectors.len(), 5);
+
+    for (at, vector) in vectors.iter().map(|vector| vector["cpi"].as_str().unwrap()).enumerate() {
         let asked =
             causeway(&ring.nodes[0].data_dir, &["id", "decode", vector, "-o", "json"]).expect("the program runs");
         let own = alone(&["id", "decode", vector, "-o", "json"]);
         assert!(own.status.success(), "{}", String::from_utf8_lossy(&own.stderr));
         assert_eq!(String::from_utf8_lossy(&asked.stdout), String::from_utf8_lossy(&own.stdout));
         let decoded: Value = serde_json::from_slice(&own.stdout).expect("JSON");
-        assert_eq!(decoded["cpi"], *vector);
+        assert_eq!(decoded["cpi"], vector);
         let file = files.path().join(format!("{at}.json"));
         std::fs::write(&file, &own.stdout).expect("written");
         let encoded = alone(&["id", "encode", &file.display().to_string(), "-o", "name", "--quiet"]);
-        assert_eq!(String::from_utf8_lossy(&encoded.stdout).trim(), *vector);
+        assert_eq!(String::from_utf8_lossy(&encoded.stdout).trim(), vector);
         let damaged = alone(&["id", "decode", &vector.replacen('-', "-X", 1)]);
         let printed = String::from_utf8_lossy(&damaged.stderr);
         assert!(damaged.status.code() == Some(1) && printed.contains("offset"), "{printed}");

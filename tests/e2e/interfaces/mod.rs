@@ -1,7 +1,6 @@
-//! The API, the command line, the portal, the lab and the manual.
+//! The API, the command line, the portal and the lab.
 
 mod api;
-mod docs;
 mod lab;
 mod overload;
 mod portal;

@@ -2,7 +2,7 @@
 
 use crate::accounts::ownership::{User, refusal, text};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, output, shell_task, submit, until};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 use super::arrays::start;
 use super::machines::{Machine, cli, expect, invite, ok, one_node, refusal, succeeded};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, items, output, shell_task, submit, until};
-use node::cli::Extra;
+use node_cli::Extra;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -183,7 +183,7 @@ async fn folders_secrets_and_checkpoints_travel_to_and_from_a_worker() {
     let (client, folder) = (ring.client(0).unwrap(), ring.folder());
     std::fs::create_dir(folder.join("data")).unwrap();
     std::fs::write(folder.join("data/words"), "one two").unwrap();
-    let secret = node::cli::Extra { body: Some(json!({ "value": "open-sesame" })), ..Default::default() };
+    let secret = node_cli::Extra { body: Some(json!({ "value": "open-sesame" })), ..Default::default() };
     client.call(reqwest::Method::PUT, "/v1/secrets/TOKEN", secret).await.unwrap();
     let script = "mkdir -p state results; cp data/words state/; echo $TOKEN; echo ${#TOKEN} > results/length; \
         cp /bin/true tool; touch started; until [ -e go ]; do sleep 0.05; done";

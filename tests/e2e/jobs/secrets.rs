@@ -2,7 +2,8 @@
 
 use cpi::ids::ContentDigest;
 use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, command, ended, files_below, history, holds, output, shell_task, submit, until,
+    Ring, RingOptions, WAIT_TIMEOUT, command, ended, files_below, history, holds, output, shell_task, submit, timers,
+    until,
 };
 use serde_json::{Value, json};
 use std::io::Write as _;
@@ -14,9 +15,7 @@ const CANARIES: [&str; 3] = ["canary-5c1e9a70", "canary-83d2b6f4", "canary-unuse
 
 /// Three regions whose leases expire, and whose tasks are adopted, within seconds.
 pub(super) fn impatient_ring() -> RingOptions {
-    let leases = "lease_ttl_ms = 5000\nlease_renew_ms = 1000\ndigest_interval_ms = 300\nretry_ms_max = 1000";
-    let custody = "custody_orphan_after_ms = 2000\ncustody_return_after_ms = 1000";
-    RingOptions { nodes: 3, extra: format!("[negotiation]\n{leases}\n{custody}\n"), ..RingOptions::default() }
+    RingOptions { nodes: 3, timers: &[timers::LEASES, timers::ADOPTION, timers::CAPACITY], ..RingOptions::default() }
 }
 
 /// Runs a command line at a node. Returns its exit code, and both of its output streams.

@@ -3,9 +3,11 @@
 use crate::compatibility::upgrade::{is_first_release, old_program};
 use crate::federation::governance::shows;
 use consensus::store::{RecordBatch, Records};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, ended, items, shell_task, submit, until};
-use node::cli::Client;
-use node::lab::process::NodeProcess;
+use e2e::ring::{
+    Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, ended, items, shell_task, submit, timers, until,
+};
+use node_cli::Client;
+use node_lab::process::NodeProcess;
 use node_storage::tables::BILLING_STATE;
 use serde_json::{Value, json};
 use std::process::{Command, Output};
@@ -82,8 +84,10 @@ async fn restart_with_state(ring: &mut Ring, at: usize, row: &[u8]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_billing_failed_takes_no_work_and_bills_its_runs_after_a_restart() {
-    let extra = "[billing]\ninterim_every_s = 1\n[negotiation]\nlease_ttl_ms = 300000\n".to_owned();
-    let mut ring = Ring::start(RingOptions { nodes: 2, extra, ..RingOptions::default() }).await.unwrap();
+    let extra = "[negotiation]\nlease_ttl_ms = 300000\n".to_owned();
+    let mut ring = Ring::start(RingOptions { nodes: 2, extra, timers: &[timers::RECEIPTS], ..RingOptions::default() })
+        .await
+        .unwrap();
     let buyer = ring.client(0).unwrap();
     let runs = [start(&buyer, "first", "sleep 600", "r1").await, start(&buyer, "second", "sleep 600", "r1").await];
     for task in &runs {
@@ -160,8 +164,10 @@ fn check_exports(ring: &Ring, at: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn buyer_and_provider_hold_the_same_signed_amount_across_restarts() {
-    let extra = "[billing]\ninterim_every_s = 1\n[negotiation]\nlease_ttl_ms = 300000\n".to_owned();
-    let mut ring = Ring::start(RingOptions { nodes: 2, extra, ..RingOptions::default() }).await.unwrap();
+    let extra = "[negotiation]\nlease_ttl_ms = 300000\n".to_owned();
+    let mut ring = Ring::start(RingOptions { nodes: 2, extra, timers: &[timers::RECEIPTS], ..RingOptions::default() })
+        .await
+        .unwrap();
     let client = ring.client(0).unwrap();
     let short = start(&client, "short", "sleep 0.3", "r1").await;
     let wall_ms = ended(&client, &short, WAIT_TIMEOUT).await.unwrap()["usage"]["wall_ms"].as_u64().unwrap();

@@ -2,7 +2,7 @@
 
 use crate::money::tariffs::{cli, file, prints};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, items, shell_task, submit, until};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 
 /// Makes a chip of the node cost 1 CNY a second.

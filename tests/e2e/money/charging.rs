@@ -1,6 +1,6 @@
 //! What an interrupted run costs, with real nodes and checkpoints.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, history, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, history, items, shell_task, submit, timers, until};
 use serde_json::{Value, json};
 
 fn cli(ring: &Ring, at: usize, arguments: &[&str]) -> String {
@@ -55,10 +55,9 @@ async fn confirmed(ring: &Ring, task: &str) -> (u64, String) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_evicted_run_is_charged_up_to_its_checkpoint_and_one_that_its_buyer_lost_in_full() {
-    let extra = "[billing]\ninterim_every_s = 1\n\
-        [negotiation]\nlease_ttl_ms = 5000\nlease_renew_ms = 500\nfrozen_ms_max = 1000\n";
-    let mut ring =
-        Ring::start(RingOptions { nodes: 2, extra: extra.to_owned(), ..RingOptions::default() }).await.unwrap();
+    let extra = "[negotiation]\nfrozen_ms_max = 1000\n".to_owned();
+    let timers = &[timers::RECEIPTS, timers::LEASES];
+    let mut ring = Ring::start(RingOptions { nodes: 2, extra, timers, ..RingOptions::default() }).await.unwrap();
     let ((evicted, evicted_ms), (lost, lost_ms)) = tokio::join!(start(&ring, "evicted"), start(&ring, "lost"));
 
     cli(&ring, 1, &["pool", "evict", &evicted, "-y"]);

@@ -1,7 +1,7 @@
 //! Credit notes with real nodes: a buyer's dispute, and a provider's credit for an incident.
 
 use crate::money::billing::{agreed, balance, cli, cli_json, receipt_where, start};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, timers, until};
 use serde_json::{Value, json};
 
 /// Waits until node `at` shows the note in `state`, and returns it.
@@ -29,8 +29,10 @@ async fn corrected(ring: &Ring, task: &str, amount: i64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_charge_is_reduced_only_by_what_its_provider_approves() {
-    let extra = "[billing]\ninterim_every_s = 1\n[negotiation]\nlease_ttl_ms = 300000\n".to_owned();
-    let mut ring = Ring::start(RingOptions { nodes: 2, extra, ..RingOptions::default() }).await.unwrap();
+    let extra = "[negotiation]\nlease_ttl_ms = 300000\n".to_owned();
+    let mut ring = Ring::start(RingOptions { nodes: 2, extra, timers: &[timers::RECEIPTS], ..RingOptions::default() })
+        .await
+        .unwrap();
     let (client, before) = (ring.client(0).unwrap(), jiff::Timestamp::now().to_string());
     let (short, long) =
         (start(&client, "short", "sleep 1", "r1").await, start(&client, "long", "sleep 600", "r1").await);

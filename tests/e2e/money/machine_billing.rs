@@ -2,7 +2,7 @@
 
 use e2e::bench::inventory::{cloud_of, in_step, node_over};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, shell_task, submit, until};
-use node::cli::{Client, Extra};
+use node_cli::{Client, Extra};
 use serde_json::{Value, json};
 
 const GIB: u64 = 1 << 30;

@@ -1,6 +1,8 @@
 //! Spot capacity, and series of prices and carbon intensity, with real nodes.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, history, items, output, shell_task, submit, until};
+use e2e::ring::{
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, history, items, output, shell_task, submit, timers, until,
+};
 use serde_json::{Value, json};
 
 /// Returns standard output, then standard error.
@@ -22,8 +24,10 @@ async fn start(ring: &Ring, at: usize, task: &Value) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_guest_saves_its_work_for_the_owner_resumes_and_pays_the_spot_price() {
-    let extra = "[billing]\ninterim_every_s = 1\n".to_owned();
-    let mut ring = Ring::start(RingOptions { nodes: 2, servers: 1, extra, ..RingOptions::default() }).await.unwrap();
+    let mut ring =
+        Ring::start(RingOptions { nodes: 2, servers: 1, timers: &[timers::RECEIPTS], ..RingOptions::default() })
+            .await
+            .unwrap();
     assert!(cli(&ring, 1, "pool change main --spot-discount 60 --spot-notice 20s").contains("60% off, 20s notice"));
     ring.kill_and_restart(1).await.unwrap();
     ring.all_see_all().await.unwrap();

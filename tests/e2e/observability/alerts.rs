@@ -3,7 +3,7 @@
 
 use crate::platforms::operations::receiver;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, items, until};
-use node::drivers::operations::sign;
+use node_webhook::sign;
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
 
@@ -206,8 +206,8 @@ async fn a_client_that_exceeds_its_limits_gets_429_and_others_do_not() {
 
     // The CLI waits for the bucket to refill, also between the requests of an upload.
     let file = ring.folder().join("empty");
-    let target = node::cli::Target { url: host.base.clone(), key: Some(ann.clone().into()), ca_file: None, node: None };
-    let client = node::cli::Client::new(target, WAIT_TIMEOUT).unwrap();
+    let target = node_cli::Target { url: host.base.clone(), key: Some(ann.clone().into()), ca_file: None, node: None };
+    let client = node_cli::Client::new(target, WAIT_TIMEOUT).unwrap();
     std::fs::write(&file, "").unwrap();
     let empty = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855".parse().unwrap();
     assert!(!client.has_artifact(empty).await.unwrap());

@@ -3,7 +3,7 @@
 use super::{stdout_of, tool};
 use e2e::ports::Port;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, shell_task, until};
-use node::cli::Extra;
+use node_cli::Extra;
 use reqwest::Method;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Child;

@@ -5,10 +5,10 @@ use e2e::bench::inventory::{cloud_of, in_step, node_over};
 use e2e::bench::plugins::{Programs, entry};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, items, until};
 use futures::StreamExt as _;
-use node::cli::{CliError, Client, Extra};
-use node::drivers::operations::{SIGNATURE_HEADER, TIMESTAMP_HEADER, sign};
-use node::http::NodeFile;
-use node::http::auth::read_key;
+use node_api::auth::read_key;
+use node_api::node_file::NodeFile;
+use node_cli::{CliError, Client, Extra};
+use node_webhook::{SIGNATURE_HEADER, TIMESTAMP_HEADER, sign};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -350,7 +350,7 @@ async fn a_callback_triggers_a_poll_and_repeated_forged_or_late_ones_change_noth
     assert_eq!((now().await, polls()), (done, before), "late callbacks change nothing");
     assert_eq!(cloud.lock().asked.len(), 1);
 
-    let too_long = vec![b'x'; node::config::HttpConfig::default().body_bytes_max + 1];
+    let too_long = vec![b'x'; node_config::HttpConfig::default().body_bytes_max + 1];
     keep_sending(&[post("callbacks/cloud").bearer_auth(TOKEN).body(too_long)], 413, |_| true).await;
     ring.put_secret(0, "callback/cloud", OTHERS.as_bytes()).expect("is replaced");
     keep_sending(&good[2..], 401, |_| true).await;

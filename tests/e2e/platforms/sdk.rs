@@ -4,7 +4,6 @@
 //! suite. The guide's Rust commands compile several hundred crates, so only `make sdk` runs them.
 
 use e2e::ring::binary;
-use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -96,15 +95,6 @@ fn conversions_are_explained_in_both_directions_for_every_platform() {
 #[ignore = "downloads grpcio: make sdk"]
 fn following_the_guide_in_python_leads_to_a_working_adapter() {
     let folder = tempfile::tempdir().expect("a folder");
-    let had = "python3 -m venv had && had/bin/pip download --quiet --no-deps --dest had 'grpcio-tools>=1.60'";
-    let probe = follow(had, folder.path());
-    if !probe.status.success() {
-        let why = String::from_utf8_lossy(&probe.stderr).lines().last().unwrap_or_default().to_owned();
-        let notice = format!("SKIPPED: the Python adapter test needs grpcio, which could not be downloaded: {why}\n");
-        // Bypass the harness's output capture, which hides the output of passing tests.
-        let _ = std::io::stderr().write_all(notice.as_bytes());
-        return;
-    }
     passes_the_first_part(&follow(&commands("python"), folder.path()));
 }
 

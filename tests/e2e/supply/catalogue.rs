@@ -2,7 +2,7 @@
 
 use super::{Cli, ring, task_is};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, items, shell_task, submit, until};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -78,7 +78,7 @@ async fn idle_traffic_of_thirty_regions_is_within_20_kb_a_second() {
         let at = ring.add_node(&options).unwrap();
         let new = &ring.nodes[at];
         ring.nodes[at] =
-            node::lab::process::NodeProcess::new(std::path::Path::new(&old), "r29", &new.data_dir, &new.config);
+            node_lab::process::NodeProcess::new(std::path::Path::new(&old), "r29", &new.data_dir, &new.config);
         ring.join(at, 0).await.unwrap();
     }
     for at in 0..nodes {

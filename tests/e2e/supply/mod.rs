@@ -12,7 +12,7 @@ mod partners;
 mod pools;
 
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, items, shell_task, submit, until};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::Value;
 
 /// A ring whose configured pools have 8 cores a server, and do not use the `local` backend.

@@ -2,7 +2,7 @@
 
 use super::mail::Relay;
 use super::{Cli, shows, task_is};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, files_below, holds, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, files_below, holds, items, shell_task, submit, timers, until};
 use serde_json::json;
 use std::io::BufRead as _;
 use std::process::{Child, Command, Stdio};
@@ -84,9 +84,9 @@ async fn a_message_reaches_each_service_once_its_webhook_is_corrected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_region_is_reported_once_with_its_task_and_the_alert_closes() {
     let robots = Robots::start();
-    let extra = "[negotiation]\nlease_ttl_ms = 5000\nlease_renew_ms = 1000\n".to_owned();
     let each = vec![format!("[alerts]\nwebhook_url = '{}'", robots.url("slack", "KEY")), String::new()];
-    let mut ring = Ring::start(RingOptions { nodes: 2, extra, each, ..Default::default() }).await.unwrap();
+    let mut ring =
+        Ring::start(RingOptions { nodes: 2, timers: &[timers::LEASES], each, ..Default::default() }).await.unwrap();
     ring.put_secret(0, "notify/team_chat", robots.url("wecom", "KEY").as_bytes()).unwrap();
     let mut document = shell_task("long", "sleep 600", &["r1"]);
     document["notify"] = json!("TEAM_CHAT");

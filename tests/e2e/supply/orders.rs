@@ -218,7 +218,7 @@ async fn no_reminder_or_escalation_is_lost_while_the_relay_or_the_node_is_down()
         let requests = requests.lock().unwrap();
         let notices = requests.iter().skip(1).filter_map(|(timestamp, signature, body)| {
             let notice: Value = serde_json::from_slice(body).ok()?;
-            assert_eq!(*signature, node::drivers::operations::sign(b"signing secret", *timestamp, body));
+            assert_eq!(*signature, node_webhook::sign(b"signing secret", *timestamp, body));
             Some(notice).filter(|notice| notice["order"]["id"] == id.as_str())
         });
         notices.map(|notice| notice["event"]["event"].as_str().unwrap().to_owned()).collect::<Vec<_>>()

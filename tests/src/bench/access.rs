@@ -8,7 +8,7 @@ use super::resolve::api_endpoint;
 use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, identifier, items, shell_task, until};
 use anyhow::{Context as _, anyhow, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,7 @@ async fn create_users(admin: &Client, users: usize) -> anyhow::Result<Vec<String
 pub async fn run(users: usize, rounds: usize) -> anyhow::Result<Value> {
     // All users share one address here. Its limit is still checked, but never reached.
     let extra = "[rate_limits]\naddress_per_second = 1000000\n".to_owned();
-    let options = RingOptions { nodes: 1, backend: "fake", servers: 64, extra, ..RingOptions::default() };
+    let options = RingOptions { nodes: 1, backend: "fake", servers: 64, extra, ..RingOptions::production() };
     let ring = Ring::start(options).await?;
     let ((address, key), admin) = (api_endpoint(&ring, 0)?, ring.client(0)?);
     let credentials = [Arc::new(vec![key]), Arc::new(create_users(&admin, users).await?)];

@@ -15,7 +15,7 @@ const TIME_MAX: Duration = Duration::from_secs(1_800);
 
 /// The seconds from the submission of an array to its end.
 async fn causeway(count: u64) -> anyhow::Result<f64> {
-    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await?;
+    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::production() }).await?;
     let (client, mut seconds) = (ring.client(0)?, 0.0);
     // As with HyperQueue, a small array comes first.
     for (key, count) in [("first", AT_ONCE), ("measured", count)] {

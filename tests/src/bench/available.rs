@@ -2,8 +2,8 @@
 //! nodes.
 
 use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT as RING_TIMEOUT, binary, identifier, shell_task, submit, until};
-use node::cli::Client;
-use node::lab::process::NodeProcess;
+use node_cli::Client;
+use node_lab::process::NodeProcess;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -53,7 +53,7 @@ async fn call(nodes: Arc<Vec<NodeProcess>>, number: u64) -> RequestOutcome {
 
 /// Sends requests for `seconds` while nodes are killed and restarted.
 pub async fn run(seconds: u64) -> anyhow::Result<Value> {
-    let mut ring = Ring::start(RingOptions { backend: "fake", ..RingOptions::default() }).await?;
+    let mut ring = Ring::start(RingOptions { backend: "fake", ..RingOptions::production() }).await?;
     let body = json!({ "cpi": identifier(0, 1) });
     let registered = ring.client(0)?.post("/v1/identifiers", body.clone()).await;
     registered.map_err(|error| anyhow::anyhow!("{error}"))?;

@@ -4,7 +4,7 @@ use super::idle::resident_mib;
 use super::tails;
 use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, shell_task, submit};
 use anyhow::{Context as _, anyhow, bail};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 use std::time::Instant;
 
@@ -20,7 +20,7 @@ async fn submit_pinned(client: &Client, at: usize, region: &str) -> anyhow::Resu
 /// Starts `nodes` nodes and submits one task at each.
 pub async fn run(nodes: usize) -> anyhow::Result<Value> {
     let began = Instant::now();
-    let options = RingOptions { nodes, backend: "fake", servers: 1, ..RingOptions::default() };
+    let options = RingOptions { nodes, backend: "fake", servers: 1, ..RingOptions::production() };
     let ring = Ring::start(options).await?;
     let ready_s = began.elapsed().as_secs_f64();
     let clients = (0..nodes).map(|at| ring.client(at)).collect::<anyhow::Result<Vec<_>>>()?;

@@ -29,7 +29,7 @@ pub(super) fn write_random(path: &Path, bytes: u64) -> std::io::Result<File> {
 
 /// Sends a file of `mib` MiB, and compares that with `curl` followed by `sha256sum`. Needs four times as much disk.
 pub async fn large(mib: u64) -> anyhow::Result<Value> {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await?;
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::production() }).await?;
     let source = ring.folder().join("input");
     write_random(&source, mib << 20)?.sync_all()?;
     let (curl_s, sha256sum_s) = curl_and_sha256sum(&source, &ring.folder().join("copy"))?;
@@ -44,7 +44,7 @@ pub async fn large(mib: u64) -> anyhow::Result<Value> {
 
 /// Sends a folder of `count` files of 1 KiB, and then again with one of them changed.
 pub async fn small(count: u64) -> anyhow::Result<Value> {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await?;
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::production() }).await?;
     let write = |number: u64| {
         let folder = ring.folder().join(format!("input/{}", number / 100));
         let mut content = [0; 1024];
@@ -61,7 +61,7 @@ pub async fn small(count: u64) -> anyhow::Result<Value> {
 /// Uploads a dataset of `count` files of `kib` KiB, and reads it six times. Needs three times as much disk, or once as
 /// much if only a few files are `distinct`.
 pub async fn dataset(count: u64, kib: u64, distinct: u64) -> anyhow::Result<Value> {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await?;
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::production() }).await?;
     let source = ring.folder().join("input");
     let path = |number: u64| source.join(format!("{}/{number}", number / 1000));
     for number in 0..count {

@@ -25,7 +25,7 @@ pub async fn run(count: u64, durability: Option<Durability>) -> anyhow::Result<V
 /// Starts three regions with small pools. `extra` is added to their configuration.
 pub(super) async fn federation(extra: &str) -> anyhow::Result<Ring> {
     let extra = format!("[negotiation]\nretry_ms_min = 100\nretry_ms_max = 2000\n{extra}");
-    Ring::start(RingOptions { backend: "fake", servers: 2, extra, ..RingOptions::default() }).await
+    Ring::start(RingOptions { backend: "fake", servers: 2, extra, ..RingOptions::production() }).await
 }
 
 /// Like [`run`], on a new federation that the caller has started.

@@ -9,7 +9,7 @@ use super::cities;
 use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, items};
 use anyhow::{Context as _, anyhow, bail};
 use netsim::wan::Wan;
-use node::cli::Client;
+use node_cli::Client;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
@@ -102,7 +102,7 @@ pub async fn run(nodes: usize, flips: usize) -> anyhow::Result<Value> {
     let one_way_ms = |from: usize, to: usize| ms(distances[from][to]) / 2.0;
     let (backend, extra) = ("fake", QUIET.to_owned());
     let ring =
-        Ring::start(RingOptions { nodes, backend, extra, distances: distances.clone(), ..RingOptions::default() });
+        Ring::start(RingOptions { nodes, backend, extra, distances: distances.clone(), ..RingOptions::production() });
     let ring = ring.await?;
     let clients = (0..nodes).map(|at| ring.client(at)).collect::<anyhow::Result<Vec<_>>>()?;
     let (mut ratios, mut extra_ms, mut waits_ms) = (Vec::new(), Vec::new(), Vec::new());

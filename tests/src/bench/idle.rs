@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Measures an idle federation for `seconds`.
 pub async fn run(seconds: u64) -> anyhow::Result<Value> {
-    let ring = Ring::start(RingOptions::default()).await?;
+    let ring = Ring::start(RingOptions::production()).await?;
     // Let startup work finish first.
     tokio::time::sleep(Duration::from_secs(5)).await;
     let pids: Vec<u32> = ring.nodes.iter().filter_map(|node| node.pid()).collect();

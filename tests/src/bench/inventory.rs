@@ -6,7 +6,7 @@ use super::plugins::{entry, up};
 use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, items, until};
 use adapters::testkit::cloud::{SimulatedCloud, SimulatedHost};
 use anyhow::Context as _;
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -43,7 +43,8 @@ classes = []
 firmness = "estimate"
 "#;
     let ring =
-        Ring::start(RingOptions { nodes: 1, backend: "fake", extra: plugin + rest, ..RingOptions::default() }).await?;
+        Ring::start(RingOptions { nodes: 1, backend: "fake", extra: plugin + rest, ..RingOptions::production() })
+            .await?;
     ring.put_secret(0, "cloud", br#"{"application_credential_id": "id", "application_credential_secret": "secret"}"#)?;
     Ok(ring)
 }

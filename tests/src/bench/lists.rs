@@ -6,7 +6,7 @@ use super::resolve::api_endpoint;
 use super::tails;
 use crate::ring::{Ring, RingOptions, identifier, items, shell_task, until};
 use anyhow::{Context as _, ensure};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
 
@@ -45,7 +45,7 @@ const LISTS: &[&str] = &[
 
 /// Fills a node with `count` tasks and `count` identifiers and times its lists. Then keeps it running for `keep_s`.
 pub async fn run(count: u64, keep_s: u64) -> anyhow::Result<Value> {
-    let options = RingOptions { nodes: 1, backend: "fake", servers: 64, ..RingOptions::default() };
+    let options = RingOptions { nodes: 1, backend: "fake", servers: 64, ..RingOptions::production() };
     let mut ring = Ring::start(options).await?;
     let begun = Instant::now();
     fill(&ring, count).await?;

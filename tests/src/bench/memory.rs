@@ -32,7 +32,7 @@ async fn minima(ring: &Ring, minutes: u64) -> anyhow::Result<Vec<Vec<f64>>> {
 /// Submits `rate` tasks a second to the first node, which the others run, and reports the growth in the second half.
 pub async fn run(rate: f64, minutes: u64) -> anyhow::Result<Value> {
     ensure!(minutes >= 4, "growth needs at least 4 minutes to measure");
-    let options = RingOptions { backend: "fake", servers: 64, first_without_chips: true, ..RingOptions::default() };
+    let options = RingOptions { backend: "fake", servers: 64, first_without_chips: true, ..RingOptions::production() };
     let mut ring = Ring::start(options).await?;
     for at in 0..ring.nodes.len() {
         let config = std::fs::read_to_string(&ring.nodes[at].config)?;

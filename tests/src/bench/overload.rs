@@ -16,7 +16,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use nix::errno::Errno;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -133,7 +133,7 @@ pub async fn run(seconds: u64, servers: u32, is_apart: bool) -> anyhow::Result<V
     ensure!(time > WARM_UP, "the overload must last longer than {WARM_UP:?}");
     // All users share one address here. Its limit is still checked, but never reached.
     let extra = "[rate_limits]\naddress_per_second = 1000000\n".to_owned();
-    let ring = &Ring::start(RingOptions { backend: "fake", servers, extra, ..RingOptions::default() }).await?;
+    let ring = &Ring::start(RingOptions { backend: "fake", servers, extra, ..RingOptions::production() }).await?;
     if is_apart {
         separate_cores(ring)?;
     }

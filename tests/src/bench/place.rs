@@ -8,7 +8,7 @@ use super::{in_three_places, scrape, series_sum, tails};
 use crate::ring::{Ring, RingOptions, items, shell_task};
 use anyhow::bail;
 use cpi::task::Durability;
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -93,7 +93,7 @@ pub async fn run(placing: PlacementParams) -> anyhow::Result<Value> {
         // Limit real processes to what one machine can reasonably run.
         servers: if placing.backend == "local" { 1 } else { 64 },
         first_without_chips: placing.only_elsewhere,
-        ..RingOptions::default()
+        ..RingOptions::production()
     };
     let ring = Ring::start(options).await?;
     let mut document = empty_task(placing.durability);

@@ -6,7 +6,7 @@ use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, ended, history, items
 use anyhow::{Context as _, bail, ensure};
 use cpi::ids::ContentDigest;
 use futures::StreamExt as _;
-use node::cli::{CliError, Client};
+use node_cli::{CliError, Client};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -96,7 +96,8 @@ pub async fn swap(tasks: u64, per_second: u64) -> anyhow::Result<Value> {
     let (first, second) = (programs.copy("causeway-adapter-local", 1)?, programs.copy("causeway-adapter-local", 2)?);
     let extra = programs.section() + &entry("own", &first, "{ runs_dir = \"{dir}/runs\" }")?;
     let servers = u32::try_from(tasks / 80 + 1)?;
-    let ring = Ring::start(RingOptions { nodes: 1, backend: "own", servers, extra, ..RingOptions::default() }).await?;
+    let ring =
+        Ring::start(RingOptions { nodes: 1, backend: "own", servers, extra, ..RingOptions::production() }).await?;
     up(&ring, "own").await?;
     let client = ring.client(0)?;
     let mut ids = Vec::new();
@@ -202,7 +203,7 @@ pub async fn idle(plugins: u64) -> anyhow::Result<Value> {
              per_server = {{ cpu_milli = 1000, memory_bytes = 1073741824, storage_bytes = 0, chip_milli = 0 }}\n"
         );
     }
-    let ring = Ring::start(RingOptions { nodes: 1, backend: "own", extra, ..RingOptions::default() }).await?;
+    let ring = Ring::start(RingOptions { nodes: 1, backend: "own", extra, ..RingOptions::production() }).await?;
     let client = ring.client(0)?;
     let page = || client.get("/v1/adapters", vec![]);
     let ready = || async {

@@ -6,14 +6,13 @@
 use super::cities;
 use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, items, shell_task, submit};
 use anyhow::{Context as _, anyhow, bail};
+use consensus::negotiation::NegotiationConfig;
 use consensus::store::{RecordBatch, Records, Table};
 use netsim::experiment::Experiment;
 use netsim::input::{ServerRow, TaskRow};
 use netsim::metrics::TaskFacts;
 use netsim::report::Distribution;
 use netsim::trace::Detail;
-use node::config::NodeConfig;
-use node::drivers::placement::negotiation_config;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
@@ -106,7 +105,8 @@ pub(super) fn moment_ms(text: &Value) -> anyhow::Result<f64> {
 
 /// Runs the scenario on real nodes.
 async fn measured(rows: &[TaskRow], distances: Vec<Vec<Duration>>) -> anyhow::Result<(Figures, f64)> {
-    let options = RingOptions { nodes: NODES, backend: "fake", servers: SERVERS, distances, ..RingOptions::default() };
+    let options =
+        RingOptions { nodes: NODES, backend: "fake", servers: SERVERS, distances, ..RingOptions::production() };
     let ring = Ring::start(options).await?;
     let sync_ms = sync_ms(ring.folder())?;
     let clients = (0..NODES).map(|at| ring.client(at)).collect::<anyhow::Result<Vec<_>>>()?;
@@ -159,7 +159,7 @@ async fn measured(rows: &[TaskRow], distances: Vec<Vec<Duration>>) -> anyhow::Re
 }
 
 /// Runs the scenario in the simulator.
-fn predicted(seed: u64, rows: &[TaskRow], sync_ms: f64) -> anyhow::Result<Figures> {
+fn predicted(seed: u64, rows: &[TaskRow], sync_ms: f64, policy: NegotiationConfig) -> anyhow::Result<Figures> {
     let server = ServerRow {
         cpu_milli: 8_000,
         memory_mib: 32 << 10,
@@ -172,8 +172,7 @@ fn predicted(seed: u64, rows: &[TaskRow], sync_ms: f64) -> anyhow::Result<Figure
         Experiment::new("prediction", seed, cities::sites(NODES), vec![vec![server]; NODES], rows.to_vec());
     experiment.sync_ms = sync_ms;
     experiment.detail = Detail::Off;
-    let section = NodeConfig::default().negotiation;
-    experiment.policy = negotiation_config(&section);
+    experiment.policy = policy;
     let (report, world) = experiment.live();
     anyhow::ensure!(report.violations.is_empty(), "{:?}", report.violations);
     let facts = &world.metrics.tasks[1..];
@@ -195,11 +194,11 @@ fn predicted(seed: u64, rows: &[TaskRow], sync_ms: f64) -> anyhow::Result<Figure
 }
 
 /// Runs `count` tasks on real nodes and in the simulator.
-pub async fn run(count: usize, seed: u64) -> anyhow::Result<Value> {
+pub async fn run(count: usize, seed: u64, policy: NegotiationConfig) -> anyhow::Result<Value> {
     let rows = tasks(seed, count);
     let distances = cities::distances(&cities::sites(NODES), 1.0);
     let (real, sync_ms) = measured(&rows, distances).await?;
-    let model = predicted(seed, &rows, sync_ms)?;
+    let model = predicted(seed, &rows, sync_ms, policy)?;
     let line = |real: f64, model: f64| json!({"measured": real, "predicted": model, "difference": model - real});
     let lines = |real: &Distribution, model: &Distribution| {
         json!({

@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use consensus::store::{RecordBatch, Records};
 use consensus_billing::run::Run;
 use consensus_billing::store::decode_run;
-use node::cli::Client;
+use node_cli::Client;
 use node_storage::tables::{BILLED_RUNS, PROJECT_RUNS, RECEIPT_INDEX};
 use serde_json::{Map, Value, json};
 use std::path::Path;
@@ -92,7 +92,7 @@ fn multiply(folder: &Path, count: u64) -> anyhow::Result<()> {
 /// Times the index's build and the first page of each list, with `count` receipts.
 pub async fn run(count: u64) -> anyhow::Result<Value> {
     ensure!(count >= 20_000, "with fewer than 20,000 receipts, a list does not show whether the index is built");
-    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await?;
+    let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::production() }).await?;
     trade(&ring).await?;
     ring.nodes[0].kill()?;
     let folder = ring.nodes[0].data_dir.join("records");

@@ -6,8 +6,8 @@ use super::{histogram_bound, scrape, tails};
 use crate::ring::{Ring, RingOptions, files_below, identifier};
 use anyhow::{Context as _, bail};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-use node::http::NodeFile;
-use node::http::auth::read_key;
+use node_api::auth::read_key;
+use node_api::node_file::NodeFile;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -57,7 +57,7 @@ fn forget(folder: &Path) -> anyhow::Result<()> {
 
 /// Registers `count` identifiers at one node, then resolves random ones for `seconds` at full rate and at half rate.
 pub async fn run(count: u64, seconds: u64, connections: usize) -> anyhow::Result<Value> {
-    let mut ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await?;
+    let mut ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::production() }).await?;
     let (address, key) = api_endpoint(&ring, 0)?;
     let writers = 64;
     let register = {

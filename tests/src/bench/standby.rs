@@ -7,7 +7,7 @@ use crate::ports::Port;
 use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, until};
 use crate::standby::{Api, join, protected, task};
 use anyhow::{Context as _, ensure};
-use node::lab::process::NodeProcess;
+use node_lab::process::NodeProcess;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ impl Federation {
         let link = |port: &Port| format!("[standby]\nlisten = '127.0.0.1:{}'\n", port.number);
         let extra = "[rate_limits]\naddress_per_second = 1000000\n".to_owned();
         let each = vec![link(&ports[0])];
-        let options = RingOptions { backend: "fake", servers: 64, extra, each, ..RingOptions::default() };
+        let options = RingOptions { backend: "fake", servers: 64, extra, each, ..RingOptions::production() };
         let mut ring = Ring::start(options).await?;
         let (first, dir) = (&ring.nodes[0], ring.folder().join("standby"));
         let text = std::fs::read_to_string(&first.config)?;

@@ -19,7 +19,8 @@ const NODES: usize = 30;
 pub async fn run(rate: f64, seconds: u64, rtt_ms: u64, durability: Option<Durability>) -> anyhow::Result<Value> {
     let rtt = Duration::from_millis(rtt_ms);
     let ring =
-        &Ring::start(RingOptions { nodes: NODES, backend: "fake", servers: 64, rtt, ..RingOptions::default() }).await?;
+        &Ring::start(RingOptions { nodes: NODES, backend: "fake", servers: 64, rtt, ..RingOptions::production() })
+            .await?;
     let clients = (0..NODES).map(|at| ring.client(at)).collect::<anyhow::Result<Vec<_>>>()?;
     // One submission per second per connection allows for slow responses and avoids idle timeouts.
     let connections = (rate / NODES as f64).ceil() as usize;

@@ -6,7 +6,7 @@ use super::idle::cpu_seconds;
 use super::tails;
 use crate::ring::{Network, Ring, RingOptions, WAIT_TIMEOUT, binary, items, shell_task, until};
 use anyhow::{Context as _, anyhow};
-use node::lab::process::{NodeProcess, Shell};
+use node_lab::process::{NodeProcess, Shell};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -45,7 +45,7 @@ async fn stage(cli: &Shell, nodes: &[NodeProcess], folder: &Path, mib: u64) -> a
 
 async fn ring_at(rtt_ms: u64, extra: &str) -> anyhow::Result<(Ring, Shell)> {
     let (rtt, extra) = (Duration::from_millis(rtt_ms), extra.to_owned());
-    let ring = Ring::start(RingOptions { nodes: 2, rtt, extra, ..RingOptions::default() }).await?;
+    let ring = Ring::start(RingOptions { nodes: 2, rtt, extra, ..RingOptions::production() }).await?;
     let cli = Shell::new(&binary("causeway")?, &ring.nodes[0].data_dir);
     Ok((ring, cli))
 }
@@ -67,7 +67,7 @@ pub async fn distance(mib: u64, rtt_ms: u64) -> anyhow::Result<Value> {
 }
 
 async fn pair(link: impl FnOnce(&Network) -> anyhow::Result<()>) -> anyhow::Result<Network> {
-    let mut network = Network::new(&RingOptions { nodes: 2, ..RingOptions::default() }).await?;
+    let mut network = Network::new(&RingOptions { nodes: 2, ..RingOptions::production() }).await?;
     link(&network)?;
     network.found().await?;
     network.join(1, 0).await?;

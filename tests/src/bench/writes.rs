@@ -72,7 +72,7 @@ impl Endpoint {
 
 /// Starts three voters, and opens the connections that `clients` share.
 pub(super) async fn voters(clients: usize) -> anyhow::Result<(Ring, Arc<[Endpoint]>)> {
-    let ring = Ring::start(RingOptions { nodes: NODES, backend: "fake", ..RingOptions::default() }).await?;
+    let ring = Ring::start(RingOptions { nodes: NODES, backend: "fake", ..RingOptions::production() }).await?;
     let three_vote = until(WAIT_TIMEOUT, || async {
         status(&ring, 0).await["voters"].as_array().is_some_and(|voters| voters.len() == NODES)
     });

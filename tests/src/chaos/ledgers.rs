@@ -2,7 +2,7 @@
 
 use crate::ring::items;
 use anyhow::{Context as _, anyhow, ensure};
-use node::lab::process::NodeProcess;
+use node_lab::process::NodeProcess;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

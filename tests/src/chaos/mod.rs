@@ -73,7 +73,7 @@ pub async fn run(seed: u64, points: u64, mut say: impl FnMut(&str)) -> anyhow::R
     };
     let each = vec![section("hold"), section("commit_if"), section("hold")];
     let extra = "[billing]\ninterim_every_s = 1\n".to_owned();
-    let ring = Ring::start(RingOptions { each, extra, ..RingOptions::default() }).await?;
+    let ring = Ring::start(RingOptions { each, extra, ..RingOptions::production() }).await?;
     let mut world = World {
         ring,
         random: ChaCha8Rng::seed_from_u64(seed),

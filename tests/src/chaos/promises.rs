@@ -2,7 +2,7 @@
 
 use crate::ring::{Ring, WAIT_TIMEOUT, ended, items, output, until};
 use anyhow::{Context as _, anyhow, bail};
-use node::cli::{Client, Extra};
+use node_cli::{Client, Extra};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use crate::ring::identifier_of;
 use anyhow::{anyhow, bail};
 use cpi::identifier::Cpi;
 use futures::future::join_all;
-use node::cli::Extra;
+use node_cli::Extra;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -6,7 +6,7 @@ use super::promises::{SubmittedTask, TaskEvent, events};
 use crate::ring::{WAIT_TIMEOUT, shell_task, submit};
 use anyhow::{Context as _, anyhow, bail};
 use cpi::ids::ContentDigest;
-use node::cli::{CliError, Client};
+use node_cli::{CliError, Client};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 use super::Operation;
 use anyhow::{Context as _, ensure};
 use cpi::identifier::Cpi;
-use node::cli::{CliError, Client, Extra};
+use node_cli::{CliError, Client, Extra};
 use serde_json::json;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};

@@ -6,30 +6,33 @@
 mod files;
 mod namespaces;
 mod options;
+mod polling;
 mod programs;
+mod sharing;
 mod tasks;
+pub mod timers;
 
 pub use self::files::{Disk, files_below, holds};
 pub use self::namespaces::Network;
 pub use self::options::{RingOptions, enterprise, identifier, identifier_of};
+pub use self::polling::poll_promptly;
 pub use self::programs::{binary, causeway, command, kill_runs_below, processes_below};
+pub use self::sharing::run_cases;
 pub use self::tasks::{ended, history, input, output, shell_task, submit};
 
 use self::options::{MeshPlace, config_text, detours};
 use crate::ports::Port;
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
-use node::cli::Client;
-use node::lab::process::NodeProcess;
-use node::relay::Relay;
+use node_cli::Client;
+use node_lab::process::NodeProcess;
+use node_lab::relay::Relay;
 use serde_json::Value;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Polling interval for conditions.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Default timeout, generous enough for a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -94,7 +97,7 @@ impl Ring {
             }
             ring.folder = Some(folder);
             ring._ports = ports;
-            node::lab::found(&ring.nodes[0], &enterprise(0))?;
+            node_lab::found(&ring.nodes[0], &enterprise(0))?;
             if keeps_first_dictionary {
                 std::fs::remove_file(ring.nodes[0].data_dir.join("upgrade-dictionary"))?;
             }
@@ -131,8 +134,8 @@ impl Ring {
     /// Like [`Self::join`], but does not wait for the node.
     pub fn admit(&mut self, at: usize, by: usize) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
-            let shell = node::lab::process::Shell::new(&binary("causeway")?, &self.nodes[by].data_dir);
-            let spec = node::lab::ring::RegionSpec {
+            let shell = node_lab::process::Shell::new(&binary("causeway")?, &self.nodes[by].data_dir);
+            let spec = node_lab::ring::RegionSpec {
                 name: format!("r{at}").parse()?,
                 title: String::new(),
                 config: self.nodes[at].config.clone(),
@@ -140,7 +143,7 @@ impl Ring {
                 latitude: 0.0,
                 longitude: 0.0,
             };
-            node::lab::join(&shell, &self.nodes[at], &spec).await?;
+            node_lab::join(&shell, &self.nodes[at], &spec).await?;
             self.nodes[at].start()
         })
     }
@@ -225,7 +228,7 @@ impl Ring {
                 if begin.elapsed() > WAIT_TIMEOUT {
                     bail!("the registry has no leader");
                 }
-                tokio::time::sleep(POLL_INTERVAL).await;
+                polling::pause(begin).await;
             }
         })
     }
@@ -271,7 +274,7 @@ pub async fn until<F: Future<Output = bool>>(limit: Duration, mut condition: imp
         if begin.elapsed() > limit {
             bail!("timed out after {limit:?}");
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        polling::pause(begin).await;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 use super::options::{MeshPlace, config_text};
 use super::{RingOptions, TURNS, WAIT_TIMEOUT, binary, enterprise, kill_runs_below, until};
 use anyhow::{Context as _, ensure};
-use node::lab::process::{NodeProcess, Shell};
+use node_lab::process::{NodeProcess, Shell};
 use serde_json::Value;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -119,7 +119,7 @@ impl Network {
 
     /// Founds the federation at node 0 and starts that node.
     pub async fn found(&mut self) -> anyhow::Result<()> {
-        node::lab::found(&self.nodes[0], &enterprise(0))?;
+        node_lab::found(&self.nodes[0], &enterprise(0))?;
         self.start(0).await
     }
 

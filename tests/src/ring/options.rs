@@ -1,7 +1,8 @@
 //! Options for a test federation, and the node configs generated from them.
 
+use super::timers::{self, Timer};
 use crate::ports::Port;
-use node::relay::{LineSettings, Relay, Route};
+use node_lab::relay::{LineSettings, Relay, Route};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
@@ -14,7 +15,7 @@ const CITIES: [&str; 7] = ["G110100", "G210200", "G330700", "G440100", "G310100"
 pub struct RingOptions {
     /// Number of nodes.
     pub nodes: usize,
-    /// The workspace binary that the nodes run.
+    /// The workspace binary that the nodes run, or an absolute path.
     pub program: &'static str,
     /// The backend of the pools: `local`, `fake`, or a plugin that `extra` names.
     pub backend: &'static str,
@@ -34,6 +35,17 @@ pub struct RingOptions {
     pub rtt: Duration,
     /// Matrix of round-trip times by node index. Overrides `rtt`.
     pub distances: Vec<Vec<Duration>>,
+    /// The short [`timers`] that the test waits for.
+    pub timers: &'static [&'static [Timer]],
+    /// Leaves out [`timers::ALWAYS`].
+    pub keeps_default_timers: bool,
+}
+
+impl RingOptions {
+    /// With the product's own timers: for benchmarks, trials and the tests of those timers.
+    pub fn production() -> Self {
+        Self { keeps_default_timers: true, ..Self::default() }
+    }
 }
 
 impl Default for RingOptions {
@@ -50,6 +62,8 @@ impl Default for RingOptions {
             pools: Vec::new(),
             rtt: Duration::ZERO,
             distances: Vec::new(),
+            timers: &[],
+            keeps_default_timers: false,
         }
     }
 }
@@ -132,7 +146,7 @@ per_server = {{ cpu_milli = 8000, memory_bytes = 34359738368, storage_bytes = 21
             identifier = identifier(at, 0),
         ),
     };
-    format!(
+    let mut config = format!(
         r#"{extra}
 {own}
 [region]
@@ -156,5 +170,11 @@ enabled = true
         city = CITIES[at % CITIES.len()],
         dir = dir.display(),
         ballast = if options.disk_mib.is_some() { 32 << 20 } else { 0 },
-    )
+    );
+
+    timers::add_to(&mut config, &options.timers.concat());
+    if !options.keeps_default_timers {
+        timers::add_to(&mut config, timers::ALWAYS);
+    }
+    config
 }

@@ -1,10 +1,10 @@
 //! Test helpers that submit tasks, wait for them and fetch their results.
 
-use super::{POLL_INTERVAL, items};
+use super::{items, polling};
 use anyhow::{Context as _, anyhow, bail};
 use cpi::ids::ContentDigest;
 use futures::future::BoxFuture;
-use node::cli::{CliError, Client, Extra};
+use node_cli::{CliError, Client, Extra};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -60,7 +60,7 @@ pub fn ended<'a>(client: &'a Client, id: &'a str, limit: Duration) -> BoxFuture<
                 let events = history(client, id).await.unwrap_or_default();
                 bail!("task {id} has not ended within {limit:?}: {task:?}\n{}", events.join("\n"));
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            polling::pause(begin).await;
         }
     })
 }

@@ -5,7 +5,7 @@ use super::links::Links;
 use super::{EVENTUALLY, MEMBERS, eventually};
 use crate::ring::{Disk, Network, RingOptions, kill_runs_below};
 use anyhow::{Context as _, bail, ensure};
-use node::cli::{Client, Target};
+use node_cli::{Client, Target};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -66,7 +66,7 @@ impl Cluster {
             extra,
             each: cgroups.iter().map(|name| format!("[adapters.local]\ncgroup = '{name}'")).collect(),
             pools: (0..=GUEST).map(|at| (at == GUEST).then(String::new)).collect(),
-            ..RingOptions::default()
+            ..RingOptions::production()
         };
         let network = Network::new(&options).await?;
         let links = Links::connect(&network).await?;

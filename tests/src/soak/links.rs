@@ -5,7 +5,7 @@
 
 use crate::ring::Network;
 use anyhow::{Context as _, ensure};
-use node::relay::{LineSettings, Relay, Route};
+use node_lab::relay::{LineSettings, Relay, Route};
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;

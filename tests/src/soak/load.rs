@@ -7,7 +7,7 @@ use super::{MEMBERS, eventually};
 use crate::history::Recorder;
 use crate::ring::{identifier, items, output, shell_task};
 use anyhow::{Context as _, ensure};
-use node::cli::{Client, Extra};
+use node_cli::{Client, Extra};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};

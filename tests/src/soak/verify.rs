@@ -7,7 +7,7 @@ use super::{MEMBERS, eventually};
 use crate::chaos::{Audited, audit};
 use crate::ring::{history, items, output};
 use anyhow::{Context as _, bail, ensure};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

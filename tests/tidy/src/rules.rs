@@ -1,6 +1,7 @@
 //! Structural rules of the repository: which crate may depend on which, where large libraries may be used, what the pure
 //! crates may not touch, and how long a file may be. ARCHITECTURE.md gives the reasons.
 
+use crate::root;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,6 +19,9 @@ const LAYERS: &[(&str, &[&str])] = &[
 /// Crates that re-export others. Only the tests depend on them, or an edit to one crate would rebuild everything.
 const FACADES: &[&str] = &["consensus", "adapters", "node"];
 
+/// The sandbox and the SSH server inside it. The plugin host and the runner depend on them.
+const SANDBOX: &[&str] = &["adapter-builtin", "adapter-entry"];
+
 /// Crate, and what it must build without.
 const BUILDS_WITHOUT: &[(&str, &[&str])] = &[
     ("cpi", &["rocksdb", "openraft", "tokio"]),
@@ -26,8 +30,15 @@ const BUILDS_WITHOUT: &[(&str, &[&str])] = &[
     ("consensus-credit", &["rocksdb", "openraft", "tokio"]),
     ("netsim", &["rocksdb", "openraft", "tokio"]),
     ("node-import", &["rocksdb", "openraft", "tokio"]),
+    ("node-api", SANDBOX),
+    ("node-config", SANDBOX),
+    ("node-tasks", SANDBOX),
+    ("node-client", SANDBOX),
+    ("node-lab", SANDBOX),
     ("node-client", &["rocksdb", "openraft", "libp2p"]),
+    ("node-cli", &["rocksdb", "openraft", "libp2p"]),
     ("node", &["kube", "adapter-kubernetes", "adapter-platforms"]),
+    ("e2e", &["node", "node-tasks", "node-registry"]),
     ("causeway-adapter-skeleton", &["cpi"]),
 ];
 
@@ -50,7 +61,7 @@ const CONFINED: &[(&str, &[&str])] = &[
             "/routes/",
             "/routes.rs",
             "node/federation/access/src/sso/tests/",
-            "node/interfaces/cli/src/tests/",
+            "node/interfaces/commands/src/tests/",
             "node/workloads/tasks/src/negotiation/tests/",
         ],
     ),
@@ -86,7 +97,7 @@ const SHORT_LIVED_SPAWNS: &str = "
     base/mesh/src/link.rs:2 base/mesh/src/ping.rs:1 base/mesh/src/swarm.rs:1 base/mesh/src/tunnel.rs:1 capacity/orders/src/service.rs:1 workloads/runs/src/activity.rs:1 workloads/runs/src/custodians.rs:1
     workloads/runs/src/events.rs:1 workloads/runs/src/executor.rs:7 workloads/runs/src/housekeeping.rs:6 workloads/runs/src/resupply.rs:1
     workloads/scheduling/src/service.rs:1 capacity/supply/src/adapters/conformance.rs:1 capacity/supply/src/adapters/mod.rs:1
-    capacity/supply/src/hosts/driver.rs:1
+    capacity/supply/src/hosts/driver.rs:1 base/telemetry/src/internal.rs:1
     workloads/gateway/src/link.rs:1 workloads/gateway/src/routes/listener.rs:1 base/mesh/src/direct.rs:1 capacity/supply/src/workers/gang/mod.rs:1
     capacity/supply/src/additions/mod.rs:1 capacity/supply/src/operations/driver.rs:2 capacity/supply/src/operations/webhook.rs:1
     capacity/supply/src/workers/backend.rs:2 capacity/supply/src/workers/monitor.rs:1 workloads/tasks/src/checkpoints/custodian.rs:1
@@ -96,10 +107,6 @@ const SHORT_LIVED_SPAWNS: &str = "
 
 /// A longer file has more than one job.
 const LINES_MAX: usize = 700;
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().expect("the workspace is there")
-}
 
 struct Source {
     path: String,
@@ -204,7 +211,10 @@ fn dependencies_follow_the_layers() {
     let mut problems = Vec::new();
     for package in &packages {
         let (own, may_use) = layer(package);
-        for other in dependencies(package).filter(|one| name(one) != "golden" || one["kind"] != "dev").map(name) {
+        for other in dependencies(package)
+            .filter(|one| !["golden", "node-testkit"].contains(&name(one)) || one["kind"] != "dev")
+            .map(name)
+        {
             let Some(theirs) = layers.get(other) else { continue };
             if (theirs != own && !may_use.contains(theirs)) || (FACADES.contains(&other) && *own != "tests") {
                 problems.push(format!("{} must not depend on {other}", name(package)));
@@ -239,7 +249,7 @@ fn only_tests_inject_bugs() {
         let code = source.code();
         let plants = code.contains("Flaw::") || code.contains("plant(");
         let defines = source.path.ends_with("/flaw.rs");
-        if source.path.starts_with("tests/") || source.path.starts_with("netsim/tests/") {
+        if ["tests/", "netsim/tests/", "node/src/flaw.rs"].iter().any(|path| source.path.starts_with(path)) {
             in_tests += usize::from(plants);
         } else if plants && !defines {
             problems.push(format!("{} injects a bug outside the tests", source.path));
@@ -284,7 +294,9 @@ fn pure_code_uses_no_clock_io_or_global_randomness() {
 fn only_the_legacy_module_parses_a_detail() {
     let is_protocol = |source: &&Source| {
         ["cpi/", "consensus/", "node/"].iter().any(|folder| source.path.starts_with(folder))
-            && !["node/interfaces/cli/", "/legacy"].iter().any(|exempt| source.path.contains(exempt))
+            && !["node/interfaces/cli/", "node/interfaces/commands/", "/legacy"]
+                .iter()
+                .any(|exempt| source.path.contains(exempt))
             && !source.is_test()
     };
     let parses = |source: &&Source| {
@@ -321,10 +333,13 @@ fn background_tasks_are_supervised_and_routes_declare_permissions() {
     let allowed: BTreeMap<_, _> = SHORT_LIVED_SPAWNS.split_whitespace().filter_map(|one| one.split_once(':')).collect();
     let mut problems = Vec::new();
     for source in sources().iter().filter(|source| !source.is_test()) {
-        let in_daemon = |path: &&str| !path.starts_with("interfaces/cli/") && !path.starts_with("interfaces/lab/");
+        let in_daemon = |path: &&str| {
+            !["interfaces/cli/", "interfaces/commands/", "interfaces/lab/"].iter().any(|tool| path.starts_with(tool))
+        };
         let Some(path) = source.path.strip_prefix("node/").filter(in_daemon) else { continue };
         let code = source.code();
-        let spawns = ["tokio::spawn(", "task::spawn(", "tasks.spawn(", "clone().spawn(", "runtime.spawn("];
+        let spawns =
+            ["tokio::spawn(", "spawn_task(", "task::spawn(", "tasks.spawn(", "clone().spawn(", "runtime.spawn("];
         let is_bare = |line: &&str| spawns.iter().any(|spawn| line.contains(spawn)) && !line.contains("supervise(");
         if code.lines().filter(is_bare).count() > allowed.get(path).map_or(0, |count| count.parse().unwrap()) {
             problems.push(format!("{path}: spawn through node_telemetry::background, or see SHORT_LIVED_SPAWNS"));

@@ -49,9 +49,7 @@ pub fn run_as(test: &str, user: User, scenario: impl AsyncFnOnce(Machine)) {
         let machine = Machine::build(Path::new(&folder), user);
         return tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(scenario(machine));
     }
-    if !geteuid().is_root() {
-        return println!("SKIPPED: only root can build the test's machine");
-    }
+    assert!(geteuid().is_root(), "only root can build the test's machine");
     let folder = tempfile::tempdir().unwrap();
     let mut again = Command::new("unshare");
     again.args(["--mount", "--net"]).arg(std::env::current_exe().unwrap()).args(["--exact", test, "--nocapture"]);

@@ -5,7 +5,7 @@ mod proxy;
 mod sso;
 
 use e2e::ring::{Ring, RingOptions, binary, shell_task};
-use node::http::NodeFile;
+use node_api::node_file::NodeFile;
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::path::PathBuf;

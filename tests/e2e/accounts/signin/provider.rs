@@ -119,7 +119,7 @@ impl Browser {
             let Some((_, fields)) = page.split_once("<form") else { return page };
             url = url.join(attribute(fields, "action").unwrap()).unwrap();
             let inputs = fields.split("<input").skip(1).filter_map(|tag| {
-                let value = node::cli::encode(attribute(tag, "value").unwrap_or(subject));
+                let value = node_cli::encode(attribute(tag, "value").unwrap_or(subject));
                 Some(format!("{}={value}", attribute(tag, "name")?))
             });
             form = Some(inputs.collect::<Vec<_>>().join("&"));

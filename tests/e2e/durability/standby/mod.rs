@@ -7,7 +7,7 @@ mod witness;
 use e2e::ports::Port;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, items, until};
 use e2e::standby::Api;
-use node::lab::process::NodeProcess;
+use node_lab::process::NodeProcess;
 use serde_json::{Value, json};
 
 /// A federation whose first region has a second node. That node is the last of the ring.

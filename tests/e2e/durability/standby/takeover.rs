@@ -3,7 +3,9 @@
 use super::{Pair, regions};
 use crate::jobs::arrays::{start, task};
 use crate::jobs::machines::{Machine, expect, invite};
-use e2e::ring::{RingOptions, WAIT_TIMEOUT, command, ended, identifier, input, items, output, shell_task, until};
+use e2e::ring::{
+    RingOptions, WAIT_TIMEOUT, command, ended, identifier, input, items, output, shell_task, timers, until,
+};
 use e2e::standby::Api;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -88,8 +90,7 @@ async fn everything_continues_after_the_active_node_and_its_disk_are_lost() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_active_node_continues_without_its_standby_and_returns_as_one() {
-    let extra = "[negotiation]\nlease_ttl_ms = 5000\nlease_renew_ms = 1000".to_owned();
-    let mut pair = Pair::start(RingOptions { extra, ..regions(3) }).await;
+    let mut pair = Pair::start(RingOptions { timers: &[timers::LEASES], ..regions(3) }).await;
     let second = pair.second;
     let passive = pair.api(second).get("/v1/users").await.unwrap_err().to_string();
     assert!(passive.contains("503") && passive.contains("standby"), "{passive}");

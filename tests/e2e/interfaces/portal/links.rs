@@ -42,7 +42,7 @@ async fn a_link_logs_in_once_and_the_cookie_opens_downloads_streams_and_invoices
     assert_eq!(header(&download, "x-content-type-options"), "nosniff");
     assert_eq!(download.text().await.unwrap(), "result\n");
 
-    let first = async |node: &node::cli::Client, path| node.get(path, vec![]).await.unwrap()["items"][0].clone();
+    let first = async |node: &node_cli::Client, path| node.get(path, vec![]).await.unwrap()["items"][0].clone();
     until(WAIT_TIMEOUT, || async { first(&other, "/v1/receipts").await["state"] == "confirmed" }).await.unwrap();
     let period = first(&other, "/v1/statements").await["period"].clone();
     other.post("/v1/statements:close", json!({ "period": period })).await.unwrap();

@@ -6,7 +6,7 @@ mod policy;
 mod tasks;
 
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended};
-use node::cli::{CliError, Client};
+use node_cli::{CliError, Client};
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
 
@@ -87,6 +87,5 @@ impl Browser {
 /// A client that presents `token` to `node`.
 fn with_token(node: &Client, token: &Value) -> Client {
     let key = Some(text(&token["token"]).to_owned().into());
-    Client::new(node::cli::Target { url: node.base().to_owned(), key, ca_file: None, node: None }, WAIT_TIMEOUT)
-        .unwrap()
+    Client::new(node_cli::Target { url: node.base().to_owned(), key, ca_file: None, node: None }, WAIT_TIMEOUT).unwrap()
 }

@@ -2,7 +2,7 @@
 
 use super::{problem, run, text};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, input, items, shell_task, until};
-use node::cli::{CliError, Client, Extra};
+use node_cli::{CliError, Client, Extra};
 use reqwest::Method;
 use serde_json::{Value, json};
 

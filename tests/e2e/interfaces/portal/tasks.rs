@@ -1,8 +1,8 @@
 //! What the task pages need: searches and counts, documents, validation, and parts of logs.
 
 use super::{Browser, one_node, problem, run, text, with_token};
-use e2e::ring::{WAIT_TIMEOUT, ended, items, shell_task, until};
-use node::cli::Client;
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, shell_task, until};
+use node_cli::Client;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -77,8 +77,19 @@ async fn tasks_are_searched_and_counted_also_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_document_is_validated_submitted_as_yaml_and_read_back() {
-    let ring = one_node().await;
+async fn documents_and_logs_are_served() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    e2e::share!(
+        &ring,
+        [
+            a_document_is_validated_submitted_as_yaml_and_read_back,
+            the_size_and_any_range_of_a_log_can_be_read_during_and_after_the_run
+        ]
+    )
+    .await;
+}
+
+async fn a_document_is_validated_submitted_as_yaml_and_read_back(ring: &Ring) {
     let node = ring.client(0).unwrap();
     let validate = async |text: &str| node.post("/v1/tasks:validate", json!({ "text": text })).await.unwrap();
     let misspelt = validate("name: a\ncomand: [x]\n").await;
@@ -117,9 +128,7 @@ async fn a_document_is_validated_submitted_as_yaml_and_read_back() {
     assert!(!node.get("/v1/audit", vec![]).await.unwrap().to_string().contains(":validate"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_size_and_any_range_of_a_log_can_be_read_during_and_after_the_run() {
-    let ring = e2e::ring::Ring::start(e2e::ring::RingOptions { nodes: 2, ..Default::default() }).await.unwrap();
+async fn the_size_and_any_range_of_a_log_can_be_read_during_and_after_the_run(ring: &Ring) {
     let node = ring.client(0).unwrap();
     let expected: String = (1..=300_000).map(|line| format!("{line}\n")).collect();
     let task =

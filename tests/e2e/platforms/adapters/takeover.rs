@@ -4,7 +4,7 @@ use super::{id_of, run};
 use adapters::testkit::cloud::{SimulatedCloud, SimulatedHost};
 use e2e::ports::Port;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, ended, output, shell_task, submit, until};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::path::Path;

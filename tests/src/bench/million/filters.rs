@@ -7,7 +7,7 @@ use crate::bench::tails;
 use crate::ring::items;
 use anyhow::ensure;
 use cpi::identifier::Cpi;
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Map, Value, json};
 use std::time::Instant;
 

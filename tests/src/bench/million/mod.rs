@@ -12,7 +12,7 @@ use crate::ring::{Ring, RingOptions, causeway, files_below, until};
 use anyhow::{Context as _, ensure};
 use cpi::dictionary::Dictionary;
 use model::{ENTERPRISES, Item, enterprise};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -34,7 +34,7 @@ pub async fn run(count: u64, pool_percent: u64) -> anyhow::Result<Value> {
     ensure!(count >= PURGING_WRITES as u64, "expected at least {PURGING_WRITES} identifiers");
     let dictionary = Dictionary::first();
     let mut items = model::generate(&dictionary, count, pool_percent)?;
-    let options = RingOptions { nodes: 1, backend: "fake", ..RingOptions::default() };
+    let options = RingOptions { nodes: 1, backend: "fake", ..RingOptions::production() };
     let mut ring = Ring::start(options.clone()).await?;
     let mut result = json!({ "identifiers": count, "pool_percent": pool_percent });
     let mut report = |phase: &str, figures: Value| {

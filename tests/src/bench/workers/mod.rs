@@ -13,7 +13,7 @@ use anyhow::Context as _;
 use cpi::resource::{PoolSpec, Quantity, ServerClass};
 use futures::{StreamExt as _, TryStreamExt as _};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use node::cli::Client;
+use node_cli::Client;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -40,7 +40,7 @@ pub async fn run(workers: u64, runs: u64, seconds: u64) -> anyhow::Result<Value>
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
     let port = Port::take()?;
     let extra = format!("[adapters.remote]\nlisten = '127.0.0.1:{}'", port.number);
-    let options = RingOptions { nodes: 1, extra, pools: vec![Some(POOL.to_owned())], ..RingOptions::default() };
+    let options = RingOptions { nodes: 1, extra, pools: vec![Some(POOL.to_owned())], ..RingOptions::production() };
     let ring = Ring::start(options).await?;
     let (client, pid) = (ring.client(0)?, ring.nodes[0].pid().context("the node has ended")?);
     let (counts, stop) = (Arc::new(Counts::default()), CancellationToken::new());

@@ -83,7 +83,7 @@ pub async fn run(options: &Options) -> anyhow::Result<bool> {
 
 impl Region {
     async fn start(options: &Options) -> anyhow::Result<Self> {
-        let ring = RingOptions { nodes: 4, backend: "fake", servers: 64, ..RingOptions::default() };
+        let ring = RingOptions { nodes: 4, backend: "fake", servers: 64, ..RingOptions::production() };
         let mut network = Network::new(&ring).await?;
         let links = Links::connect(&network).await?;
         let tls = rcgen::generate_simple_self_signed(PAIR.map(Network::address).to_vec())?;

@@ -1,6 +1,6 @@
 //! Bugs that tests inject into the provider, to verify that the simulator's and the end-to-end checks detect them.
 //!
-//! They cannot be enabled by configuration, and `tests/e2e/tidy.rs` checks that only tests name one.
+//! They cannot be enabled by configuration, and `tests/tidy` checks that only tests name one.
 
 use super::Provider;
 use crate::negotiation::config::Flaw;

@@ -1,1 +1,0 @@
-//! Empty: cargo requires every package to have a target. See `Cargo.toml`.
