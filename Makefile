@@ -43,7 +43,7 @@ PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby sdk backends \
 	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
-	test-build test-rust test-simulator test-soak test-browser release-tools profiling e2e quick check-slow check-scripts \
+	test-build test-nodes test-rust test-simulator test-soak test-browser release-tools profiling e2e quick check-slow check-scripts \
 	check-portal
 
 FIRST_TARGETS := ring build unit test check package
@@ -98,19 +98,21 @@ ring: setup ## five regions on this machine, three tasks placed across them, and
 
 test: setup ## all tests, the simulator's fault scenarios, a two-minute soak and the portal's browser tests
 	@$(MAKE) --jobs 2 tools test-build
-	@$(MAKE) --jobs 4 --keep-going test-soak test-browser test-simulator $(BESIDE); code=$$?; $(NEEDS) report $(MISSING); exit $$code
+	@$(MAKE) --jobs 4 --keep-going test-nodes test-simulator $(BESIDE); code=$$?; $(NEEDS) report $(MISSING); exit $$code
 
 # The stages of `make test`. The simulator fills idle time; the soak and the browser mostly wait, so they run together.
 test-build: setup
 	$(STAGE) "compiling" $(CARGO) build --workspace --all-targets
 	$(STAGE) "doc tests" $(CARGO) test --workspace --doc
+test-nodes:
+	@$(MAKE) test-rust; code=$$?; $(MAKE) test-soak test-browser && exit $$code
 test-rust:
 	$(STAGE) "Rust tests" $(NEXTEST) --filterset "$$($(NEEDS) filter $(MISSING))"
 test-simulator:
-	$(STAGE) "simulator" $(IDLE) $(SWEEP) 4
-test-soak: test-rust
+	$(STAGE) "simulator" $(IDLE) $(SWEEP) 20
+test-soak:
 	$(NEEDS) left-out $(MISSING) soak || $(STAGE) "soak" $(BIN)/soak --minutes 2 --rate 3 --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
-test-browser: test-rust
+test-browser:
 	$(NEEDS) left-out $(MISSING) browser || $(STAGE) "browser tests" make test-portal
 
 test-portal: $(PORTAL) ## the portal in Chromium, against the programs of the last `make build` or `make test`
