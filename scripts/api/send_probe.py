@@ -16,6 +16,8 @@ from workspace import Json, Workspace
 HELPERS = "fn any<T>() -> T { loop {} } fn send(_: impl Send) {}"
 # If rustc accepts this, it stopped before it checked the calls.
 NOT_SEND = "std::rc::Rc::new(0)"
+# A library is missing or was rebuilt meanwhile. rustc reports only its first use, and the others would look accepted.
+LOAD_ERRORS = {"E0460", "E0463", "E0464", "E0786"}
 
 
 def has_opaque_result(item: Item) -> bool:
@@ -60,7 +62,8 @@ def rejected_lines(workspace: Workspace, source: str) -> set[int]:
     messages = [json.loads(line) for line in result.stderr.splitlines() if line.startswith("{")]
     spans = (span for message in messages for span in message["spans"])
     lines = {span["line_start"] for span in spans if span["is_primary"] and span["file_name"] == "<anon>"}
-    if result.returncode != 1 or 1 not in lines:
+    codes = {message["code"]["code"] for message in messages if message["code"]}
+    if result.returncode != 1 or 1 not in lines or codes & LOAD_ERRORS:
         sys.exit(f"{result.stderr}api-check: rustc did not check the Send probe")
     return lines
 
