@@ -33,7 +33,7 @@ pub struct Lease {
     pub span: super::calendar::Span,
     /// When it was granted or restored.
     pub granted: Monotonic,
-    /// When the start was ordered; cleared once the program runs.
+    /// When the start was ordered, or the inputs arrived if that was later; cleared once the program runs.
     pub starting: Option<Monotonic>,
     /// When it expires unless renewed.
     pub until: Monotonic,

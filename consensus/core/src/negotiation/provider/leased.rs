@@ -206,6 +206,10 @@ impl Provider {
         }
         match notice {
             RunNotice::Staged => {
+                // The transfer of this run's inputs says nothing about the next run. Counting it would send tasks away
+                // from the region that has just fetched their data.
+                lease.starting = lease.starting.map(|_| now.mono);
+
                 self.spot.note_staged(&attempt);
                 if lease.may_have_inputs {
                     out.send(origin, Message::Progress(attempt, Progress::Staged));

@@ -173,7 +173,7 @@ pub struct Provider {
     pub(super) holds_of_class: BTreeMap<(u16, u16), u32>,
     pub(super) leases: BTreeMap<Attempt, Lease>,
     pub(super) leases_of_pool: BTreeMap<u16, u32>,
-    /// From the order to start until the program runs, by pool.
+    /// From the order to start until the program runs, without the wait for inputs, by pool.
     pub(super) starts: BTreeMap<u16, AnswerTimes>,
     pub(super) accounts: BTreeMap<MemberId, OriginUsage>,
     partners: Partners,

@@ -234,6 +234,16 @@ fn a_provider_that_never_comes_back_loses_its_run_to_another_region() {
 
 #[test]
 fn offer_reports_the_measured_start_delay() {
+    assert!(offered_delay_ms(0) > 0);
+}
+
+#[test]
+fn the_transfer_of_an_earlier_runs_inputs_is_no_start_delay() {
+    assert_eq!(offered_delay_ms(3_000), offered_delay_ms(0));
+}
+
+/// The delay that a provider offers after a run that waited `transfer_ms` for its inputs.
+fn offered_delay_ms(transfer_ms: u64) -> u64 {
     let config = NegotiationConfig { commit_if: false, ..NegotiationConfig::default() };
     let mut net = Net::of(&[(0, 0), (4, 0)], config);
     let start_in = |net: &mut Net, n: u64| {
@@ -259,10 +269,13 @@ fn offer_reports_the_measured_start_delay() {
     let provider = net.nodes[1].machine.as_mut().unwrap();
     provider.handle(now, Input::Message { from: MemberId(1), message: Message::Bound(slow) });
     while provider.poll_action().is_some() {}
+
+    net.now_ms += transfer_ms;
+    net.feed(1, Input::Run(slow, RunNotice::Staged));
     net.now_ms += 2_000;
     net.feed(1, Input::Run(slow, RunNotice::Started));
     net.settle();
-    assert!(start_in(&mut net, 3) > 0);
+    start_in(&mut net, 3)
 }
 
 #[test]
