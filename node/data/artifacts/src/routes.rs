@@ -4,8 +4,9 @@ mod chunks;
 
 use crate::projects::{ProjectArtifacts, may_read};
 use axum::body::{Body, HttpBody as _};
-use axum::extract::State;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header};
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use cpi::ids::ContentDigest;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -68,6 +69,19 @@ pub async fn put(
     }
     let (_, size_bytes) = store(&state, project, body, Some(expected)).await?;
     Ok((StatusCode::CREATED, Json(StoredView { digest, size_bytes })))
+}
+
+/// The server closes a connection whose request body was not read, as when [`put`] has the artifact already. Without
+/// this header, a client may send its next request on that connection and lose it.
+async fn announce_close(request: Request, next: Next) -> Response {
+    let names_digest = request.uri().path().strip_prefix("/v1/artifacts/").is_some_and(|rest| digest_of(rest).is_ok());
+    let is_upload = names_digest && request.method() == Method::PUT && request.version() == Version::HTTP_11;
+
+    let mut response = next.run(request).await;
+    if is_upload && response.status() != StatusCode::CREATED {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 /// Uploads an artifact and returns its digest.
@@ -200,6 +214,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         chunks::begin_upload => AnyProject(Submit),
         chunks::continue_upload => AnyProject(Submit),
     ]
+    .layer(axum::middleware::from_fn(announce_close))
     .layer(axum::extract::DefaultBodyLimit::disable())
     .merge(node_http::routes![missing => AnyProject(Submit)])
 }

@@ -83,6 +83,7 @@ async fn documents_and_logs_are_served() {
         &ring,
         [
             a_document_is_validated_submitted_as_yaml_and_read_back,
+            an_upload_that_is_not_read_closes_its_connection,
             the_size_and_any_range_of_a_log_can_be_read_during_and_after_the_run
         ]
     )
@@ -147,5 +148,16 @@ async fn the_size_and_any_range_of_a_log_can_be_read_during_and_after_the_run(ri
             let range = browser.open(&node, &format!("/v1/tasks/{id}/logs?offset={offset}&limit={limit}")).await;
             assert!(range.text().await.unwrap() == expected[offset..expected.len().min(offset + limit)], "{offset}");
         }
+    }
+}
+
+async fn an_upload_that_is_not_read_closes_its_connection(ring: &Ring) {
+    let node = ring.client(0).unwrap();
+    let browser = Browser::log_in(&node).await;
+    let path = format!("/v1/artifacts/{}", cpi::ids::ContentDigest::of(b"twice"));
+
+    for expected in [(201, ""), (200, "close")] {
+        let response = browser.request(&node, Method::PUT, &path).body("twice").send().await.unwrap();
+        assert_eq!((response.status().as_u16(), super::header(&response, "connection")), expected);
     }
 }
