@@ -94,9 +94,9 @@ def observe(path: Path, recorded: Source | None) -> Source:
 
 def record_sources(target: Path) -> None:
     record_path = target / "sources.json"
-    record = json.loads(record_path.read_bytes()) if record_path.exists() else {"clone": "", "sources": {}}
-    recorded = {name: Source(*fields) for name, fields in record["sources"].items()}
-    update = observe if record["clone"] == clone_id() else adopt
+    record = json.loads(record_path.read_bytes()) if record_path.exists() else {}
+    recorded = {name: Source(*fields) for name, fields in record.get("sources", {}).items()}
+    update = observe if record.get("clone") == clone_id() else adopt
 
     sources = {}
     for path in source_paths(CLONE, target):

@@ -1,6 +1,7 @@
 //! Finds and runs workspace binaries, and cleans up their leftover processes.
 
 use anyhow::Context as _;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -19,8 +20,17 @@ pub fn processes_below(folder: &Path) -> Vec<i32> {
 
 /// Kills the supervisors and runs that a killed node left, so that a test leaks no processes.
 pub fn kill_runs_below(folder: &Path) {
-    for pid in processes_below(folder) {
-        let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL);
+    // A process may fork between the scan and the signal, so scan until there is no new one.
+    let mut killed = BTreeSet::new();
+    loop {
+        let found: Vec<i32> = processes_below(folder).into_iter().filter(|pid| killed.insert(*pid)).collect();
+        if found.is_empty() {
+            return;
+        }
+
+        for pid in found {
+            let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL);
+        }
     }
 }
 
