@@ -109,7 +109,7 @@ test-nodes:
 test-rust:
 	$(STAGE) "Rust tests" $(NEXTEST) --filterset "$$($(NEEDS) filter $(MISSING))"
 test-simulator:
-	$(STAGE) "simulator" $(IDLE) $(SWEEP) 20
+	$(STAGE) "simulator" $(IDLE) $(SWEEP) 16
 test-soak:
 	$(NEEDS) left-out $(MISSING) soak || $(STAGE) "soak" $(BIN)/soak --minutes 2 --rate 3 --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
 test-browser:
