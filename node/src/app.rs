@@ -253,7 +253,8 @@ impl Node {
         app.mesh.finish_start();
 
         let (access, tickets, plugins) = (app.get::<Access>()?, app.get::<Arc<Tickets>>()?, app.get()?);
-        let (gateway, gateway_listen) = (app.get()?, app.config.gateway.listen.clone());
+        let gateway = app.get()?;
+        let gateway_listen = app.config.gateway.listen.clone();
         let App { config, membership, mesh, registry, metrics, services, stop, restart: again, tasks, .. } = app;
         let key = ApiKey::open_or_create(&config.api_key_file())?;
         access.end_sessions_of_replaced_keys(&key).await.map_err(|error| anyhow::anyhow!(error.detail))?;

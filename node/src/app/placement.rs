@@ -281,7 +281,8 @@ impl Placement {
             secrets: Arc::clone(&run_services.secrets),
             negotiation: negotiation.clone(),
         };
-        let (models, cached) = (Arc::new(Models::new(&config.models, model_parts)), cache.clone());
+        let models = Arc::new(Models::new(&config.models, model_parts));
+        let cached = cache.clone();
         backends.add_folder_source(models.clone());
         frames.report_held(Arc::new(move |_: MemberId, digest: &ContentDigest| cached.contains(digest)));
         let prune = |models: Arc<Models>| async move { models.prune().await };

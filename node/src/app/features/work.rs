@@ -138,7 +138,9 @@ pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn gateway(app: &mut App) -> anyhow::Result<()> {
-    let (config, records, mesh) = (app.config.gateway.clone(), app.records.clone(), app.mesh.clone());
+    let config = app.config.gateway.clone();
+    let records = app.records.clone();
+    let mesh = app.mesh.clone();
     let gateway = node_gateway::Gateway::open(config, records, app.get()?, mesh, &app.metrics, &app.stop);
     app.provide(gateway.context("reading the keys of services")?);
     Ok(())

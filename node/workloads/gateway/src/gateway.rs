@@ -110,7 +110,8 @@ impl Gateway {
             listener_url: OnceLock::new(),
         }));
         background::every("gateway", ROUND_EVERY, stop, gateway.clone(), Self::round);
-        let (inner, stop) = (gateway.0.clone(), stop.clone());
+        let inner = gateway.0.clone();
+        let stop = stop.clone();
         background::spawn("gateway_usage", async move { inner.accounts.keep_stored(stop).await });
         Ok(gateway)
     }
