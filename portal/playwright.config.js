@@ -2,8 +2,9 @@ import { execFileSync } from 'node:child_process';
 import process from 'node:process';
 import { defineConfig } from '@playwright/test';
 
-const find = () =>
-  execFileSync('sh', ['-c', 'command -v chromium || command -v chromium-browser'], { encoding: 'utf8' }).trim();
+// The headless shell renders the same pages with about a third less CPU time.
+const SEARCH = 'command -v chromium-headless-shell || command -v chromium || command -v chromium-browser';
+const find = () => execFileSync('sh', ['-c', SEARCH], { encoding: 'utf8' }).trim();
 
 export default defineConfig({
   testDir: 'tests',

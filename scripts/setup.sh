@@ -86,7 +86,9 @@ case ${1:-} in
                want nodejs "the portal, test fixtures and ESLint" command -v node
                want npm    "installs them"                            command -v npm ;;&
   test | browser)
-               want chromium   "the portal's browser tests"           command -v "${CHROMIUM:-chromium}"
+               # Only Debian has the lighter build as a package.
+               if grep -qsx ID=debian /etc/os-release; then browser=chromium-headless-shell; else browser=chromium; fi
+               want "$browser" "the portal's browser tests"           command -v "${CHROMIUM:-$browser}"
                want fonts-wqy-microhei "Chinese text in those tests"  sh -c 'fc-list :lang=zh | grep -q .' ;;
 esac
 [ ${#missing[@]} -eq 0 ] && exit 0
