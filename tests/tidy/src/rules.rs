@@ -16,6 +16,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("tests", &["cpi", "consensus", "adapters", "node", "netsim"]),
 ];
 
+/// The one crate of `consensus` that adapters may use. It depends only on `cpi`.
+const GANG: &str = "consensus-gang";
+
 /// Crates that re-export others. Only the tests depend on them, or an edit to one crate would rebuild everything.
 const FACADES: &[&str] = &["consensus", "adapters", "node"];
 
@@ -28,6 +31,7 @@ const BUILDS_WITHOUT: &[(&str, &[&str])] = &[
     ("consensus-core", &["rocksdb", "openraft", "tokio"]),
     ("consensus-billing", &["rocksdb", "openraft", "tokio"]),
     ("consensus-credit", &["rocksdb", "openraft", "tokio"]),
+    (GANG, &["consensus-core", "rocksdb", "openraft", "tokio"]),
     ("netsim", &["rocksdb", "openraft", "tokio"]),
     ("node-import", &["rocksdb", "openraft", "tokio"]),
     ("node-api", SANDBOX),
@@ -69,7 +73,8 @@ const CONFINED: &[(&str, &[&str])] = &[
 ];
 
 /// The folders of pure code.
-const PURE: &[&str] = &["cpi/src/", "consensus/core/src/", "consensus/billing/src/", "consensus/credit/src/"];
+const PURE: &[&str] =
+    &["cpi/src/", "consensus/core/src/", "consensus/billing/src/", "consensus/credit/src/", "consensus/gang/src/"];
 /// Reads the clocks for the Raft driver. The simulator constructs its `Moment`s without doing so.
 const READS_CLOCKS: &str = "consensus/core/src/freshness/moment.rs";
 /// What pure code may not name, and why.
@@ -216,7 +221,8 @@ fn dependencies_follow_the_layers() {
             .map(name)
         {
             let Some(theirs) = layers.get(other) else { continue };
-            if (theirs != own && !may_use.contains(theirs)) || (FACADES.contains(&other) && *own != "tests") {
+            let is_allowed = theirs == own || may_use.contains(theirs) || (*own == "adapters" && other == GANG);
+            if !is_allowed || (FACADES.contains(&other) && *own != "tests") {
                 problems.push(format!("{} must not depend on {other}", name(package)));
             }
         }
