@@ -6,7 +6,7 @@
 
 use crate::archive::{ArchiveError, ENTRIES_MAX, Packed, to_file};
 use cpi::ids::ContentDigest;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Metadata};
 use std::io::{self, BufWriter, Read as _, Write};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -17,7 +17,9 @@ use tar::{EntryType, Header};
 /// The folder for the files whose names a lower rank has taken.
 pub(crate) const VARIANTS: &str = ".causeway-ranks";
 /// The group name that marks an inherited entry.
-const INHERITED: &str = "inherited";
+pub(crate) const INHERITED: &str = "inherited";
+/// In a checkpoint, the user name of a file is this and the number of the rank that saved it.
+const WRITER: &str = "rank-";
 /// The kernel's clock for file times lags by less than this.
 const CLOCK_LAG: Duration = Duration::from_millis(20);
 const BUFFER_BYTES: usize = 1 << 20;
@@ -26,7 +28,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone, Copy)]
 pub struct Rank {
     pub(crate) number: u32,
-    since: SystemTime,
+    pub(crate) since: SystemTime,
 }
 
 impl Rank {
@@ -77,6 +79,8 @@ impl Content<'_> {
 struct Union<'a, W: Write> {
     tar: tar::Builder<BufWriter<W>>,
     names: BTreeMap<PathBuf, Content<'a>>,
+    /// The ranks whose files are marked as theirs.
+    writers: &'a [usize],
 }
 
 impl<'a, W: Write> Union<'a, W> {
@@ -108,6 +112,9 @@ impl<'a, W: Write> Union<'a, W> {
                 Content::Link(target) => self.tar.append_link(&mut header, &path, target)?,
                 Content::Folder => self.tar.append_data(&mut header, &path, io::empty())?,
                 Content::File(_, _, length) => {
+                    if !inherited && self.writers.contains(&rank) {
+                        header.set_username(&format!("{WRITER}{rank}"))?;
+                    }
                     let mut bytes = (&mut entry).take(*length);
                     self.tar.append_data(&mut header, &path, io::BufReader::with_capacity(256 << 10, &mut bytes))?;
                     if bytes.limit() > 0 {
@@ -129,10 +136,31 @@ impl<'a, W: Write> Union<'a, W> {
 
 /// Combines the archives of ranks, given in ascending order, into the file `into`. Returns its digest and size. Blocking.
 pub fn combine(archives: &[(usize, PathBuf)], into: &Path) -> io::Result<(ContentDigest, u64)> {
+    combine_marking(archives, &[], into)
+}
+
+/// The ranks that [`combine_marking`] has marked in an archive. Reads only its headers. Blocking.
+pub(crate) fn writers_of(archive: &Path) -> io::Result<BTreeSet<usize>> {
+    let mut writers = BTreeSet::new();
+    let mut archive = tar::Archive::new(File::open(archive)?);
+    for entry in archive.entries_with_seek()? {
+        let entry = entry?;
+        let name = entry.header().username().ok().flatten();
+        writers.extend(name.and_then(|name| name.strip_prefix(WRITER)?.parse::<usize>().ok()));
+    }
+    Ok(writers)
+}
+
+/// Like [`combine`], and marks the files that come from the ranks `writers`.
+pub(crate) fn combine_marking(
+    archives: &[(usize, PathBuf)],
+    writers: &[usize],
+    into: &Path,
+) -> io::Result<(ContentDigest, u64)> {
     let files = archives.iter().map(|(_, source)| File::open(source)).collect::<io::Result<Vec<File>>>()?;
     let write = |out: &mut dyn Write| -> io::Result<()> {
         let tar = tar::Builder::new(BufWriter::with_capacity(BUFFER_BYTES, out));
-        let mut union = Union { tar, names: BTreeMap::new() };
+        let mut union = Union { tar, names: BTreeMap::new(), writers };
         for inherited in [false, true] {
             for ((rank, source), file) in archives.iter().zip(&files) {
                 union.add(*rank, (source.as_path(), file), inherited)?;

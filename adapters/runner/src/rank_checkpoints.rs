@@ -11,7 +11,7 @@ use adapter_contract::job::CheckpointFound;
 use adapter_contract::run_key::key_of;
 use adapter_contract::sync::lock;
 use adapter_contract::vault::replace_file;
-use adapter_files::checkpoint::gang::combine;
+use adapter_files::checkpoint::gang::{combine_saves, note_restored};
 use cpi::reason::ReasonCode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -46,9 +46,8 @@ impl proto::run_ranks_server::RunRanks for RanksService {
         let token = headers.get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         let key = token.filter(|token| is_token(&self.0.secret, &run, token)).and_then(|_| key_of(&run));
         let key = key.ok_or_else(|| Status::unauthenticated("the token is not for this run"))?;
-        if lock(&self.0.runs).get(&key).is_none_or(|run| rank as usize >= run.gang.ranks.len()) {
-            return Err(Status::not_found("the run has no such rank"));
-        }
+        let connection = lock(&self.0.runs).get(&key).and_then(|run| Some(run.gang.ranks.get(rank as usize)?.attended));
+        let connection = connection.ok_or_else(|| Status::not_found("the run has no such rank"))?;
         let (folder, state) = (self.0.folder(&key).rank(rank), checkpoint.unwrap_or_default());
         let store = move || -> std::io::Result<()> {
             // After a new connection, a runner that is behind no longer knows the count.
@@ -59,14 +58,22 @@ impl proto::run_ranks_server::RunRanks for RanksService {
         };
         let stored = tokio::task::spawn_blocking(store).await.unwrap_or_else(|error| Err(error.into()));
         stored.map_err(|error| Status::unavailable(format!("failed to store the report: {error}")))?;
+        if let Some(one) = lock(&self.0.runs).get_mut(&key).and_then(|run| run.gang.ranks.get_mut(rank as usize)) {
+            one.reported_on = connection;
+        }
         Ok(Response::new(proto::RankReportKept {}))
     }
 }
 
-/// A rank's state, and the archive that it describes.
-fn state_of(folder: &GatewayFolder, has_run_ended: bool) -> (RankCheckpoint, Option<CheckpointFound>) {
+/// A rank's state, and the archive that it describes. `is_current` means that it has reported since it connected.
+fn state_of(
+    folder: &GatewayFolder,
+    is_current: bool,
+    has_run_ended: bool,
+) -> (RankCheckpoint, Option<CheckpointFound>) {
     let (report, found) = (read_report(folder), latest(folder));
     let (sequence, mut rank) = (found.as_ref().map_or(0, |found| found.sequence), RankCheckpoint::default());
+    rank.is_stale = !is_current && report.as_ref().is_some_and(|report| !report.has_ended);
     // A runner of an earlier release reports nothing, and saves only as rank 0.
     let report = report.unwrap_or(Report { sequence, saves: sequence, is_behind: false, has_ended: false });
     (rank.sequence, rank.saves) = (sequence, report.saves);
@@ -78,26 +85,39 @@ fn state_of(folder: &GatewayFolder, has_run_ended: bool) -> (RankCheckpoint, Opt
 impl Inner {
     /// Blocks on the disk.
     fn gang_checkpoint(&self, key: &RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
-        let (count, has_failed, progress) = match lock(&self.runs).get(key) {
+        let (current, has_failed, progress) = match lock(&self.runs).get(key) {
             Some(run) => {
                 let has_failed = if let RunState::Ended(end) = &run.state { Some(end.reason.is_some()) } else { None };
-                (run.gang.ranks.len() as u32, has_failed, Arc::clone(&run.gang.checkpoints))
+                let current: Vec<bool> = run
+                    .gang
+                    .ranks
+                    .iter()
+                    .map(|rank| rank.attended.is_some() && rank.attended == rank.reported_on)
+                    .collect();
+                (current, has_failed, Arc::clone(&run.gang.checkpoints))
             }
             None => return Ok(None),
         };
         let folder = self.folder(key);
-        let Some(checkpoint) = folder.record().ok().and_then(|record| record.options.checkpoint) else {
-            return Ok(None);
-        };
+        let Ok(record) = folder.record() else { return Ok(None) };
+        let Some(checkpoint) = &record.options.checkpoint else { return Ok(None) };
+
         // Held throughout, so that two callers do not write the combined file at once.
         let mut progress = lock(&progress);
-        let (ranks, found): (Vec<RankCheckpoint>, Vec<Option<CheckpointFound>>) =
-            (0..count).map(|rank| state_of(&folder.rank(rank), has_failed.is_some())).unzip();
+        if let Err(error) = note_restored(&record.request, &folder.0) {
+            tracing::warn!(task_id = %key.task, %error, "failed to read which ranks saved the restored checkpoint");
+        }
+        progress.keep_in(&folder.0);
+
+        let (ranks, found): (Vec<RankCheckpoint>, Vec<Option<CheckpointFound>>) = (0..)
+            .zip(current)
+            .map(|(rank, is_current)| state_of(&folder.rank(rank), is_current, has_failed.is_some()))
+            .unzip();
         let Some(sequence) = progress.due(&ranks, (after, checkpoint.every_ms), has_failed, false)? else {
             return Ok(None);
         };
         let parts = found.into_iter().enumerate().filter_map(|(rank, found)| Some((rank, found?))).collect();
-        let whole = combine(parts, sequence, folder.0.join(COMBINED))?;
+        let whole = combine_saves(parts, &progress.writers(), sequence, folder.0.join(COMBINED))?;
         progress.made(&whole);
         Ok(Some(whole))
     }

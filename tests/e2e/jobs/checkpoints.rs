@@ -53,6 +53,7 @@ async fn a_task_resumes_elsewhere_and_its_last_checkpoint_can_be_downloaded() {
     let events = history(&origin, &id).await.unwrap();
     let has = |start: &str, part: &str| events.iter().any(|event| event.starts_with(start) && event.contains(part));
     assert!(has("checkpoint r1", "saved checkpoint 1 from r1") && has("checkpoint r0", "restored"), "{events:#?}");
+    assert!(!has("checkpoint r0", "saved checkpoint 1 "), "the numbers go on rising: {events:#?}");
 
     // Now the origin runs the task, and is lost with it.
     ring.nodes[1].start().unwrap();

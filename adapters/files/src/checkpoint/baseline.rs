@@ -2,6 +2,7 @@
 //! `step-#/model.pt`, and are expected to be of similar size.
 
 use super::tree::{Entry, Listing};
+use crate::ranks::Rank;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -45,15 +46,24 @@ fn is_shard(path: &Path) -> bool {
 
 impl Baseline {
     pub fn of<'a>(entries: impl Iterator<Item = &'a Entry>) -> Self {
+        Self::of_rank(entries, None)
+    }
+
+    /// A rank is given the shards of all ranks and saves only its own, so it need not write as much as it has inherited.
+    pub fn of_rank<'a>(entries: impl Iterator<Item = &'a Entry>, rank: Option<Rank>) -> Self {
         let mut baseline = Self::default();
         for entry in entries.filter(|entry| !entry.is_log) {
+            let is_own = rank.is_none_or(|rank| entry.changed > rank.since);
+            if entry.is_folder() && !is_own {
+                continue;
+            }
             if entry.is_state() {
                 baseline.changed = baseline.changed.max(Some(entry.changed));
-                baseline.bytes = baseline.bytes.saturating_add(entry.size);
+                baseline.bytes = baseline.bytes.saturating_add(if is_own { entry.size } else { 0 });
             }
             if baseline.series.len() < SERIES_MAX && !is_temporary(&entry.path) {
                 let (count, size) = baseline.series.entry(series_of(&entry.path)).or_insert((0, u64::MAX));
-                (*count, *size) = (*count + 1, entry.size.min(*size));
+                (*count, *size) = (*count + usize::from(is_own), entry.size.min(*size));
             }
         }
         baseline

@@ -1,32 +1,52 @@
 //! Decides when the checkpoints of a gang's ranks belong together, and makes one from them.
 //!
-//! Each rank packs every save of its folder. When no rank has unpacked changes, their archives are the state of all
-//! folders at one time. A checkpoint's number is the sum of the ranks' numbers, so it also grows across a restart.
+//! Each rank packs every save of its folder, and `alignment` finds when their archives are of the same save. A
+//! checkpoint's number is the sum of the ranks' numbers, so it also grows across a restart.
 
-use super::interval_ms;
-use adapter_contract::contract::AdapterError;
+use super::alignment::{Alignment, writes};
+use super::steps::find_mismatch;
+use super::{RESTORED_INPUT, interval_ms};
+use crate::ranks::{combine_marking, writers_of};
+use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::job::CheckpointFound;
 use cpi::reason::ReasonCode;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// Folders that are packed this often without a common pause never have one, and are taken as they are.
-const RESTLESS_SAVES: u64 = 3;
+const STATE: &str = "checkpoint-ranks.json";
 
 /// What has been seen of a gang's checkpoints.
 #[derive(Debug, Default)]
 pub struct GangProgress {
-    /// The ranks' latest reports, and their numbers of saves when they last belonged together.
+    /// The ranks' latest reports.
     ranks: Vec<RankCheckpoint>,
-    settled: Vec<u64>,
+    alignment: Alignment,
+    /// The file that keeps `alignment` across a restart, and its contents.
+    file: Option<PathBuf>,
+    stored: Vec<u8>,
     began: Option<Instant>,
     /// The last checkpoint, and when it was made.
     last: Option<(CheckpointFound, Instant)>,
 }
 
-fn writes(rank: &RankCheckpoint) -> bool {
-    rank.saves > 0 || rank.is_behind
+/// Does not sync, because callers hold a lock. An earlier state only counts the ranks' saves from an earlier one.
+fn store(file: &Path, json: &[u8]) -> io::Result<()> {
+    let draft = file.with_extension("draft");
+    std::fs::write(&draft, json)?;
+    std::fs::rename(draft, file)
+}
+
+/// If a gang starts from a checkpoint, records in the run's `folder` which ranks saved that. The next one needs them all.
+/// Call this before [`GangProgress::keep_in`]. Blocking.
+#[doc(hidden)]
+pub fn note_restored(request: &RunRequest, folder: &Path) -> io::Result<()> {
+    let file = folder.join(STATE);
+    let restored = request.inputs.iter().find(|input| input.path == RESTORED_INPUT);
+    let Some(restored) = restored.filter(|_| !file.exists()) else { return Ok(()) };
+    let alignment = Alignment::resumed(request.ranks as usize, &writers_of(&restored.source)?);
+    store(&file, &serde_json::to_vec(&alignment)?)
 }
 
 impl GangProgress {
@@ -66,28 +86,35 @@ impl GangProgress {
         self.ranks.get(rank).copied().filter(|known| rank > 0 && !writes(known))
     }
 
+    /// The ranks that have a share in each save.
+    #[doc(hidden)]
+    pub fn writers(&self) -> Vec<usize> {
+        self.alignment.writers()
+    }
+
+    /// Keeps this state in the run's `folder`, and at the first call continues from what is there. Reads a small file.
+    #[doc(hidden)]
+    pub fn keep_in(&mut self, folder: &Path) {
+        if self.file.is_none() {
+            let stored = std::fs::read(self.file.insert(folder.join(STATE))).unwrap_or_default();
+            self.alignment = serde_json::from_slice(&stored).unwrap_or_default();
+            self.stored = stored;
+        }
+    }
+
     /// Records the ranks' reports, and returns whether their latest checkpoints belong together.
     fn observe(&mut self, ranks: &[RankCheckpoint]) -> bool {
         self.ranks = ranks.to_vec();
-        self.settled.resize(ranks.len(), 0);
-        let each = || ranks.iter().zip(self.settled.iter().copied());
-        let is_stopping = ranks.iter().any(|rank| rank.has_ended);
-        let is_together = if ranks.iter().filter(|rank| writes(rank)).count() <= 1 {
-            true
-        } else if ranks.iter().any(|rank| rank.is_behind) {
-            let is_restless = |(rank, settled): (&RankCheckpoint, u64)| {
-                rank.saves >= settled + RESTLESS_SAVES || (rank.saves == settled && !rank.is_behind)
-            };
-            !is_stopping && each().all(is_restless)
-        } else if is_stopping && each().any(|(rank, settled)| rank.saves > settled) {
-            // A rank that died has missed the save that the others made when they were stopped.
-            let is_first = self.settled.iter().all(|saves| *saves == 0);
-            each().all(|(rank, settled)| rank.saves > settled || (settled == 0 && !is_first))
-        } else {
-            true
-        };
-        if is_together {
-            self.settled = ranks.iter().map(|rank| rank.saves).collect();
+        let age_ms = self.began.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
+        let is_together = self.alignment.observe(ranks, age_ms);
+
+        // After a failure, the next call tries again.
+        if let Some(file) = &self.file
+            && let Ok(json) = serde_json::to_vec(&self.alignment)
+            && json != self.stored
+            && store(file, &json).is_ok()
+        {
+            self.stored = json;
         }
         is_together
     }
@@ -110,45 +137,31 @@ pub fn combine(
     sequence: u64,
     source: PathBuf,
 ) -> Result<CheckpointFound, AdapterError> {
-    if let [(_, only)] = parts.as_slice() {
-        return Ok(only.clone());
-    }
-    let archives: Vec<(usize, PathBuf)> = parts.into_iter().map(|(rank, found)| (rank, found.source)).collect();
-    let created = std::fs::create_dir_all(source.parent().unwrap_or(&source));
-    let (digest, size_bytes) = created.and_then(|()| crate::ranks::combine(&archives, &source)).map_err(|error| {
-        AdapterError::passing(ReasonCode::DiskFull, format!("failed to combine the ranks' checkpoints: {error}"))
-    })?;
-    Ok(CheckpointFound { sequence, source, digest, size_bytes })
+    combine_saves(parts, &[], sequence, source)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Each report is a rank's number of saves, with `+` if it is behind and `.` if it has ended.
-    fn observe(steps: &[&str]) -> Vec<bool> {
-        let report = |text: &str| {
-            let mut rank = RankCheckpoint::default();
-            rank.saves = text[..1].parse().unwrap();
-            (rank.is_behind, rank.has_ended) = (text.contains('+'), text.contains('.'));
-            rank
-        };
-        let mut progress = GangProgress::default();
-        steps.iter().map(|step| progress.observe(&step.split(' ').map(report).collect::<Vec<_>>())).collect()
+/// Like [`combine`], and records the [`GangProgress::writers`] for the run that restores it. Fails with
+/// `output_missing` if their paths show different steps.
+#[doc(hidden)]
+pub fn combine_saves(
+    parts: Vec<(usize, CheckpointFound)>,
+    writers: &[usize],
+    sequence: u64,
+    source: PathBuf,
+) -> Result<CheckpointFound, AdapterError> {
+    if let [(_, only)] = parts.as_slice() {
+        return Ok(CheckpointFound { sequence, ..only.clone() });
+    }
+    let archives: Vec<(usize, PathBuf)> = parts.into_iter().map(|(rank, found)| (rank, found.source)).collect();
+    let failed = |error: io::Error| {
+        AdapterError::passing(ReasonCode::DiskFull, format!("failed to combine the ranks' checkpoints: {error}"))
+    };
+    if let Some(name) = find_mismatch(&archives, writers).map_err(failed)? {
+        let why = format!("the ranks are at different steps of {name:?}, so the previous checkpoint stays");
+        return Err(AdapterError::fatal(ReasonCode::OutputMissing, why));
     }
 
-    #[test]
-    fn shards_of_different_saves_are_not_combined() {
-        assert_eq!(observe(&["1 0+", "1 1", "2 1+", "2 2", "3. 3."]), [false, true, false, true, true]);
-        // Rank 1 dies before the last save, in the middle of it, or before the first.
-        assert_eq!(observe(&["1 1", "1 1.", "2. 1."]), [true, true, false]);
-        assert_eq!(observe(&["1 1", "2. 2+."]), [true, false]);
-        assert_eq!(observe(&["1. 0. 1."]), [false]);
-    }
-
-    #[test]
-    fn a_single_writer_and_restless_folders_are_saved() {
-        assert_eq!(observe(&["1+ 0", "2+. 0."]), [true, true]);
-        assert_eq!(observe(&["2+ 3+ 0", "3+ 3+ 0", "4+ 4+ 0"]), [false, true, false]);
-    }
+    std::fs::create_dir_all(source.parent().unwrap_or(&source)).map_err(failed)?;
+    let (digest, size_bytes) = combine_marking(&archives, writers, &source).map_err(failed)?;
+    Ok(CheckpointFound { sequence, source, digest, size_bytes })
 }

@@ -6,6 +6,7 @@
 //!
 //! All state that outlives an attempt is in the store folder, so an attempt can run in a forked process.
 
+mod alignment;
 mod baseline;
 mod damage;
 mod formats;
@@ -13,6 +14,7 @@ pub mod gang;
 mod monitor;
 mod restore;
 mod schedule;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -38,6 +40,8 @@ const STATE: &str = "checkpoint.json";
 const DRAFT: &str = "checkpoint.draft";
 /// Exists while a rank's folder has changes, other than to logs, that its latest checkpoint lacks.
 const BEHIND: &str = "checkpoint.behind";
+/// Exists once a rank has begun its final save. Its run may end much later, after its outputs are collected.
+const FINAL: &str = "checkpoint.final";
 
 /// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -163,7 +167,7 @@ impl Checkpoints {
             restore::take_variants(&self.root, &self.path, rank.number)?;
             listing = self.list(&Writers::new())?;
         }
-        let mut baseline = Baseline::of(listing.entries.iter());
+        let mut baseline = Baseline::of_rank(listing.entries.iter(), self.rank);
         if !is_restored {
             baseline.series.clear();
         }
@@ -277,6 +281,9 @@ impl Checkpoints {
 
     /// Makes the final save. Also returns an unfinished file that it leaves out.
     fn finish(&self, ending: Ending) -> io::Result<(Outcome, Option<PathBuf>)> {
+        if self.rank.is_some() {
+            std::fs::write(self.store.join(FINAL), "")?;
+        }
         let mut listing = self.list(&Writers::new())?;
         self.review(&listing, self.observed.exited.unwrap_or_else(SystemTime::now))?;
         let mut state = read_state(&self.store)?;
@@ -312,7 +319,7 @@ impl Checkpoints {
         let path = self.store.join(DRAFT);
         let (digest, size_bytes) =
             listing.pack(&path, &self.inside, self.rank).inspect_err(|_| drop(std::fs::remove_file(&path)))?;
-        let baseline = Baseline::of(listing.entries.iter());
+        let baseline = Baseline::of_rank(listing.entries.iter(), self.rank);
         let (fingerprint, contents) = (listing.fingerprint(true), Some(listing.fingerprint(false)));
         Ok(Draft { digest, size_bytes, fingerprint, contents, baseline, hold: None })
     }
@@ -371,6 +378,7 @@ pub fn of_rank(store: &Path) -> io::Result<RankCheckpoint> {
     rank.is_behind = store.join(BEHIND).exists();
     let state = read_state(store)?;
     (rank.sequence, rank.saves) = (state.latest.map_or(0, |latest| latest.sequence), state.saves);
+    rank.has_ended = store.join(FINAL).exists();
     Ok(rank)
 }
 

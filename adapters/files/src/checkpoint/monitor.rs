@@ -16,6 +16,8 @@ const BUSY_POLL_MS: u64 = 50;
 /// A poll is followed by a pause this many times as long, up to [`POLL_MS_MAX`].
 const POLL_COST_FACTOR: u64 = 20;
 const POLL_MS_MAX: u64 = 60_000;
+/// Ranks wait no longer for a quiet folder, so that they pack the same save even if saves are frequent.
+const RANK_QUIET_MAX: Duration = Duration::from_secs(1);
 
 /// The checkpoint state of a running command.
 #[derive(Debug)]
@@ -88,6 +90,9 @@ impl Monitor {
         let age_ms = now_ms.saturating_sub(self.began_ms);
         let interval_ms = self.schedule.adapt(self.every_ms, age_ms, listing.bytes());
         self.checkpoints.quiet = super::quiet_time(interval_ms);
+        if self.checkpoints.rank.is_some() {
+            self.checkpoints.quiet = self.checkpoints.quiet.min(RANK_QUIET_MAX);
+        }
         let review = self.checkpoints.review(&listing, SystemTime::now())?;
         let is_behind = self.checkpoints.note_behind(&listing)?;
         self.is_hastened &= is_behind && !matches!(review, Review::Published);

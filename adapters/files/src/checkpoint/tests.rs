@@ -105,3 +105,30 @@ fn a_busy_folder_is_retried_with_more_force() {
     schedule.finished(false, 100_000);
     assert_eq!((schedule.due_ms(), schedule.attempt(2_000_000)), (160_000, Some(Attempt::Live)));
 }
+
+#[test]
+fn resumed_ranks_save_only_their_shards_and_different_steps_are_not_combined() {
+    let save = |rank: usize, step: u32| {
+        let (store, folder, checkpoints) = setup();
+        std::fs::create_dir(folder.join("step-1")).unwrap();
+        for name in ["shard-0", "shard-1", "shard-2", "metadata"] {
+            std::fs::write(folder.join("step-1").join(name), "old").unwrap();
+        }
+        let checkpoints = checkpoints.of_rank(Some(Rank::begin(rank as u32)));
+        checkpoints.begin(true).unwrap();
+
+        std::fs::create_dir(folder.join(format!("step-{step}"))).unwrap();
+        std::fs::write(folder.join(format!("step-{step}/shard-{rank}")), "new").unwrap();
+        std::fs::remove_dir_all(folder.join("step-1")).unwrap();
+        let outcome = checkpoints.save(Attempt::Paused, &own).unwrap();
+        let Outcome::Saved(found) = outcome else { panic!("{outcome:?}") };
+        (store, (rank, found))
+    };
+    let [(store, first), (_second, second), (_ahead, ahead)] = [save(0, 2), save(1, 2), save(1, 3)];
+    let combine = |other| gang::combine_saves(vec![first.clone(), other], &[0, 1], 2, store.path().join("whole"));
+
+    assert!(combine(ahead).unwrap_err().reason.detail.contains("different steps"));
+    let whole = combine(second).unwrap();
+    assert_eq!(Vec::from_iter(crate::ranks::writers_of(&whole.source).unwrap()), [0, 1]);
+    assert_eq!(contents(Ok(Outcome::Saved(whole)))[1..], ["step-2/shard-0:new", "step-2/shard-1:new"]);
+}

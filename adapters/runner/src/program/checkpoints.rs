@@ -41,9 +41,9 @@ pub(super) struct SaverReport {
 
 impl Saver {
     /// Call this just before the command starts in the subfolder `work` of `folder`.
-    pub fn new(folder: &Path, options: &RunOptions, bytes_max: u64, rank: Option<u32>) -> Option<Self> {
+    pub fn new(folder: &Path, options: &RunOptions, bytes_max: u64, rank: Option<Rank>) -> Option<Self> {
         let checkpoints = Checkpoints::new(&folder.join("work"), options.checkpoint.as_ref()?, folder, bytes_max);
-        let (checkpoints, is_rank) = (checkpoints.of_rank(rank.map(Rank::begin)), rank.is_some());
+        let (checkpoints, is_rank) = (checkpoints.of_rank(rank), rank.is_some());
         let monitor = Monitor::new(checkpoints, checkpoint::restored_folder(options).is_some(), 0);
         let (folder, monitor) = (folder.to_owned(), Arc::new(Mutex::new(monitor)));
         Some(Self { folder, monitor, began: Instant::now(), step: None, next: None, has_stopped: false, is_rank })

@@ -46,6 +46,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 const ENDPOINT: Endpoint<Request, Reply> =
@@ -155,7 +156,11 @@ impl CheckpointTransfer for TaskCheckpoints {
     }
 
     async fn save(&self, run: SavingRun) {
-        save::save(self, run).await;
+        self.save_observed(run, Arc::default()).await;
+    }
+
+    async fn save_observed(&self, run: SavingRun, latest: Arc<AtomicU64>) {
+        save::save(self, run, &latest).await;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::protocol::{self, CheckpointRecord, CustodianSet, Restore};
 use super::{Request, ResumeSource, TaskCheckpoints, blocking};
-use consensus_core::negotiation::{RunNote, read_document};
+use consensus_core::negotiation::{Attempt, HostInput, RunNote, read_document};
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::{FetchError, PinOwner, Wanted};
 use node_runs::channel::RunLease;
@@ -80,6 +80,7 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
                             blocking(move || store.pin(PinOwner::Run(run), [found.digest], []))
                                 .await
                                 .map_err(no_space)?;
+                            record_base(service, run, found.sequence.max(lost.map_or(0, |lost| lost.sequence))).await;
                             let lost = lost.map(|lost| format!(", because {} is lost", service.describe(&lost)));
                             let text = format!("restored {}{}", service.describe(&found), lost.unwrap_or_default());
                             service.note(run, responders, RunNote::Checkpoint(text)).await;
@@ -102,6 +103,17 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(PAUSE.1);
+    }
+}
+
+/// Records on the lease that the run's checkpoints follow number `base`, and waits until that is written.
+async fn record_base(service: &TaskCheckpoints, run: Attempt, base: u64) {
+    let mut pause = PAUSE.0;
+    while pause <= PAUSE.1 && service.records().checkpoint_base(run).ok() != Some(base) {
+        let input = HostInput::CheckpointBase(run, base);
+        let _ = service.peers.negotiation.update(move |machine, now| machine.handle_host(now, input)).await;
+        tokio::time::sleep(pause).await;
+        pause *= 2;
     }
 }
 

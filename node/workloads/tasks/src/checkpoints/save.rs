@@ -14,6 +14,7 @@ use futures::stream::FuturesUnordered;
 use node_artifacts::PinOwner;
 use node_runs::custodians::{Checkpoint, SavingRun};
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -23,6 +24,8 @@ const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(250), Duratio
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Interval at which a checkpoint is offered again, for custodians that joined or had no space.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(300);
+/// A gang whose ranks are at different steps for this long gets a warning.
+const MISMATCH_SHOWN_AFTER: Duration = Duration::from_secs(120);
 /// Attempts to read and store one checkpoint. The backend may replace it meanwhile.
 const TRIES: u32 = 3;
 /// How long the end of a run waits for unreachable custodians, if its last checkpoint is not saved without them.
@@ -42,6 +45,8 @@ struct Driver<'a> {
     sequence: u64,
     /// When the checkpoint with that sequence was given up, if it was.
     failed_at: Option<Instant>,
+    /// Since when the backend has found only ranks at different steps.
+    mismatched_at: Option<Instant>,
     /// The last failure that was added to the history.
     noted: String,
     /// Whether the failure to copy `current` is already recorded in the task's history.
@@ -53,7 +58,7 @@ struct Driver<'a> {
 }
 
 /// Copies checkpoints until the run has ended and its last one is copied.
-pub(super) async fn save(service: &TaskCheckpoints, run: SavingRun) {
+pub(super) async fn save(service: &TaskCheckpoints, run: SavingRun, latest: &AtomicU64) {
     let mut driver = Driver {
         service,
         run: &run,
@@ -61,6 +66,7 @@ pub(super) async fn save(service: &TaskCheckpoints, run: SavingRun) {
         offered_at: Instant::now(),
         sequence: 0,
         failed_at: None,
+        mismatched_at: None,
         noted: String::new(),
         is_failure_shown: false,
         readers: BTreeSet::new(),
@@ -76,6 +82,7 @@ pub(super) async fn save(service: &TaskCheckpoints, run: SavingRun) {
         if driver.current.as_ref().is_none_or(Replication::is_replaceable) {
             driver.repeat_failed(REPEAT_INTERVAL);
             driver.poll_backend().await;
+            latest.fetch_max(driver.sequence, Ordering::Relaxed);
         }
         if driver.offered_at.elapsed() >= REPEAT_INTERVAL
             && let Some(current) = driver.current.as_ref().filter(|current| current.is_settled())
@@ -154,6 +161,16 @@ impl Driver<'_> {
                     node_runs::wait_for_backend(run.adapter.as_ref(), key).await;
                     continue;
                 }
+                Err(error)
+                    if error.reason.code == ReasonCode::OutputMissing
+                        && !error.retryable
+                        && !run.ended.is_cancelled() =>
+                {
+                    if self.mismatched_at.get_or_insert_with(Instant::now).elapsed() >= MISMATCH_SHOWN_AFTER {
+                        self.note(format!("no checkpoint is being saved: {}", error.reason.detail)).await;
+                    }
+                    return;
+                }
                 Err(error) => {
                     tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to poll a run's checkpoint");
                     if error.reason.code == ReasonCode::OutputMissing && !error.retryable {
@@ -164,13 +181,15 @@ impl Driver<'_> {
                     return;
                 }
             };
+            self.mismatched_at = None;
             let sequence = found.sequence;
             match self.take(found).await {
                 Ok(()) => (self.failed_at, self.noted) = (None, String::new()),
                 Err(_) if attempt < TRIES => continue,
                 Err(why) => {
                     self.failed_at = Some(Instant::now());
-                    self.note(format!("failed to save checkpoint {sequence}: {why}")).await;
+                    let number = self.number_of(sequence).unwrap_or(sequence);
+                    self.note(format!("failed to save checkpoint {number}: {why}")).await;
                 }
             }
             self.sequence = sequence;
@@ -178,9 +197,16 @@ impl Driver<'_> {
         }
     }
 
+    /// A backend counts each run's checkpoints from 1, while a task's numbers go on rising.
+    fn number_of(&self, sequence: u64) -> Result<u64, String> {
+        let base = self.service.records().checkpoint_base(self.run.lease.key).map_err(|error| error.to_string())?;
+        Ok(base.saturating_add(sequence))
+    }
+
     /// Stores and pins an archive, and deletes the previous one.
     async fn take(&mut self, found: CheckpointFound) -> Result<(), String> {
         let (key, CheckpointFound { sequence, source, digest, .. }) = (self.run.lease.key, found);
+        let sequence = self.number_of(sequence)?;
         let store = self.service.fetcher.store().for_results();
         // An interrupted run is charged up to this time, so read it before the archive is stored.
         let (here, at) = (store.clone(), Timestamp(now_ms()));

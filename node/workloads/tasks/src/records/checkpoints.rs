@@ -2,6 +2,7 @@
 
 use super::{TaskRecords, TaskRecordsError};
 use crate::checkpoints::{CheckpointHistory, CheckpointRecord};
+use consensus_core::extension::tags;
 use consensus_core::negotiation::{Attempt, ChargedRun, CheckpointMark};
 use consensus_store::{RecordBatch, StoreError};
 use cpi::ids::TaskId;
@@ -24,6 +25,11 @@ impl TaskRecords {
             charged.note_checkpoint(CheckpointMark::new(latest.sequence, latest.at));
         }
         Ok(Some(charged))
+    }
+
+    /// The number after which a run in this region numbers its checkpoints.
+    pub(crate) fn checkpoint_base(&self, run: Attempt) -> Result<u64, TaskRecordsError> {
+        Ok(self.lease_extensions(run)?.get(tags::CHECKPOINT_BASE).unwrap_or(0))
     }
 
     pub(crate) fn checkpoint_history(&self, task: TaskId) -> Result<CheckpointHistory, TaskRecordsError> {

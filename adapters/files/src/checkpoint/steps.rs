@@ -1,0 +1,67 @@
+//! Compares the step numbers in the paths that ranks have saved, such as `step-300/shard-1`.
+//!
+//! Counting saves cannot align ranks that save faster than they pack, but their names can show a mismatch.
+
+use crate::ranks::INHERITED;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+const STEP_WORDS: [&str; 4] = ["step", "epoch", "iter", "iteration"];
+/// In the name of a file, the number after these is often a rank's.
+const FOLDER_WORDS: [&str; 2] = ["checkpoint", "ckpt"];
+
+/// The path up to its first step number, and that number.
+fn step_of(path: &str, rank: usize) -> Option<(&str, u64)> {
+    path.match_indices(|c: char| c.is_ascii_digit()).find_map(|(at, _)| {
+        let (before, rest) = path.split_at(at);
+        let word = before.trim_end_matches(['-', '_', '=']).rsplit(|c: char| !c.is_ascii_alphabetic()).next()?;
+        let number: u64 = rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()?;
+        let is_step_folder = FOLDER_WORDS.contains(&word) && rest.contains('/') && number != rank as u64;
+        (STEP_WORDS.contains(&word) || is_step_folder).then_some((before, number))
+    })
+}
+
+/// The highest step under each name, among the files that a rank has written itself.
+fn latest_steps(rank: usize, archive: &Path) -> io::Result<BTreeMap<String, u64>> {
+    let mut latest = BTreeMap::new();
+    let mut archive = tar::Archive::new(File::open(archive)?);
+    for entry in archive.entries_with_seek()? {
+        let entry = entry?;
+        let is_own = entry.header().groupname_bytes() != Some(INHERITED.as_bytes());
+        let path = entry.path()?.to_string_lossy().into_owned();
+        if let Some((name, step)) = step_of(&path, rank).filter(|_| is_own && entry.header().entry_type().is_file()) {
+            let known: &mut u64 = latest.entry(name.to_owned()).or_default();
+            *known = step.max(*known);
+        }
+    }
+    Ok(latest)
+}
+
+/// A name under which two of the `writers` have different latest steps. Reads only the archives' headers. Blocking.
+pub(super) fn find_mismatch(archives: &[(usize, PathBuf)], writers: &[usize]) -> io::Result<Option<String>> {
+    let mut known = BTreeMap::new();
+    for (rank, archive) in archives.iter().filter(|(rank, _)| writers.contains(rank)) {
+        for (name, step) in latest_steps(*rank, archive)? {
+            if *known.entry(name.clone()).or_insert(step) != step {
+                return Ok(Some(name));
+            }
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_are_told_from_ranks() {
+        assert_eq!(step_of("run7/global_step0300/rank1.pt", 1), Some(("run7/global_step", 300)));
+        assert_eq!(step_of("checkpoint-500/__1_0.distcp", 1), Some(("checkpoint-", 500)));
+        for path in ["ckpt_8.pt", "checkpoint_1/model.pt", "writer3/state", "step"] {
+            assert_eq!(step_of(path, 1), None, "{path}");
+        }
+    }
+}
