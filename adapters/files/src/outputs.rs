@@ -2,6 +2,8 @@
 //! could link to a file that it may not read.
 
 mod ending;
+#[doc(hidden)]
+pub mod gang;
 mod left_behind;
 mod names;
 pub mod report;

@@ -2,9 +2,10 @@
 
 use crate::gateway::RunnerGateway;
 use crate::record::GatewayRecord;
-use adapter_contract::contract::{AdapterError, RunKey, RunRequest};
+use adapter_contract::contract::{AdapterError, RunKey, RunRequest, RunState};
 use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
+use adapter_files::log::gang::join_progress;
 use adapter_files::outputs::report::REPORT_OUTPUT;
 use adapter_protocol::wire::{features_of, sending_ms};
 use cpi::reason::ReasonCode;
@@ -114,8 +115,10 @@ impl RunnerGateway {
         crate::checkpoints::latest(&self.inner.folder(key)).filter(|found| found.sequence > after)
     }
 
-    /// What the run's runner last reported about its transfers.
+    /// What the run's runners last reported about their transfers and checkpoints.
     pub fn progress(&self, key: &RunKey) -> Option<String> {
-        lock(&self.inner.runs).get(key)?.progress.clone()
+        let runs = lock(&self.inner.runs);
+        let run = runs.get(key).filter(|run| !matches!(run.state, RunState::Ended(_)))?;
+        join_progress(&run.gang.ranks.iter().map(|rank| rank.progress.clone()).collect::<Vec<_>>())
     }
 }

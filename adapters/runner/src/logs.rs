@@ -1,11 +1,19 @@
 //! The logs at the gateway: stores what runners send, and reads those of a run on several servers as one.
 
+use crate::gateway::RunnerGateway;
 use crate::record::GatewayFolder;
-use adapter_contract::contract::{LogChunk, LogStream};
+use adapter_contract::contract::{AdapterError, LogChunk, LogStream, RunKey, RunState};
+use adapter_contract::sync::lock;
+use adapter_files::log::gang::JoinedRead;
 use adapter_files::log::{self, LogFile, Part};
+use cpi::reason::ReasonCode;
 use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
+
+/// A runner that has sent no piece for this long is no longer sending a file.
+const PIECE_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Adds a runner's piece to the log at `path`, skipping bytes that are already stored.
 pub(super) fn append(path: &Path, offset: u64, bytes: &[u8], bytes_max: u64) -> io::Result<()> {
@@ -23,25 +31,44 @@ pub(super) fn read_logs(
     offset: u64,
     bytes_max: usize,
 ) -> io::Result<LogChunk> {
-    let mut chunk = LogChunk { offset, bytes: Vec::new(), end: false };
-    // The offset of the next heading or log in the concatenation.
-    let mut at = 0_u64;
-    for rank in 0..ranks {
-        let path = run.rank(rank).log(Part::Stream(stream));
-        let length = log::length(&path)?;
-        let heading = adapter_contract::gang::log_heading(rank as usize, length);
-        let start = at.saturating_add(heading.len() as u64);
-        let end = start.saturating_add(length);
-        if (at..start).contains(&offset) {
-            chunk.bytes = heading.bytes().skip((offset - at) as usize).take(bytes_max).collect();
-        } else if (start..end).contains(&offset) {
-            chunk = log::read(&path, offset - start, bytes_max, false)?;
-            chunk.offset = chunk.offset.saturating_add(start);
-        }
-        at = end;
+    let path = |rank: u32| run.rank(rank).log(Part::Stream(stream));
+    let lengths = (0..ranks).map(|rank| log::length(&path(rank))).collect::<io::Result<Vec<u64>>>()?;
+    let read = JoinedRead::at(&lengths, offset, bytes_max);
+    let found = read.source.map(|(rank, offset)| log::read(&path(rank as u32), offset, bytes_max, false));
+    Ok(read.finish(found.transpose()?))
+}
+
+impl RunnerGateway {
+    /// Reads a log of one rank, or without `stream` its time index.
+    #[doc(hidden)]
+    pub fn rank_log(
+        &self,
+        key: &RunKey,
+        rank: u32,
+        stream: Option<LogStream>,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<LogChunk, AdapterError> {
+        let ended = lock(&self.inner.runs).get(key).and_then(|run| {
+            Some(run.gang.ranks.get(rank as usize)?.end.is_some() || matches!(run.state, RunState::Ended(_)))
+        });
+        let ended = ended.ok_or_else(|| AdapterError::fatal(ReasonCode::RunLost, "no run has this key and rank"))?;
+
+        let folder = self.inner.folder(key).rank(rank);
+        let read = match stream {
+            Some(stream) => log::read(&folder.log(Part::Stream(stream)), offset, bytes_max, ended),
+            None => log::read_index(&folder.0, offset, bytes_max, ended),
+        };
+        read.map_err(|error| AdapterError::passing(ReasonCode::DiskFull, format!("runner gateway: {error}")))
     }
-    chunk.end = chunk.offset.saturating_add(chunk.bytes.len() as u64) >= at;
-    Ok(chunk)
+
+    /// Whether one of the run's runners is out of contact, or is sending files.
+    #[doc(hidden)]
+    pub fn is_silence_expected(&self, key: &RunKey) -> bool {
+        let runs = lock(&self.inner.runs);
+        let mut active = runs.get(key).into_iter().flat_map(|run| &run.gang.ranks).filter(|rank| rank.end.is_none());
+        active.any(|rank| rank.attended.is_none() || rank.sent_at.is_some_and(|at| at.elapsed() < PIECE_PAUSE_MAX))
+    }
 }
 
 #[cfg(test)]

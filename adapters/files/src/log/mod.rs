@@ -2,6 +2,8 @@
 
 mod escapes;
 mod file;
+#[doc(hidden)]
+pub mod gang;
 mod gaps;
 mod index;
 mod mask;

@@ -2,7 +2,7 @@
 //! custodians may fetch them too. Each is stored on its own, so that one failure does not cost the others.
 
 use crate::job::figures_of;
-use crate::logs::store::put_logs;
+use crate::logs::store::{put_logs, put_rank_logs};
 use crate::outage::wait_for_backend;
 use crate::report;
 use adapter_contract::contract::{Adapter, OutputFound, RunEnd, RunKey};
@@ -83,6 +83,11 @@ impl Finisher {
         match self.retry(|| self.copy_logs(&store)).await {
             Ok(logs) => outcome.logs = logs,
             Err(error) => report.note("stdout and stderr", NoteKind::NotReturned, &error.to_string()),
+        }
+        let ranks = self.keepers.spec.ranks;
+        match self.retry(|| put_rank_logs(self.key, ranks, self.adapter.as_ref(), &store, self.log_bytes_max)).await {
+            Ok(logs) => outcome.logs.extend(logs),
+            Err(error) => report.note("the logs of each rank", NoteKind::NotReturned, &error.to_string()),
         }
         // The marker carries only its name. It refers to an output, so that it adds nothing to fetch.
         let smallest = outcome.outputs.iter().min_by_key(|file| file.size_bytes);

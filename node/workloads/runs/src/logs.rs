@@ -3,6 +3,8 @@
 //!
 //! After a run ends, its logs are read from the origin's artifact store instead.
 
+#[doc(hidden)]
+pub mod ranks;
 pub mod size;
 pub(crate) mod store;
 
@@ -147,15 +149,7 @@ impl LogService {
             return self.answer(member, part, ask).await.map_err(ReadLogError::Refused);
         }
         let endpoint = ENDPOINT.timeout(DEADLINE + Duration::from_millis(ask.wait_ms));
-        mesh.call(endpoint, member, &(part, ask)).await.map_err(|error| match error {
-            CallError::Refused { message, .. } => ReadLogError::Refused(message),
-            CallError::Codec { source: MessageError::Binary(source), .. } => ReadLogError::Answer { member, source },
-            CallError::Mesh(source) => ReadLogError::Peer { member, source },
-            CallError::Busy { .. } => {
-                ReadLogError::Peer { member, source: MeshError::Busy { member, class: StreamClass::Logs } }
-            }
-            _ => ReadLogError::Peer { member, source: MeshError::Unreachable { member } },
-        })
+        mesh.call(endpoint, member, &(part, ask)).await.map_err(|error| read_error(member, error))
     }
 
     async fn answer(&self, from: MemberId, part: Part, ask: LogAsk) -> Result<LogChunk, String> {
@@ -186,6 +180,18 @@ impl LogService {
             (self.note_egress)(ask.key, chunk.bytes.len() as u64);
         }
         Ok(chunk)
+    }
+}
+
+fn read_error(member: MemberId, error: CallError) -> ReadLogError {
+    match error {
+        CallError::Refused { message, .. } => ReadLogError::Refused(message),
+        CallError::Codec { source: MessageError::Binary(source), .. } => ReadLogError::Answer { member, source },
+        CallError::Mesh(source) => ReadLogError::Peer { member, source },
+        CallError::Busy { .. } => {
+            ReadLogError::Peer { member, source: MeshError::Busy { member, class: StreamClass::Logs } }
+        }
+        _ => ReadLogError::Peer { member, source: MeshError::Unreachable { member } },
     }
 }
 

@@ -186,12 +186,21 @@ class Client(DatasetCalls):
         return task
 
     def log_entries(
-        self, task: Task | str, *, stream: Stream | None = None, tail: int | None = None, follow: bool = False
+        self,
+        task: Task | str,
+        *,
+        stream: Stream | None = None,
+        tail: int | None = None,
+        follow: bool = False,
+        rank: int | None = None,
     ) -> Iterator[LogEntry]:
-        """Yields what a task wrote, by default to both streams. With `follow`, continues until the task ends."""
+        """Yields what a task wrote, by default to both streams. With `follow`, continues until the task ends.
+
+        `rank` selects one server of a task that has several.
+        """
         is_new = isinstance(task, Task) and not task.ended and task.raw.get("runs", 0) <= 1
         path = _path(self._get_by(task, math.inf) if follow else self.get(task)) + "/logs:merged"
-        params = _given(stream=stream, tail=tail)
+        params = _given(stream=stream, tail=tail, rank=rank)
         if not follow:
             with self._connection.open("GET", path, params=params) as response:
                 yield from (LogEntry.parse(json.loads(line)) for line in response.iter_lines() if line)
@@ -203,13 +212,17 @@ class Client(DatasetCalls):
             if kind == "log":
                 yield LogEntry.parse(data)
 
-    def logs(self, task: Task | str, *, stream: Stream | None = None, tail: int | None = None) -> str:
+    def logs(
+        self, task: Task | str, *, stream: Stream | None = None, tail: int | None = None, rank: int | None = None
+    ) -> str:
         """Returns a task's log so far, or its last `tail` lines, decoded as UTF-8."""
-        return "".join(_decoded(self.log_entries(task, stream=stream, tail=tail)))
+        return "".join(_decoded(self.log_entries(task, stream=stream, tail=tail, rank=rank)))
 
-    def follow(self, task: Task | str, *, stream: Stream | None = None, tail: int | None = None) -> Iterator[str]:
+    def follow(
+        self, task: Task | str, *, stream: Stream | None = None, tail: int | None = None, rank: int | None = None
+    ) -> Iterator[str]:
         """Yields the text of a task's log as it is written, until the task ends."""
-        return _decoded(self.log_entries(task, stream=stream, tail=tail, follow=True))
+        return _decoded(self.log_entries(task, stream=stream, tail=tail, follow=True, rank=rank))
 
     def artifacts(self, task: Task | str) -> list[Artifact]:
         """Lists an ended task's outputs, once the node has them."""
@@ -301,9 +314,13 @@ class Client(DatasetCalls):
         return Booking.parse(self._connection.call("POST", f"/v1/bookings/{quote(name, safe='')}/cancel"))
 
     def warnings(self, task: Task | str) -> list[str]:
-        """Returns what needs attention: a full store, a checkpoint that is not saved, and what ended runs reported."""
+        """Returns what needs attention: a full store, a stall, an unsaved checkpoint, and what ended runs reported."""
         task = self.get(task)
-        found = [f"{task.reason} {task.reason.next_step}"] if task.reason and task.reason.code == "disk_full" else []
+        found = (
+            [f"{task.reason} {task.reason.next_step}"]
+            if task.reason and task.reason.code in ("disk_full", "stalled")
+            else []
+        )
         # An older node has neither route, and the caller may lack the permission.
         with suppress(ApiError):
             found += [f"run {report.run}: {text}" for report in self.reports(task) for text in report.warnings]

@@ -46,6 +46,9 @@ pub struct LogOptions {
     /// Show the log of this run, numbered from 1 as in `task status`.
     #[arg(long, visible_alias = "attempt", value_name = "N")]
     pub run: Option<u32>,
+    /// Show the log of this rank of a task on several servers, numbered from 0.
+    #[arg(long, value_name = "N")]
+    pub rank: Option<u32>,
 }
 
 /// Prints a task's logs: unchanged into a pipe or file, and without terminal commands to a terminal. A switch to
@@ -108,6 +111,7 @@ async fn copy_merged(
         ("stream", only.map(str::to_owned)),
         ("tail", options.tail.map(|lines| lines.to_string())),
         ("run", options.run.map(|run| run.to_string())),
+        ("rank", options.rank.map(|rank| rank.to_string())),
     ];
     let what = Subscription { part: "logs:merged", query, limit, after: printer.is_waiting.then_some(START) };
     let mut print = |entry: &LogEntry| printer.print(&entry.stream, entry.at.as_deref(), &decode(&entry.base64)?);
@@ -136,6 +140,7 @@ async fn copy_stream(
         ("stream", Some(stream.to_owned())),
         ("offset", Some(options.offset.unwrap_or(0).to_string())),
         ("run", options.run.map(|run| run.to_string())),
+        ("rank", options.rank.map(|rank| rank.to_string())),
     ];
     let what = Subscription { part: "logs", query, limit, after: None };
     let mut print = |bytes: &[u8]| printer.print(stream, None, bytes);

@@ -2,13 +2,16 @@
 //!
 //! A backend may have left out the middle of a long log. If it has not, the middle is left out here.
 
+use super::ranks::LogSource;
 use super::size;
 use adapter_contract::contract::{Adapter, AdapterError, LogChunk, RunKey};
+use adapter_files::log::gang::{RANK_LOGS, RANK_LOGS_TABLE, StoredPart, StoredRank};
 use adapter_files::log::{GAPS, Gaps, Part, gap_marker};
 use bytes::Bytes;
 use consensus_core::negotiation::FileRef;
 use futures::StreamExt as _;
 use node_artifacts::{ArtifactStore, PutError};
+use std::collections::VecDeque;
 use std::io;
 
 /// How much of a log is read at once.
@@ -17,6 +20,8 @@ const CHUNK_BYTES: u64 = 1 << 20;
 const MARKER_BYTES: u64 = 256;
 /// A backend leaves one gap, and this module another. A plugin's log is cut after this many.
 const GAPS_MAX: usize = 16;
+/// The ranks of a gang share twice the limit of a log, but each keeps at least this much.
+const RANK_BYTES_MIN: u64 = 256 << 10;
 
 /// Stores the streams and their index, each within its limit. Empty ones are omitted.
 pub(crate) async fn put_logs(
@@ -25,10 +30,8 @@ pub(crate) async fn put_logs(
     store: &ArtifactStore,
     log_bytes_max: u64,
 ) -> Result<Vec<FileRef>, PutError> {
-    let [stdout, stderr, index] = Part::ALL.map(|part| {
-        let limit = part.bytes_max(log_bytes_max);
-        LogCopy { adapter, key, part, limit, offset: 0, kept: 0, is_checked: false, end: false, gaps: Gaps::default() }
-    });
+    let source = LogSource { adapter, key, rank: None };
+    let [stdout, stderr, index] = Part::ALL.map(|part| LogCopy::new(source, part, log_bytes_max));
     let (stdout, stderr, index) = futures::try_join!(stdout.put(store), stderr.put(store), index.put(store))?;
     let mut files: Vec<FileRef> = [stdout.0, stderr.0, index.0].into_iter().flatten().collect();
     let gaps = [stdout.1, stderr.1, index.1];
@@ -40,9 +43,69 @@ pub(crate) async fn put_logs(
     Ok(files)
 }
 
-struct LogCopy<'a> {
-    adapter: &'a dyn Adapter,
+/// Stores the logs of each rank of a gang. They share one file, because a result has room for only a few.
+pub(crate) async fn put_rank_logs(
     key: RunKey,
+    ranks: u32,
+    adapter: &dyn Adapter,
+    store: &ArtifactStore,
+    log_bytes_max: u64,
+) -> Result<Vec<FileRef>, PutError> {
+    let Some(sources) = LogSource::of_ranks(adapter, key, ranks).await else { return Ok(Vec::new()) };
+    let share = (log_bytes_max.saturating_mul(2) / u64::from(ranks)).max(RANK_BYTES_MIN).min(log_bytes_max);
+    let mut copies = RankCopies { pending: VecDeque::new(), table: Vec::new(), size_bytes: 0 };
+    for (rank, source) in sources.into_iter().enumerate() {
+        copies.pending.extend(Part::ALL.map(|part| (rank, LogCopy::new(source, part, share))));
+        copies.table.push(Some(Default::default()));
+    }
+
+    let chunks = futures::stream::try_unfold(&mut copies, |copies| async move {
+        Ok::<_, io::Error>(copies.next().await.map(|bytes| (bytes, copies)))
+    });
+    let logs = store.put(chunks.boxed(), None, u64::MAX).await?;
+    if logs.size_bytes == 0 {
+        return Ok(Vec::new());
+    }
+
+    let json = serde_json::to_vec(&copies.table).map_err(|error| PutError::Source(error.into()))?;
+    let table = store.put_bytes(json.into()).await?;
+    Ok(vec![
+        FileRef { path: RANK_LOGS.to_owned(), digest: logs.digest, size_bytes: logs.size_bytes },
+        FileRef { path: RANK_LOGS_TABLE.to_owned(), digest: table.digest, size_bytes: table.size_bytes },
+    ])
+}
+
+/// Reads the logs of all ranks in turn, and notes where each begins.
+struct RankCopies<'a> {
+    pending: VecDeque<(usize, LogCopy<'a>)>,
+    table: Vec<StoredRank>,
+    size_bytes: u64,
+}
+
+impl RankCopies<'_> {
+    async fn next(&mut self) -> Option<Bytes> {
+        loop {
+            let (rank, mut copy) = self.pending.pop_front()?;
+            let Some(parts) = &mut self.table[rank] else { continue };
+            match copy.next().await {
+                Ok(Some(bytes)) => {
+                    self.size_bytes += bytes.len() as u64;
+                    self.pending.push_front((rank, copy));
+                    return Some(bytes);
+                }
+                Ok(None) => {
+                    let start = self.size_bytes - copy.kept;
+                    parts[copy.part.number()] = StoredPart { start, size_bytes: copy.kept, gaps: copy.gaps };
+                }
+                // The next run must not wait for a lost machine.
+                Err(_) => self.table[rank] = None,
+            }
+        }
+    }
+}
+
+struct LogCopy<'a> {
+    source: LogSource<'a>,
     part: Part,
     limit: u64,
     /// The next offset in the backend's log.
@@ -54,7 +117,12 @@ struct LogCopy<'a> {
     gaps: Gaps,
 }
 
-impl LogCopy<'_> {
+impl<'a> LogCopy<'a> {
+    fn new(source: LogSource<'a>, part: Part, log_bytes_max: u64) -> Self {
+        let limit = part.bytes_max(log_bytes_max);
+        Self { source, part, limit, offset: 0, kept: 0, is_checked: false, end: false, gaps: Gaps::default() }
+    }
+
     async fn put(mut self, store: &ArtifactStore) -> Result<(Option<FileRef>, Gaps), PutError> {
         let first = match self.next().await {
             Ok(Some(bytes)) => bytes,
@@ -118,6 +186,6 @@ impl LogCopy<'_> {
     }
 
     async fn read(&self, offset: u64, bytes_max: u64) -> Result<LogChunk, AdapterError> {
-        self.part.read(self.adapter, self.key, offset, bytes_max as usize).await
+        self.source.read(self.part, offset, bytes_max as usize).await
     }
 }

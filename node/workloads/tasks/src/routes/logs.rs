@@ -40,6 +40,8 @@ pub struct LogQuery {
     pub stream: Option<String>,
     /// Run number, starting at 1 as in the task's `runs`. Default: the current run, or the one whose result counts.
     pub run: Option<u32>,
+    /// Only the log of this rank, counted from 0. Default: rank 0's, which the others follow once the run has ended.
+    pub rank: Option<u32>,
     /// Byte offset in that run's log. Default 0.
     #[serde(default)]
     pub offset: u64,
@@ -72,11 +74,13 @@ enum LogStreamEvent {
 }
 
 /// Which log of a task is read.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone)]
 struct Log {
     task: TaskId,
     /// If set, read only this run's log.
     run: Option<u32>,
+    /// If set, read only this rank's log. The released port cannot do that.
+    rank: Option<(u32, Arc<TaskService>)>,
     stream: LogStream,
     /// The most bytes of one read.
     bytes_max: u64,
@@ -85,9 +89,12 @@ struct Log {
 }
 
 impl Log {
-    async fn read(self, tasks: &Arc<dyn TaskPort>, offset: u64) -> Result<LogPiece, ApiError> {
-        let Self { task, run, stream, bytes_max, as_written } = self;
-        if as_written {
+    async fn read(&self, tasks: &Arc<dyn TaskPort>, offset: u64) -> Result<LogPiece, ApiError> {
+        let Self { task, run, stream, bytes_max, as_written, .. } = *self;
+        if let Some((rank, service)) = &self.rank {
+            let log = service.open_rank_log(task, run, Some(*rank)).await?;
+            Ok(log.piece(stream, offset, bytes_max as usize).await?)
+        } else if as_written {
             tasks.logs_as_written(task, run, stream, offset, bytes_max as usize).await
         } else {
             tasks.logs(task, run, stream, offset, bytes_max as usize).await
@@ -165,14 +172,18 @@ pub async fn logs(
     let (is_over, follows) = (is_ended(&status.state), query.follow || wants_stream(&headers));
     // A read that starts during a run must keep its place when the run ends.
     let as_written = follows || (!is_over && query.run.is_none_or(|run| run >= status.runs));
-    let log = Log { task, run: query.run, stream: which, bytes_max: EVENT_BYTES, as_written };
+    let rank = match state.extension::<Arc<TaskService>>() {
+        Some(service) => service.log_rank(task, query.rank)?.map(|rank| (rank, Arc::clone(service))),
+        None => None,
+    };
+    let log = Log { task, run: query.run, rank, stream: which, bytes_max: EVENT_BYTES, as_written };
     if follows {
         if query.limit.is_some() {
             return Err(ApiError::parameter("limit", "a followed log has no limit: leave it out"));
         }
         let place = Place::of(&headers, query.offset)?;
         // Reject a nonexistent or lost log before the stream starts.
-        if (log.run.is_some() || is_over)
+        if (log.run.is_some() || log.rank.is_some() || is_over)
             && let Err(error) = log.read(&tasks, place.offset).await
             && !is_transient(&error)
         {
@@ -187,6 +198,7 @@ pub async fn logs(
     let first = log.read(&tasks, query.offset).await?;
     let pieces = futures::stream::unfold(Some((Ok(first), limit)), move |next: Option<(io::Result<LogPiece>, u64)>| {
         let tasks = Arc::clone(&tasks);
+        let log = log.clone();
         async move {
             let (mut piece, left) = match next? {
                 (Ok(piece), _) if piece.bytes.is_empty() => return None,
@@ -262,7 +274,7 @@ async fn follow_log(tasks: Arc<dyn TaskPort>, log: Log, mut place: Place, sink: 
                 let next = runs.iter().position(|run| Some(&run.fence) == piece.fence.as_ref()).unwrap_or(runs.len());
                 for run in runs.get(first..next).unwrap_or_default() {
                     place.enter(Some(run.fence.clone()), run.region.clone(), sink).await?;
-                    let ended = Log { run: Some(run.run), ..log };
+                    let ended = Log { run: Some(run.run), ..log.clone() };
                     while let Ok(piece) = ended.read(&tasks, place.offset).await
                         && !piece.bytes.is_empty()
                     {

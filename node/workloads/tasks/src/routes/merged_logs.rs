@@ -37,6 +37,8 @@ pub struct MergedQuery {
     pub stream: Option<String>,
     /// Run number, starting at 1 as in the task's `runs`. Default: the current run, or the one whose result counts.
     pub run: Option<u32>,
+    /// Only the log of this rank, counted from 0. Default: rank 0's, which the others follow once the run has ended.
+    pub rank: Option<u32>,
     /// Start with this many of the last lines. Default: at the beginning.
     pub tail: Option<u32>,
     /// Stream server-sent events until the task (or `run`) ends: `log` for output, `run` when another run takes over,
@@ -78,7 +80,8 @@ pub async fn merged_logs(
     let only = query.stream.as_deref().map(stream_of).transpose()?;
     let wanted = STREAMS.map(|stream: LogStream| only.is_none_or(|only| only == stream));
     let (follows, resumed) = (query.follow || wants_stream(&headers), position_of(&headers)?);
-    let log = service.open_log(task, query.run).await?;
+    let rank = service.log_rank(task, query.rank)?;
+    let log = service.open_rank_log(task, query.run, rank).await?;
     let endless = wanted.map(|wanted| if wanted { u64::MAX } else { 0 });
     let (fence, merger) = match (resumed.filter(|_| follows), query.tail) {
         (Some((fence, offsets)), _) => (Some(fence), Merger::new(offsets, endless)),
@@ -97,7 +100,7 @@ pub async fn merged_logs(
         fence => fence.and_then(|fence| log.number_of(fence)).unwrap_or(log.run),
     };
     drop(log);
-    let mut reader = Reader { service, task, run: query.run, number, fence, merger, endless };
+    let mut reader = Reader { service, task, run: query.run, rank, number, fence, merger, endless };
     // Reject a lost or expired log before the response starts.
     let first = match reader.step().await {
         Err(error) if follows && is_transient(&error) => Step::Entries(Vec::new()),
@@ -148,6 +151,7 @@ struct Reader {
     task: TaskId,
     /// If set, read only this run's logs.
     run: Option<u32>,
+    rank: Option<u32>,
     /// The number of the run that is being read or awaited.
     number: u32,
     /// The run that `merger` reads, once it is known.
@@ -169,10 +173,10 @@ impl Reader {
     /// Reads each run to its end before the next, however far the task is ahead.
     async fn step(&mut self) -> Result<Step, ApiError> {
         let service = Arc::clone(&self.service);
-        let current = service.open_log(self.task, self.run).await?;
+        let current = service.open_rank_log(self.task, self.run, self.rank).await?;
         for number in self.number.max(current.run.saturating_sub(RUNS_BEHIND_MAX))..current.run {
             self.number = number;
-            let step = match service.open_log(self.task, Some(number)).await {
+            let step = match service.open_rank_log(self.task, Some(number), self.rank).await {
                 Ok(log) => self.step_in(&log).await,
                 Err(error) => Err(error.into()),
             };

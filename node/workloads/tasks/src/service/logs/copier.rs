@@ -8,7 +8,8 @@ use super::{Chunk, Source};
 use crate::negotiation::TaskEntry;
 use crate::service::{TaskError, TaskService};
 use adapter_contract::contract::{LogStream, RunKey};
-use adapter_files::log::{Part, STREAMS, is_stream};
+use adapter_files::log::gang::RANK_LOGS;
+use adapter_files::log::{INDEX, Part, STREAMS, is_stream};
 use cpi::ids::{ContentDigest, Fence, TaskId};
 use futures::StreamExt as _;
 use node_api::tasks::{LogPiece, LogSizes};
@@ -97,7 +98,11 @@ enum RunStatus {
 fn status(task: &TaskEntry, run: u32) -> RunStatus {
     // A provider that has lost the machine reports an end without logs.
     let ended = task.ended_runs().into_iter().rfind(|ended| ended.run == run);
-    if ended.is_some_and(|ended| ended.logs.iter().flatten().any(|file| is_stream(&file.path))) {
+    let logs = ended.and_then(|ended| ended.logs.clone()).unwrap_or_default();
+    let has = |name: &str| logs.iter().any(|file| file.path == name);
+    // The copy and the index are rank 0's, so a gang that returns no index has lost that rank.
+    let lacks_first_rank = has(RANK_LOGS) && !has(INDEX);
+    if logs.iter().any(|file| is_stream(&file.path)) && !lacks_first_rank {
         RunStatus::Collected
     } else if run == task.custody.runs && task.custody.binding.is_some() && !task.summary.state.is_ended() {
         RunStatus::Active

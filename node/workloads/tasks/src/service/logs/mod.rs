@@ -4,6 +4,7 @@
 mod copier;
 mod copy;
 mod merge;
+mod rank;
 mod tail;
 
 pub(crate) use copier::LogCopies;
@@ -13,6 +14,7 @@ pub(crate) use merge::{Entry, Merger};
 use super::results::StoredLogs;
 use super::{TaskError, TaskService};
 use adapter_contract::contract::{LogStream, RunKey};
+use adapter_files::log::gang::{RANK_LOGS, StoredPart};
 use adapter_files::log::{GAPS, Gaps, Part};
 use bytes::Bytes;
 use consensus_core::custody::CustodyRecord;
@@ -21,7 +23,7 @@ use copier::SharedCopy;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use node_api::tasks::LogPiece;
-use node_runs::logs::{ReadLogError, size};
+use node_runs::logs::{ReadLogError, ranks, size};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -47,6 +49,10 @@ enum Source {
     Provider(MemberId, RunKey, AtomicBool),
     Store(Vec<FileRef>, [Gaps; 3]),
     Copy(SharedCopy),
+    /// One rank of an active gang.
+    ProviderRank(MemberId, RunKey, u32),
+    /// One rank of an ended gang.
+    StoredRank(Vec<FileRef>, [StoredPart; 3]),
 }
 
 /// Bytes of a log. They start after the requested offset if that was left out, and are empty at the end.
@@ -105,22 +111,27 @@ impl TaskService {
         offset: u64,
         bytes_max: usize,
     ) -> Result<LogPiece, TaskError> {
-        let log = self.open_log(id, run).await?;
-        let chunk = log.read(Part::Stream(stream), offset, bytes_max).await?;
-        // A download must not take the end of the copy for the end of the log.
-        if chunk.bytes.is_empty() && matches!(&log.source, Source::Provider(.., flag) if flag.load(Ordering::Relaxed)) {
-            let detail = format!("the rest of the log is in {}", log.region);
-            return Err(TaskError::Refused(Reason::new(ReasonCode::PeerUnreachable, detail)));
-        }
-        let end = log.is_complete() && chunk.end() >= log.length(stream).await?;
-        Ok(LogPiece { offset: chunk.offset, bytes: chunk.bytes, end, region: log.region, fence: log.fence })
+        self.open_log(id, run).await?.piece(stream, offset, bytes_max).await
     }
 }
 
 impl RunLog<'_> {
+    /// Reads part of one stream.
+    pub async fn piece(self, stream: LogStream, offset: u64, bytes_max: usize) -> Result<LogPiece, TaskError> {
+        let chunk = self.read(Part::Stream(stream), offset, bytes_max).await?;
+        // A download must not take the end of the copy for the end of the log.
+        if chunk.bytes.is_empty() && matches!(&self.source, Source::Provider(.., flag) if flag.load(Ordering::Relaxed))
+        {
+            let detail = format!("the rest of the log is in {}", self.region);
+            return Err(TaskError::Refused(Reason::new(ReasonCode::PeerUnreachable, detail)));
+        }
+        let end = self.is_complete() && chunk.end() >= self.length(stream).await?;
+        Ok(LogPiece { offset: chunk.offset, bytes: chunk.bytes, end, region: self.region, fence: self.fence })
+    }
+
     /// Whether the logs no longer grow.
     pub fn is_complete(&self) -> bool {
-        matches!(self.source, Source::Store(..) | Source::Copy(_))
+        matches!(self.source, Source::Store(..) | Source::StoredRank(..) | Source::Copy(_))
     }
 
     /// The region that executes or executed the run.
@@ -144,6 +155,22 @@ impl RunLog<'_> {
                 let bytes_max = at.contiguous.min(bytes_max as u64) as usize;
                 let bytes = self.service.read_stored(&self.custody, files, part.name(), at.stored, bytes_max).await?;
                 return Ok(Chunk { offset: at.written, bytes });
+            }
+            Source::StoredRank(files, places) => {
+                let place = &places[part.number()];
+                let at = place.gaps.locate(offset);
+                let count = place.size_bytes.saturating_sub(at.stored).min(at.contiguous).min(bytes_max as u64);
+                if count == 0 {
+                    return Ok(Chunk { offset: at.written, bytes: Bytes::new() });
+                }
+                let start = place.start.saturating_add(at.stored);
+                let bytes = self.service.read_stored(&self.custody, files, RANK_LOGS, start, count as usize).await?;
+                return Ok(Chunk { offset: at.written, bytes });
+            }
+            Source::ProviderRank(member, key, rank) => {
+                let read = ranks::read(&parts.mesh, *member, *key, *rank, part, offset, bytes_max).await?;
+                let read = read.ok_or_else(rank::not_kept_apart)?;
+                return Ok(Chunk { offset: read.offset.max(offset), bytes: read.bytes.into() });
             }
             Source::Copy(copy) => return copy.lock().await.read(&parts.store, part, offset, bytes_max).await,
             Source::Provider(member, key, is_unreachable) => (*member, *key, is_unreachable),
@@ -186,6 +213,10 @@ impl RunLog<'_> {
         if let Source::Store(files, gaps) = &self.source {
             let stored = files.iter().find(|file| file.path == part.name()).map_or(0, |file| file.size_bytes);
             return Ok(gaps[part.number()].written_length(stored));
+        }
+        if let Source::StoredRank(_, places) = &self.source {
+            let place = &places[part.number()];
+            return Ok(place.gaps.written_length(place.size_bytes));
         }
         if let Source::Copy(copy) = &self.source {
             return Ok(copy.lock().await.end(part));
