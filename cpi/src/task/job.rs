@@ -69,6 +69,9 @@ pub struct JobOptions {
     /// Time between SIGTERM and SIGKILL, at a cancellation and at `max_runtime`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grace_period: Option<DurationText>,
+    /// A run in which no rank logs or saves a checkpoint for this long is stopped, and started again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stall_timeout: Option<DurationText>,
     /// Secrets of the project, passed as environment variables of the same names.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<String>,

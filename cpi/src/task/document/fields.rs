@@ -108,6 +108,7 @@ pub(super) const TASK: &[Field] = &[
     optional("deadline", DURATION, "2h"),
     optional("max_runtime", DURATION, "1h30m"),
     optional("grace_period", DURATION, "30s"),
+    optional("stall_timeout", DURATION, "30m"),
     optional("budget", Shape::Map(BUDGET), "{ amount_minor: 5000, currency: CNY }"),
     optional("capacity", Shape::Choice(&["guaranteed", "spot", "auto"]), "spot"),
     optional("start", Shape::Name(convert::<StartTime>), "best"),

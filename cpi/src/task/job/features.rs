@@ -43,6 +43,9 @@ impl JobFeatures {
     pub const HUGGING_FACE: Self = Self(1 << 12);
     /// The same for ModelScope.
     pub const MODELSCOPE: Self = Self(1 << 13);
+    /// The restart of a stalled run. The node provides this on every backend.
+    #[doc(hidden)]
+    pub const STALL_TIMEOUT: Self = Self(1 << 14);
 
     const NAMES: &[(Self, &str)] = &[
         (Self::FOLDERS, "folders"),
@@ -60,6 +63,7 @@ impl JobFeatures {
         (Self::LASTING_VOLUMES, "lasting volumes"),
         (Self::HUGGING_FACE, "hf:// inputs"),
         (Self::MODELSCOPE, "modelscope:// inputs"),
+        (Self::STALL_TIMEOUT, "stall_timeout"),
     ];
 
     /// The union.
@@ -103,6 +107,7 @@ impl TaskDocument {
             (job.checkpoint.is_some(), JobFeatures::CHECKPOINTS),
             (job.capacity == Some(super::CapacityKind::Spot), JobFeatures::SPOT),
             (job.grace_period.is_some(), JobFeatures::GRACE_PERIOD),
+            (job.stall_timeout.is_some(), JobFeatures::STALL_TIMEOUT),
             (job.image_pull_secret.is_some(), JobFeatures::IMAGE_PULL_SECRET),
             (job.args.is_some(), JobFeatures::ARGS),
             (job.user.is_some(), JobFeatures::ROOT),

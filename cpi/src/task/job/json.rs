@@ -7,6 +7,7 @@ use serde_json::{Map, Value, from_value, json, to_value};
 const OPTION_FIELDS: &[&str] = &[
     "workdir",
     "grace_period",
+    "stall_timeout",
     "secrets",
     "image_pull_secret",
     "args",

@@ -23,6 +23,10 @@ impl Check<'_> {
             self.unless(is_local, "workdir", "a folder on your machine, such as `.`; URLs belong in `inputs`");
         }
         self.unless(job.grace_period.is_none_or(|time| time.ms <= GRACE_PERIOD_MS_MAX), "grace_period", "at most 1h");
+        if let Some(timeout) = job.stall_timeout {
+            let is_valid = (1000..=super::DURATION_MS_MAX).contains(&timeout.ms);
+            self.unless(is_valid, "stall_timeout", "1s to 90d; leave it out to never restart a silent run");
+        }
         self.secrets(task, job);
         self.unless(job.user.is_none() || task.image.is_some(), "user", "this needs an `image`");
         if let Some(args) = &job.args {

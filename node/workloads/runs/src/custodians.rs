@@ -15,6 +15,7 @@ use node_artifacts::ArtifactStore;
 use node_telemetry::internal::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -24,7 +25,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub struct Checkpoint {
     /// The run that saved it.
     pub fence: Fence,
-    /// Counts that run's checkpoints from 1.
+    /// Its number, which rises across the task's runs.
     pub sequence: u64,
     /// The region of that run.
     pub provider: MemberId,
@@ -51,6 +52,13 @@ pub trait CheckpointTransfer: Send + Sync {
 
     /// Copies each checkpoint of a run to the custodians. Returns after the run has ended and its last one is copied.
     async fn save(&self, run: SavingRun);
+
+    /// Like `save`, and keeps the number of the backend's latest checkpoint in `latest`.
+    #[doc(hidden)]
+    async fn save_observed(&self, run: SavingRun, latest: Arc<AtomicU64>) {
+        let _ = latest;
+        self.save(run).await;
+    }
 }
 
 /// A run whose checkpoints are copied.
@@ -76,10 +84,11 @@ pub struct Custodians {
     pub checkpoints: Arc<dyn CheckpointTransfer>,
 }
 
-/// Inputs that only a task's bound run may receive: its secrets and the restored checkpoint.
+/// Inputs that only a task's bound run may receive: its secrets, its pinned image and the restored checkpoint.
 #[derive(Debug, Default)]
 pub(super) struct BoundInputs {
     secrets: RunSecrets,
+    pub image: Option<String>,
     pub restored: Option<Checkpoint>,
 }
 
@@ -100,11 +109,15 @@ impl BoundInputs {
         custodians: Option<Custodians>,
         lease: &RunLease,
         spec: &TaskDocument,
+        image: Option<crate::images::TaggedImage>,
         store: ArtifactStore,
     ) -> Result<Self, Reason> {
         let unsupported =
             || Reason::new(ReasonCode::BackendUnsupported, "this region handles no secrets or checkpoints");
         let (custodians, mut inputs) = (custodians.ok_or_else(unsupported)?, Self::default());
+        if let Some(image) = image {
+            inputs.image = image.pinned().await?;
+        }
         if needs_secrets(spec) {
             inputs.secrets = custodians.secrets.fetch(lease).await?;
         }
@@ -126,6 +139,9 @@ impl BoundInputs {
     /// Adds them to a submission. The secrets are moved, so that the executor keeps no copy.
     pub fn add_to(&mut self, request: &mut RunRequest, options: &mut RunOptions, store: &ArtifactStore) {
         options.secrets = std::mem::take(&mut self.secrets);
+        request.image = self.image.clone().or(request.image.take());
+        // A backend may give a resumed run priority, so the document must not claim to be one.
+        request.env.remove("CAUSEWAY_CHECKPOINT_RESTORED");
         let (Some(Checkpoint { digest, .. }), Some(folder)) = (self.restored, &options.checkpoint) else { return };
         let source = store.input_path(request.key, &digest);
         request.inputs.push(RunInput { path: RESTORED_INPUT.to_owned(), source, digest, executable: false });
@@ -138,6 +154,8 @@ impl BoundInputs {
 
 /// The background task that copies a run's checkpoints. Dropping it stops the task.
 pub(super) struct Saver {
+    /// The number of the backend's latest checkpoint.
+    pub latest: Arc<AtomicU64>,
     ended: CancellationToken,
     task: AbortOnDropHandle<()>,
 }
@@ -145,7 +163,7 @@ pub(super) struct Saver {
 impl Saver {
     /// Starts copying, if the job has checkpoints.
     pub fn start(custodians: Option<&Custodians>, job: &crate::job::Job) -> Option<Self> {
-        let every = Duration::from_millis(crate::stage::interval_ms(job.spec.job.checkpoint.as_ref()?));
+        let every = Duration::from_millis(crate::stage::interval_ms(job.spec.job.checkpoint.as_ref()?, &job.spec.job));
         let (checkpoints, ended) = (Arc::clone(&custodians?.checkpoints), CancellationToken::new());
         let run = SavingRun {
             lease: job.lease.clone(),
@@ -154,7 +172,10 @@ impl Saver {
             restored: job.bound.as_ref().and_then(|inputs| inputs.restored),
             ended: ended.clone(),
         };
-        Some(Self { ended, task: AbortOnDropHandle::new(tokio::spawn(async move { checkpoints.save(run).await })) })
+        let latest = Arc::new(AtomicU64::new(0));
+        let observed = Arc::clone(&latest);
+        let task = tokio::spawn(async move { checkpoints.save_observed(run, observed).await });
+        Some(Self { latest, ended, task: AbortOnDropHandle::new(task) })
     }
 
     /// Waits until the last checkpoint of an ended run is copied, or cannot be.

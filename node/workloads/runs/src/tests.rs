@@ -22,6 +22,7 @@ mod leases;
 mod life;
 mod pending;
 mod restarts;
+mod stalls;
 
 const ORIGIN: MemberId = MemberId(1);
 const HERE: MemberId = MemberId(2);

@@ -1,9 +1,10 @@
-//! Records in a task's history what its run reports about checkpoints, and about what it waits for.
+//! Records in a task's history what its run reports about checkpoints and stalls, and about what it waits for.
 //!
 //! The events have kinds that release 0.1.0 can read.
 
 use super::Origin;
-use crate::negotiation::event::{Actor, EventKind, TaskEvent};
+use crate::extension::tags;
+use crate::negotiation::event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use crate::time::Now;
@@ -28,6 +29,30 @@ impl TaskEvent {
 }
 
 impl Origin {
+    /// Shows or withdraws the warning that the bound run has stalled. A repeated one is shown once.
+    pub(crate) fn warn_of_stall(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        run: Attempt,
+        warning: Option<String>,
+        out: &mut Outbox,
+    ) {
+        let Some(task) = self.tasks.get_mut(&run.task).filter(|task| task.is_bound_to(from, &run)) else { return };
+        let is_shown = task.extensions.get(tags::STALLED_RUN).flatten().is_some_and(|(fence, _)| fence == run.fence);
+        if is_shown == warning.is_some() {
+            return;
+        }
+
+        let stalled = warning.as_ref().map(|text| (run.fence, text.chars().take(DETAIL_CHARS_MAX).collect::<String>()));
+        let detail = warning.unwrap_or_else(|| "the run is logging or saving again".to_owned());
+        let state = task.state;
+        task.extensions.set(tags::STALLED_RUN, &stalled);
+        task.record_event(now, Actor::Provider(from), EventKind::Waiting, state, None, Some(from), None, detail);
+        task.tag_event(tags::STALLED_RUN, &stalled);
+        out.persist(task.take_records());
+    }
+
     /// Records a note, if it is from the bound run.
     pub(crate) fn run_note(&mut self, now: Now, from: MemberId, attempt: Attempt, note: RunNote, out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&attempt.task).filter(|task| task.is_bound_to(from, &attempt)) else {
