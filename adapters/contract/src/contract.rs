@@ -35,7 +35,7 @@ pub struct RunRequest {
     /// Resources per server. Includes volumes if they are stored on the server.
     pub need: Quantity,
     /// Number of servers of the class that run the command at once; 1 unless the backend has the `gangs` capability.
-    /// All ranks start or none does, and the first failure ends the others. Outputs come from rank 0.
+    /// All ranks start or none does, and the first failure ends the others.
     #[serde(default = "one_rank")]
     pub ranks: u32,
     /// Program and arguments.
@@ -295,6 +295,13 @@ pub trait Adapter: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// Returns the digest, as `sha256:HEX`, that the tag of a run's image stood for on each rank that has pulled it. The
+    /// task's later runs get the image by that digest. Empty if the backend does not know it.
+    async fn image_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        let _ = key;
+        Ok(Vec::new())
+    }
+
     /// Starts a run, or finds the one that has this key. Returns once the intent is on disk and the run is starting.
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError>;
 
@@ -307,6 +314,13 @@ pub trait Adapter: Send + Sync + 'static {
 
     /// Returns a run's status, or `None` if no run has this key.
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError>;
+
+    /// What the coordinator of a run that has ended or was refused found to be the cause. `None` without a coordinator.
+    #[doc(hidden)]
+    fn verdict(&self, key: RunKey) -> Option<consensus_gang::internal::Verdict> {
+        let _ = key;
+        None
+    }
 
     /// Returns why an accepted run has not started. `None` if it is running or has ended, or if the platform gives no
     /// reason.
@@ -336,6 +350,27 @@ pub trait Adapter: Send + Sync + 'static {
     async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {
         let _ = (key, bytes_max);
         Ok(LogChunk { offset, bytes: Vec::new(), end: true })
+    }
+
+    /// Reads a log of one rank of a gang, or without `stream` its time index.
+    #[doc(hidden)]
+    async fn rank_log(
+        &self,
+        key: RunKey,
+        rank: u32,
+        stream: Option<LogStream>,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<LogChunk, AdapterError> {
+        let _ = (key, rank, stream, offset, bytes_max);
+        Err(AdapterError::unsupported("read the log of one rank"))
+    }
+
+    /// Whether a run's logs may stand still although it does not: it is out of contact, or is sending its files.
+    #[doc(hidden)]
+    fn is_silence_expected(&self, key: RunKey) -> bool {
+        let _ = key;
+        false
     }
 
     /// Opens a stream into one rank of a running run.

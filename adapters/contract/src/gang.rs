@@ -1,7 +1,8 @@
 //! A run on several servers as one run for each rank: what each rank gets, and how their results combine.
 
-use crate::contract::{RunEnd, RunRequest, Usage};
-use cpi::reason::{Fault, Reason, ReasonCode};
+use crate::contract::{RunEnd, RunRequest};
+use consensus_gang::internal::{Verdict, judge};
+use cpi::reason::ReasonCode;
 
 /// The variable of a rank's `env` that holds its number, from 0.
 pub const RANK_VARIABLE: &str = "CAUSEWAY_RANK";
@@ -29,6 +30,9 @@ pub struct RankCheckpoint {
     pub is_behind: bool,
     /// Its command has ended, so this is final.
     pub has_ended: bool,
+    /// The rank is out of contact, and this is its last report.
+    #[doc(hidden)]
+    pub is_stale: bool,
 }
 
 /// Lets the ranks log in to each other. All get the same `addresses`, by rank, and the same secret `key`.
@@ -44,8 +48,9 @@ pub fn specialize(request: &mut RunRequest, rank: u32, first_address: String) {
     if !first_address.is_empty() {
         request.env.insert(FIRST_ADDRESS_VARIABLE.to_owned(), first_address);
     }
-    if rank > 0 {
-        request.outputs.clear();
+    // Any rank may write an output. The node checks that one of them has.
+    for output in &mut request.outputs {
+        output.optional = true;
     }
 }
 
@@ -56,32 +61,19 @@ pub fn is_failure(end: &RunEnd) -> bool {
 
 /// The run's result from those of its ranks, as soon as one has failed or all have ended.
 ///
-/// When one rank dies, the others usually exit with an error. So a machine's fault is reported before a limit or a signal,
-/// and those before an exit code.
+/// It knows nothing of silent ranks or of the platform, unlike the coordinator that Causeway's backends use.
 pub fn combine(ranks: &[Option<&RunEnd>]) -> Option<RunEnd> {
-    let ends: Vec<(usize, &RunEnd)> =
-        ranks.iter().enumerate().filter_map(|(rank, end)| Some((rank, (*end)?))).collect();
-    let order = |end: &RunEnd| {
-        end.reason
-            .as_ref()
-            .map(|reason| (reason.code.fault() == Fault::Submitter, reason.code == ReasonCode::ExitNonzero))
-    };
-    let (rank, of) = match ends.iter().filter(|(_, end)| is_failure(end)).min_by_key(|(_, end)| order(end)) {
-        Some(first) => first,
-        None if ends.len() < ranks.len() => return None,
-        None => ends.iter().find(|(_, end)| end.reason.is_some()).or(ends.first())?,
-    };
-    let reason = of.reason.as_ref().map(|reason| match reason.code {
-        ReasonCode::Cancelled => reason.clone(),
-        code => Reason::new(code, format!("rank {rank}: {}", reason.detail)),
-    });
-    let usage = ends.iter().fold(Usage::default(), |sum, (_, end)| Usage {
-        wall_ms: sum.wall_ms.max(end.usage.wall_ms),
-        cpu_ms: sum.cpu_ms.saturating_add(end.usage.cpu_ms),
-        memory_peak_bytes: sum.memory_peak_bytes.max(end.usage.memory_peak_bytes),
-    });
-    let outputs = ranks.first().copied().flatten().map(|end| end.outputs.clone());
-    Some(RunEnd { exit_code: of.exit_code, signal: of.signal, reason, usage, outputs: outputs.unwrap_or_default() })
+    let have_all_ended = !ranks.is_empty() && ranks.iter().all(Option::is_some);
+    if !have_all_ended && !ranks.iter().copied().flatten().any(is_failure) {
+        return None;
+    }
+
+    let finding = |(rank, end): (u32, &Option<&RunEnd>)| Some(Verdict::of((*end)?.reason.clone()?).at(rank, None));
+    let mut findings: Vec<Verdict> = (0..).zip(ranks).filter_map(finding).collect();
+
+    // The order of the ends is not known, so the provider's faults count as the earlier ones.
+    findings.sort_by_key(|finding| finding.reason.code.fault() == cpi::reason::Fault::Submitter);
+    Some(crate::ending::judged_end(judge(&findings, None).map(Verdict::spelled_out), ranks))
 }
 
 /// What precedes a rank's log of `length` bytes when the logs of an ended run are read as one.
@@ -92,6 +84,7 @@ pub fn log_heading(rank: usize, length: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::contract::Usage;
 
     #[test]
     fn the_likeliest_cause_is_reported() {

@@ -5,8 +5,11 @@ pub mod attach;
 pub mod bootstrap;
 pub mod chips;
 pub mod contract;
+mod ending;
+mod fabric;
 pub mod gang;
 pub mod host;
+mod image;
 pub mod job;
 pub mod limits;
 mod plugin;
@@ -21,5 +24,8 @@ pub mod volume;
 /// Plumbing between Causeway's crates. This is no API: use these items through `adapter-host`.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::ending::{gang_policy, judged_end, steady_ms};
+    pub use crate::fabric::{CHOSEN_ADDRESS_VARIABLE, FABRIC_FILES, FABRIC_PREFIX, Fabric, INTERFACES_VARIABLE};
+    pub use crate::image::{is_image_digest, is_manifest_refusal, pinned_image};
     pub use crate::plugin::{Limits, PLUGINS_MAX, SwapError, UnknownPlugin, is_name};
 }

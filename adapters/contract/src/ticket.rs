@@ -18,6 +18,10 @@ pub const CA_VARIABLE: &str = "CAUSEWAY_DESK_CA";
 /// Variable for the run's name.
 pub const RUN_VARIABLE: &str = "CAUSEWAY_RUN";
 
+/// Variable for the platform's name of the job's machine, where that is not its host name.
+#[doc(hidden)]
+pub const HOST_VARIABLE: &str = "CAUSEWAY_HOST";
+
 /// Variable for the folder in which the runner creates its own.
 pub const DIR_VARIABLE: &str = "CAUSEWAY_RUN_DIR";
 
@@ -27,7 +31,7 @@ pub const PROXY_VARIABLE: &str = "CAUSEWAY_PROXY";
 /// For a job on several servers: names the variable in which the platform passes each runner's zero-based rank.
 pub const RANK_VARIABLE: &str = "CAUSEWAY_RANK_VARIABLE";
 
-/// How long the first runner of such a job waits for the others, in ms. Adapters add this to the job's time limit.
+/// The time for its runners to gather that adapters add to the time limit of such a job, in ms.
 pub const GATHER_MS: u64 = 600_000;
 
 /// For a Slurm job with Ascend chips: a line `NODE=INDEXES` for each node, as in `n1=0-2,5`.

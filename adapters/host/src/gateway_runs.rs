@@ -1,13 +1,12 @@
 //! Adapter calls for `by_runner` plugins. Each call goes to the runner gateway, the platform, or both.
 
 use crate::by_runner;
-use crate::by_runner::{Verdict, is_orphaned_job, judge};
+use crate::by_runner::{exists, is_orphaned_job};
 use crate::client::send;
 use crate::remote::PluginAdapter;
 use crate::setting::Hint;
-use crate::unit::Unit;
 use adapter_contract::contract::{AdapterError, RunEvent, RunKey, RunRequest, RunState, RunStatus};
-use adapter_contract::job::{INPUT_GIB_VARIABLE, RunOptions, runner_input_bytes};
+use adapter_contract::job::{INPUT_GIB_VARIABLE, RunOptions, SAVES_CHECKPOINTS_VARIABLE, runner_input_bytes};
 use adapter_contract::ticket::OTHER_URLS_VARIABLE;
 use adapter_protocol::wire::{WireError, proto, sending_ms};
 use adapter_runner::RunnerGateway;
@@ -41,7 +40,7 @@ impl PluginAdapter {
 
     /// Forwards gateway events to subscribers, and reconciles changes reported by the platform.
     pub(super) async fn watch_gateway(self, gateway: Arc<RunnerGateway>, mut hints: mpsc::Receiver<Hint>) {
-        let forwarding = forward(Arc::clone(&self.unit), Arc::clone(&gateway));
+        let forwarding = forward(self.clone(), Arc::clone(&gateway));
         let reconciling = async {
             while let Some(hint) = hints.recv().await {
                 tokio::spawn(self.clone().reconcile_hint(Arc::clone(&gateway), hint));
@@ -61,13 +60,7 @@ impl PluginAdapter {
                 tracing::warn!(%adapter, task = %key.task, "job of an ended run is still alive; cancelling it again");
                 self.platform_cancel(key, 0).await
             }
-            Hint::Gone(key) => {
-                by_runner::until_parted(&gateway, adapter, &key).await;
-                match self.gateway_view(&key) {
-                    Some((gateway, view)) => self.status_via_gateway(key, &gateway, view).await.map(drop),
-                    None => Ok(()),
-                }
-            }
+            Hint::Changed(key) => self.poll_job(key, &gateway).await.map(drop),
         };
         if let Err(error) = done {
             tracing::warn!(%adapter, %error, "failed to reconcile a platform change");
@@ -89,6 +82,7 @@ impl PluginAdapter {
             let why = "this adapter needs a runner gateway, and the node has none: configure [adapters.desk]";
             return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
         };
+        let saves_checkpoints = options.checkpoint.is_some();
         let extra_ms = options.grace_ms.unwrap_or(0).saturating_add(gateway.finishing_ms(&options));
         let extra_ms = extra_ms.saturating_add(sending_ms(request.need.storage_bytes));
         by_runner::accept(&gateway, &self.unit.spec().name, &request, options).await?;
@@ -99,6 +93,8 @@ impl PluginAdapter {
         }
         let lengths = request.inputs.iter().filter_map(|input| Some(input.source.metadata().ok()?.len()));
         let input_gib = lengths.fold(0, u64::saturating_add) >> 30;
+        request.env.remove(SAVES_CHECKPOINTS_VARIABLE);
+        request.env.extend(saves_checkpoints.then(|| (SAVES_CHECKPOINTS_VARIABLE.to_owned(), "1".to_owned())));
         request.env.remove(INPUT_GIB_VARIABLE);
         request.env.extend((input_gib > 0).then(|| (INPUT_GIB_VARIABLE.to_owned(), input_gib.to_string())));
         let extra_ms = extra_ms.saturating_add(sending_ms(runner_input_bytes(&request)));
@@ -136,27 +132,36 @@ impl PluginAdapter {
         gateway: &Arc<RunnerGateway>,
         view: GatewayView,
     ) -> Result<Option<RunStatus>, AdapterError> {
-        let gateway_knows = matches!(view.state, RunState::Ended(_)) || view.attended;
-        let platform = if gateway_knows { None } else { self.platform_status(key).await?.map(|status| status.state) };
-        // The run may have ended during the platform call.
-        let view = if gateway_knows { Some(view) } else { gateway.view(&self.unit.spec().name, &key) };
-        let Some(view) = view else { return Ok(None) };
-        Ok(match judge(&view, platform.as_ref(), gateway.lost_after()) {
-            Verdict::Stands(state) => Some(RunStatus { key, state }),
-            Verdict::Unknown => None,
-            Verdict::Over(end) => {
-                let is_requeued = platform == Some(RunState::Starting);
-                if is_requeued {
-                    // Otherwise the state may be from before the job started.
-                    self.unit.check_ready()?;
-                }
-                by_runner::write(gateway, key, end).await?;
-                if is_requeued {
-                    self.platform_cancel(key, 0).await?;
-                }
-                gateway.view(&self.unit.spec().name, &key).map(|view| RunStatus { key, state: view.state })
+        if gateway.needs_job_state(&key) {
+            match self.poll_job(key, gateway).await {
+                // The connected ranks show that the run exists, whatever is wrong with the platform.
+                Err(_) if view.attended => {}
+                polled => return polled,
             }
-        })
+        }
+        Ok(self.gateway_view(&key).map(|(_, view)| RunStatus { key, state: view.state }))
+    }
+
+    /// Reports the current state of a run's job to its coordinator, and returns the run's state.
+    async fn poll_job(&self, key: RunKey, gateway: &Arc<RunnerGateway>) -> Result<Option<RunStatus>, AdapterError> {
+        let platform = self.platform_status(key).await?.map(|status| status.state);
+        let Some((_, view)) = self.gateway_view(&key).filter(|(_, view)| exists(view, platform.as_ref())) else {
+            return Ok(None);
+        };
+        if view.known_runner && platform == Some(RunState::Starting) {
+            // Otherwise the state may be from before the job started.
+            self.unit.check_ready()?;
+        }
+
+        by_runner::report_job(gateway, key, platform).await?;
+        Ok(self.gateway_view(&key).map(|(_, view)| RunStatus { key, state: view.state }))
+    }
+
+    /// Cancels the job of an ended run. A platform may take minutes to miss a dead machine, and holds the others meanwhile.
+    async fn cancel_leftover_job(self, key: RunKey) {
+        if let Err(error) = self.platform_cancel(key, 0).await {
+            tracing::warn!(adapter = %self.unit.spec().name, %error, "failed to cancel a job on the platform");
+        }
     }
 
     pub(super) async fn list_via_gateway(
@@ -175,17 +180,22 @@ impl PluginAdapter {
         }
         let mut runs = Vec::with_capacity(views.len());
         for (key, view) in views {
-            match judge(&view, platform.get(&key), gateway.lost_after()) {
-                Verdict::Stands(state) => runs.push(RunStatus { key, state }),
-                Verdict::Unknown => {}
+            let job = platform.get(&key);
+            if !exists(&view, job) {
+                continue;
+            }
+
+            let may_be_over = match job {
+                Some(RunState::Ended(_)) => true,
+                Some(RunState::Starting) if !view.known_runner => false,
+                Some(RunState::Starting) | None => view.silent_for >= gateway.lost_after(),
+                Some(RunState::Running | RunState::Frozen) => false,
+            };
+            if may_be_over {
                 // A platform may omit jobs that it is still creating from the list, so query this one directly.
-                Verdict::Over(_) if !matches!(platform.get(&key), Some(RunState::Ended(_))) => {
-                    runs.extend(self.status_via_gateway(key, gateway, view).await?);
-                }
-                Verdict::Over(end) => {
-                    by_runner::write(gateway, key, end).await?;
-                    runs.extend(gateway.view(name, &key).map(|view| RunStatus { key, state: view.state }));
-                }
+                runs.extend(self.status_via_gateway(key, gateway, view).await?);
+            } else {
+                runs.push(RunStatus { key, state: view.state });
             }
         }
         Ok(runs)
@@ -222,7 +232,8 @@ impl PluginAdapter {
 }
 
 /// Forwards gateway events to the subscribers of the plugin's runs.
-async fn forward(unit: Arc<Unit>, gateway: Arc<RunnerGateway>) {
+async fn forward(plugin: PluginAdapter, gateway: Arc<RunnerGateway>) {
+    let unit = &plugin.unit;
     let mut events = gateway.watch();
     loop {
         let event = tokio::select! {
@@ -230,7 +241,12 @@ async fn forward(unit: Arc<Unit>, gateway: Arc<RunnerGateway>) {
             () = unit.stop.cancelled() => return,
         };
         match event {
-            Ok((adapter, event)) if adapter == unit.spec().name => drop(unit.events.send(event)),
+            Ok((adapter, event)) if adapter == unit.spec().name => {
+                if matches!(event.state, RunState::Ended(_)) && gateway.leaves_job(&event.key) {
+                    tokio::spawn(plugin.clone().cancel_leftover_job(event.key));
+                }
+                let _ = unit.events.send(event);
+            }
             Ok(_) => {}
             Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => {
                 for (key, view) in gateway.list(&unit.spec().name) {

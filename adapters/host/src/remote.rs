@@ -134,9 +134,23 @@ impl Adapter for PluginAdapter {
     }
 
     async fn check_host(&self, request: HostRequest) -> Result<HostReport, AdapterError> {
-        let check = |mut client: Client, request| async move { or_default(client.host.check_host(request).await) };
-        let (extra_ms, request) = (RECHECK_TIMEOUT.as_millis() as u64, proto::HostRequest::from(request));
-        self.checked("check_host", self.call_slowly("check_host", extra_ms, request, check).await?)
+        let extra_ms = RECHECK_TIMEOUT.as_millis() as u64;
+        let get = |mut client: Client, request| async move { or_default(client.checks.get_checks(request).await) };
+        let mut report =
+            self.call_slowly("check_host", extra_ms, proto::ChecksRequest::from(request.clone()), get).await?;
+
+        // A worker of release 0.3.0 has only the service `Host`.
+        if report.host.is_none() {
+            let get = |mut client: Client, request| async move { or_default(client.host.check_host(request).await) };
+            report.host = Some(self.call_slowly("check_host", extra_ms, proto::HostRequest::from(request), get).await?);
+        }
+        self.checked("check_host", report)
+    }
+
+    async fn image_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        let get =
+            |mut client: Client, request| async move { or_default(client.images.get_image_digests(request).await) };
+        Ok(self.call("get_image_digests", proto::RunKey::from(key), get).await?.digests)
     }
 
     async fn usage(&self, key: RunKey) -> Result<Vec<adapter_contract::usage::Sample>, AdapterError> {
@@ -244,6 +258,10 @@ impl Adapter for PluginAdapter {
         Ok(status.filter(|_| self.unit.runners().is_none()).map(|status| self.with_local_outputs(status)))
     }
 
+    fn verdict(&self, key: RunKey) -> Option<consensus_gang::internal::Verdict> {
+        self.gateway_view(&key)?.0.verdict(&key)
+    }
+
     async fn waiting(&self, key: RunKey) -> Result<Option<Reason>, AdapterError> {
         self.can().await?;
         let mut reason = None;
@@ -308,6 +326,25 @@ impl Adapter for PluginAdapter {
 
     async fn attach(&self, key: RunKey, rank: u32, target: Target) -> Result<RunStream, AttachError> {
         self.open_stream(key, rank, target).await
+    }
+
+    async fn rank_log(
+        &self,
+        key: RunKey,
+        rank: u32,
+        stream: Option<LogStream>,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<LogChunk, AdapterError> {
+        match self.gateway_view(&key) {
+            Some((gateway, _)) => gateway.rank_log(&key, rank, stream, offset, bytes_max.min(LOG_CHUNK_BYTES_MAX)),
+            None if self.can().await?.by_runner => Ok(LogChunk { offset, bytes: Vec::new(), end: false }),
+            None => Err(AdapterError::unsupported("read the log of one rank")),
+        }
+    }
+
+    fn is_silence_expected(&self, key: RunKey) -> bool {
+        self.gateway_view(&key).is_some_and(|(gateway, _)| gateway.is_silence_expected(&key))
     }
 
     async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {

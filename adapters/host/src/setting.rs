@@ -67,6 +67,6 @@ pub(super) struct GatewayLink {
 pub(super) enum Hint {
     /// The job is alive, but its run has ended.
     OrphanedJob(RunKey),
-    /// The job has ended, but its run has not.
-    Gone(RunKey),
+    /// The job of a live run has ended, or was requeued, suspended or resumed.
+    Changed(RunKey),
 }

@@ -257,10 +257,15 @@ fn handle_runner_job_event(unit: &Unit, link: &GatewayLink, run: RunStatus) {
         let _ = link.hints.try_send(Hint::OrphanedJob(run.key));
         return;
     }
-    if let (RunState::Ended(_), Some(view)) = (run.state, view)
-        && !matches!(view.state, RunState::Ended(_))
-    {
-        let _ = link.hints.try_send(Hint::Gone(run.key));
+
+    let Some(view) = view.filter(|view| !matches!(view.state, RunState::Ended(_))) else { return };
+    let is_news = match run.state {
+        RunState::Starting => view.known_runner,
+        RunState::Running => view.state == RunState::Frozen,
+        RunState::Frozen | RunState::Ended(_) => true,
+    };
+    if is_news {
+        let _ = link.hints.try_send(Hint::Changed(run.key));
     }
 }
 

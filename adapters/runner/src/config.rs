@@ -1,9 +1,11 @@
 //! Configuration and startup errors of the runner gateway.
 
-use adapter_contract::ticket::GATHER_MS;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+
+/// A runner connects only once its image is there, so this covers one machine's cold pull.
+const GATHER_MS: u64 = 3_600_000;
 
 /// The gateway's TLS files, in PEM. They are reloaded when they change.
 #[derive(Debug, Clone)]
@@ -37,7 +39,7 @@ pub struct GatewayConfig {
     pub runs_max: usize,
     /// How long a runner tries to report after its command ended, in ms.
     pub linger_ms: u64,
-    /// A run counts as lost if its platform does not know it and no runner has been connected for this long, in ms.
+    /// The least time for which a runner may be disconnected before its run is given up, in ms.
     pub lost_ms: u64,
     /// How long the ranks of a run on several servers wait for each other, in ms. The run then ends with `no_capacity_now`.
     pub gather_ms: u64,

@@ -1,5 +1,6 @@
 //! The gateway's folder: its token secret, loading runs at startup, and background deletion.
 
+use crate::config::GatewayConfig;
 use crate::record::{GatewayFolder, is_half};
 use crate::run::Run;
 use adapter_contract::contract::RunKey;
@@ -56,18 +57,18 @@ pub(super) fn discard_folder(folder: &GatewayFolder, deleter: &Sender<PathBuf>) 
     Ok(())
 }
 
-pub(super) fn load(folder: &Path, deleter: &Sender<PathBuf>) -> io::Result<BTreeMap<RunKey, Run>> {
+pub(super) fn load(config: &GatewayConfig, deleter: &Sender<PathBuf>) -> io::Result<BTreeMap<RunKey, Run>> {
     let mut runs = BTreeMap::new();
     // Collect the paths first, because the loop renames some of them.
     let paths: Vec<PathBuf> =
-        std::fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<_>>()?;
+        std::fs::read_dir(&config.folder)?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<_>>()?;
     for path in paths {
         if !path.is_dir() {
             continue;
         }
         let folder = GatewayFolder(path.clone());
         match folder.read() {
-            Ok(Some(found)) => drop(runs.insert(found.key, Run::from_disk(found))),
+            Ok(Some(found)) => drop(runs.insert(found.key, Run::from_disk(found, config))),
             // Partly deleted.
             Ok(None) => drop(discard_folder(&folder, deleter)),
             // Partly created.

@@ -10,16 +10,15 @@ use crate::attend::GatewayService;
 use crate::certificate::Certificate;
 use crate::config::{GatewayConfig, GatewayError};
 use crate::files::{deleter, discard_folder, load, prepare};
-use crate::gang::Gang;
+use crate::gang::{Gang, new_journal};
 use crate::inner::Inner;
 use crate::logs::read_logs;
 use crate::record::{GatewayFolder, GatewayRecord};
 use crate::run::Run;
 use crate::tunnels::TunnelService;
 use crate::{MESSAGE_BYTES_MAX, proto, token};
-use adapter_contract::contract::{
-    AdapterError, LogChunk, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState, without_program,
-};
+use adapter_contract::contract::{AdapterError, LogChunk, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState};
+use adapter_contract::internal::steady_ms;
 use adapter_contract::job::RunOptions;
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
@@ -27,7 +26,7 @@ use adapter_contract::ticket::RunnerTicket;
 use adapter_files::log::{self, Part};
 use adapter_protocol::failover::Announcement;
 use adapter_protocol::wire::proto::tunnel_server::TunnelServer;
-use cpi::reason::{Reason, ReasonCode};
+use cpi::reason::ReasonCode;
 use futures::future::BoxFuture;
 use std::io;
 use std::net::SocketAddr;
@@ -92,7 +91,7 @@ impl RunnerGateway {
             let folder = |source| GatewayError::Folder { path: config.folder.clone(), source };
             let secret = prepare(&config.folder).map_err(folder)?;
             let left = deleter();
-            let runs = load(&config.folder, &left).map_err(folder)?;
+            let runs = load(&config, &left).map_err(folder)?;
             let certificate = match &config.tls {
                 Some(files) => Some(Certificate::open(files).await?),
                 None => None,
@@ -124,6 +123,8 @@ impl RunnerGateway {
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
             let ranks = crate::rank_checkpoints::RanksService(Arc::clone(&inner));
             let routes = routes.add_service(proto::run_ranks_server::RunRanksServer::new(ranks));
+            let phases = crate::attend::phases::PhaseService(Arc::clone(&inner));
+            let routes = routes.add_service(proto::run_gang_server::RunGangServer::new(phases));
             let usage = crate::usage::UsageService(Arc::clone(&inner));
             let routes = routes.add_service(proto::run_usage_server::RunUsageServer::new(usage));
             let failover = crate::announce::FailoverService(Arc::clone(&inner));
@@ -140,6 +141,7 @@ impl RunnerGateway {
                 let incoming = tonic::transport::server::TcpIncoming::from(listener).with_nodelay(Some(true));
                 tokio::spawn(until(stop, router.serve_with_incoming(incoming)));
             }
+            tokio::spawn(inner.stop.clone().run_until_cancelled_owned(Arc::clone(&inner).keep_time()));
             Ok(Self { inner, address })
         })
     }
@@ -193,7 +195,7 @@ impl RunnerGateway {
 
     pub(crate) fn record(&self, record: &GatewayRecord) -> Result<(), AdapterError> {
         let request = &record.request;
-        let run = Run::new(record.adapter.clone(), Gang::of(request.ranks)).leased(request);
+        let run = Run::new(record.adapter.clone(), Gang::new(new_journal(record, &self.inner.config)));
         let this = Arc::clone(&run.writing);
         let _one = lock(&this);
         loop {
@@ -247,7 +249,7 @@ impl RunnerGateway {
         match runs.get_mut(key) {
             Some(run) if Arc::ptr_eq(&run.writing, &this) => {
                 marked.map_err(|error| disk(&error))?;
-                run.submitted = true;
+                run.note_submitted();
                 Ok(())
             }
             // The run and its folder were removed meanwhile.
@@ -285,6 +287,7 @@ impl RunnerGateway {
     pub fn renew(&self, key: &RunKey, ttl_ms: u64) {
         if let Some(run) = lock(&self.inner.runs).get_mut(key) {
             run.renewed = Some((Instant::now(), ttl_ms));
+            run.gang.coordinator.renew(steady_ms(), ttl_ms);
             run.control.send_modify(|count| *count += 1);
         }
     }
@@ -295,19 +298,11 @@ impl RunnerGateway {
     /// # Errors
     /// `disk_full`.
     pub fn cancel(&self, key: &RunKey, grace_ms: u64) -> Result<(), AdapterError> {
-        {
-            let mut runs = lock(&self.inner.runs);
-            let Some(run) = runs.get_mut(key) else { return Ok(()) };
-            if matches!(run.state, RunState::Ended(_)) {
-                return Ok(());
-            }
-            run.cancel = Some(run.cancel.map_or(grace_ms, |before| before.min(grace_ms)));
-            run.control.send_modify(|count| *count += 1);
-            if run.has_begun() {
-                return Ok(());
-            }
+        self.inner.coordinate(key, |gang| gang.coordinator.cancel(steady_ms(), grace_ms));
+        if self.inner.with_live_gang(key, |gang| gang.coordinator.is_gathered()) == Some(false) {
+            self.inner.commit(key).map_err(|error| disk(&error))?;
         }
-        self.settle(key, without_program(Reason::new(ReasonCode::Cancelled, "before it began")))
+        Ok(())
     }
 
     /// Records a result that did not come from the runner. An existing result is kept.
@@ -334,7 +329,7 @@ impl RunnerGateway {
             Some(run) => (matches!(run.state, RunState::Ended(_)), run.gang.ranks.len()),
             None => return Err(AdapterError::fatal(ReasonCode::RunLost, "no run has this key")),
         };
-        let read = if ended && ranks > 0 {
+        let read = if ended && ranks > 1 {
             read_logs(&self.folder(key), stream, ranks as u32, offset, bytes_max)
         } else {
             log::read(&self.folder(key).log(Part::Stream(stream)), offset, bytes_max, ended)
@@ -387,16 +382,16 @@ async fn until(stop: CancellationToken, serving: impl Future<Output = Result<(),
 
 fn view(run: &Run) -> GatewayView {
     GatewayView {
-        state: run.state_at(Instant::now()),
+        state: run.state.clone(),
         attended: run.is_attended(),
         known_runner: run.has_begun(),
         submitted: run.submitted,
-        cancelled: run.cancel.is_some(),
+        cancelled: run.gang.coordinator.is_cancelled(),
         silent_for: run.seen.elapsed(),
     }
 }
 
-fn disk(error: &io::Error) -> AdapterError {
+pub(crate) fn disk(error: &io::Error) -> AdapterError {
     AdapterError::passing(ReasonCode::DiskFull, format!("runner gateway: {error}"))
 }
 
@@ -404,13 +399,14 @@ fn disk(error: &io::Error) -> AdapterError {
 mod tests {
     use super::*;
     use crate::record::request_for_test;
+    use consensus_gang::internal::{Journal, Policy};
 
     #[tokio::test]
     async fn a_second_accept_writes_the_record_if_the_first_fails() {
         let dir = tempfile::tempdir().unwrap();
         let gateway = RunnerGateway::open(GatewayConfig::new(&dir.path().join("desk"))).await.unwrap();
         let request = request_for_test();
-        let first = Run::new("a".to_owned(), Gang::of(1));
+        let first = Run::new("a".to_owned(), Gang::new(Journal::new(Policy::default(), vec![None])));
         let writing = Arc::clone(&first.writing);
         let writes = lock(&writing);
         lock(&gateway.inner.runs).insert(request.key, first);

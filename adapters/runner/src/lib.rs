@@ -10,13 +10,14 @@
 //! A backend with the `by_runner` capability only has to start `causeway-runner` on its platform, with the ticket in
 //! its environment. Inputs, logs, outputs, usage, the lease and the result travel between runner and gateway. Facts
 //! that only the platform knows (queued, node lost, out of memory, time limit) still come from the plugin; the
-//! `adapter-host` crate merges both sources.
+//! `adapter-host` crate reports them to the run's coordinator at the gateway.
 
 mod announce;
 mod attend;
 mod certificate;
 mod checkpoints;
 mod config;
+mod coordination;
 mod files;
 mod gang;
 pub mod gateway;

@@ -9,17 +9,19 @@
 //!   output-N        the bytes received so far
 //!   checkpoint.json the latest complete checkpoint, which is `checkpoint-N.tar`
 //!   end.json        the result; written after logs and outputs are synced; ignored if truncated
+//!   journal.json    what the run's coordinator has found and decided
 //!   begun           gangs only: all ranks have connected; holds rank 0's address
-//!   rank-end.json   gangs only: the result of rank 0
+//!   rank-end.json   the result of rank 0, if it does not become the run's at once
 //!   rank-N/         likewise for rank N: runner, stdout, stderr, rank-end.json
 //! ```
 
-use crate::gang::Gang;
+use crate::gang::Rank;
 use adapter_contract::contract::{RunEnd, RunKey, RunRequest};
 use adapter_contract::job::RunOptions;
 use adapter_contract::run_key::{key_of, name_of};
 use adapter_files::log::{self, Part};
 use adapter_files::mirror;
+use consensus_gang::internal::Journal;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
@@ -29,6 +31,7 @@ const REQUEST: &str = "request.json";
 const SUBMITTED: &str = "submitted";
 const RUNNER: &str = "runner";
 const END: &str = "end.json";
+const JOURNAL: &str = "journal.json";
 const BEGUN: &str = "begun";
 const RANK_END: &str = "rank-end.json";
 /// The longest name of a runner's instance.
@@ -58,9 +61,10 @@ pub(super) struct Found {
     pub key: RunKey,
     pub record: GatewayRecord,
     pub submitted: bool,
-    pub runner: Option<String>,
+    pub has_begun: bool,
     pub end: Option<RunEnd>,
-    pub gang: Gang,
+    pub journal: Option<Journal>,
+    pub ranks: Vec<Rank>,
 }
 
 impl GatewayFolder {
@@ -83,17 +87,26 @@ impl GatewayFolder {
         let name = self.0.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let Some(key) = key_of(name) else { return Ok(None) };
         let record: GatewayRecord = read_json(&self.0.join(REQUEST))?;
-        let mut gang = Gang::of(record.request.ranks);
-        for (rank, one) in (0..).zip(&mut gang.ranks) {
+
+        let mut ranks = Vec::new();
+        for rank in 0..record.request.ranks.max(1) {
             let folder = self.rank(rank);
-            (one.runner, one.end) = (folder.runner(), folder.end(RANK_END)?);
-            one.bound = one.runner.is_some();
+            let runner = folder.runner();
+            ranks.push(Rank { bound: runner.is_some(), runner, end: folder.end(RANK_END)?, ..Rank::default() });
         }
-        if let Ok(address) = std::fs::read_to_string(self.0.join(BEGUN)) {
-            (gang.begun, gang.address) = (true, address);
-        }
+        let first_address = std::fs::read_to_string(self.0.join(BEGUN)).ok();
+        let has_begun = if ranks.len() == 1 { ranks[0].bound } else { first_address.is_some() };
+        ranks[0].address = first_address.unwrap_or_default();
+
         let submitted = self.0.join(SUBMITTED).exists();
-        Ok(Some(Found { key, record, submitted, runner: self.runner(), end: self.end(END)?, gang }))
+        let journal = read_json(&self.0.join(JOURNAL)).ok();
+        Ok(Some(Found { key, record, submitted, has_begun, end: self.end(END)?, journal, ranks }))
+    }
+
+    pub fn write_journal(&self, journal: &Journal) -> io::Result<()> {
+        let path = self.0.join(JOURNAL);
+        adapter_contract::vault::replace_file(&path, &serde_json::to_vec(journal)?)?;
+        mirror::flush(&path)
     }
 
     fn runner(&self) -> Option<String> {
@@ -295,9 +308,9 @@ mod tests {
         assert_eq!(folder.read().unwrap().unwrap().end, None);
         // An empty owner is ignored too.
         folder.bind("").unwrap();
-        assert_eq!(folder.read().unwrap().unwrap().runner, None);
+        assert_eq!(folder.read().unwrap().unwrap().ranks[0].runner, None);
         folder.bind("a").unwrap();
-        assert_eq!(folder.read().unwrap().unwrap().runner.as_deref(), Some("a"));
+        assert_eq!(folder.read().unwrap().unwrap().ranks[0].runner.as_deref(), Some("a"));
     }
 
     #[test]

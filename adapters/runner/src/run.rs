@@ -1,11 +1,14 @@
 //! The gateway's in-memory state of a run.
 
-use crate::gang::Gang;
+use crate::config::GatewayConfig;
+use crate::gang::{Gang, new_journal};
 use crate::record::Found;
-use adapter_contract::contract::{RunRequest, RunState};
+use adapter_contract::contract::RunState;
+use adapter_contract::internal::steady_ms;
 use adapter_contract::job::RunSecrets;
+use consensus_gang::internal::{JobState, RankReport, Stage};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::watch;
 
 /// A run's state, connection and pending control requests.
@@ -14,28 +17,13 @@ pub(super) struct Run {
     pub state: RunState,
     /// The platform accepted the job.
     pub submitted: bool,
-    /// The runner instance that owns the run.
-    pub runner: Option<String>,
-    /// Whether the owner is on disk. The order is not sent before then.
-    pub bound: bool,
-    /// The current connection.
-    pub attended: Option<u64>,
-    /// Per-rank state of a run on several servers, which leaves `runner` and `attended` empty.
     pub gang: Gang,
     /// When a runner last connected or disconnected, or when the run was accepted or loaded.
     pub seen: Instant,
-    /// The grace period of a requested cancellation, in ms.
-    pub cancel: Option<u64>,
     /// Time and TTL of the last renewal. The next Welcome carries the remainder.
     pub renewed: Option<(Instant, u64)>,
-    /// The length of its first lease, if it freezes when a lease expires.
-    pub freezes_after: Option<Duration>,
-    /// The last renewal before a runner's connection ended.
-    pub renewed_when_seen: Option<(Instant, u64)>,
     /// Not on disk, so absent after a restart until the node supplies them again.
     pub secrets: Option<RunSecrets>,
-    /// The runner's last report on a transfer.
-    pub progress: Option<String>,
     /// The latest sample of each rank, and when it arrived.
     pub usage: std::collections::BTreeMap<u32, (Instant, adapter_contract::usage::Sample)>,
     /// Wakes the connection for cancellations and renewals.
@@ -50,80 +38,75 @@ impl Run {
             adapter,
             state: RunState::Starting,
             submitted: false,
-            runner: None,
-            bound: false,
-            attended: None,
             gang,
             seen: Instant::now(),
-            cancel: None,
             renewed: None,
-            freezes_after: None,
-            renewed_when_seen: None,
             secrets: None,
-            progress: None,
             usage: Default::default(),
             control: watch::channel(0).0,
             writing: Arc::default(),
         }
     }
 
-    pub fn from_disk(found: Found) -> Self {
-        let mut run = Self::new(found.record.adapter, found.gang).leased(&found.record.request);
-        run.submitted = found.submitted;
-        run.runner = found.runner.filter(|_| run.gang.is_one());
-        run.bound = run.runner.is_some();
-        run.state = match found.end.or_else(|| run.gang.whole()) {
-            Some(end) => RunState::Ended(end),
-            // Assumed until the runner reports again.
-            None if run.has_begun() => RunState::Running,
-            None => RunState::Starting,
-        };
+    pub fn from_disk(found: Found, config: &GatewayConfig) -> Self {
+        let stored = found.journal.filter(|journal| journal.ranks() == found.ranks.len());
+        let is_assumed_running = stored.is_none() && found.has_begun;
+        let journal = stored.unwrap_or_else(|| new_journal(&found.record, config));
+        let gang = Gang::new(if found.has_begun { journal.gathered() } else { journal });
+
+        let mut run = Self::new(found.record.adapter, Gang { ranks: found.ranks, ..gang });
+        if found.submitted {
+            run.note_submitted();
+        }
+        for rank in 0..run.gang.ranks.len() {
+            match run.gang.ranks[rank].end.take() {
+                Some(end) => run.gang.ended(rank as u32, end),
+                // An earlier release began the run, and stored no journal.
+                None if is_assumed_running => run.gang.report(rank as u32, RankReport::Running),
+                None => {}
+            }
+        }
+
+        run.follow_stage();
+        if let Some(end) = found.end {
+            run.state = RunState::Ended(end);
+        }
         run
     }
 
-    #[must_use]
-    pub fn leased(self, request: &RunRequest) -> Self {
-        Self { freezes_after: request.freeze_on_lapse.then(|| Duration::from_millis(request.lease_ttl_ms)), ..self }
+    pub fn note_submitted(&mut self) {
+        self.submitted = true;
+        self.gang.coordinator.handle_job(steady_ms(), JobState::Active);
     }
 
+    /// Takes the state from the coordinator, and returns whether it changed. An end counts only once it is on disk.
+    pub fn follow_stage(&mut self) -> bool {
+        let state = match self.gang.coordinator.stage() {
+            Stage::Starting => RunState::Starting,
+            Stage::Running => RunState::Running,
+            Stage::Frozen => RunState::Frozen,
+            Stage::Over => return false,
+        };
+        std::mem::replace(&mut self.state, state) != self.state
+    }
+
+    /// Whether the coordinator is ahead of the disk.
+    pub fn needs_commit(&self) -> bool {
+        let coordinator = &self.gang.coordinator;
+        !self.has_ended() && (coordinator.stage() == Stage::Over || *coordinator.journal() != self.gang.committed)
+    }
+
+    /// Whether the run has begun and any rank is connected.
     pub fn is_attended(&self) -> bool {
-        self.attended.is_some() || self.gang.is_attended()
+        self.has_begun() && self.gang.ranks.iter().any(|rank| rank.attended.is_some())
     }
 
-    /// The run's state at `now`. A runner without a connection gets no renewals, and cannot report that it has frozen.
-    pub fn state_at(&self, now: Instant) -> RunState {
-        let has_lapsed = self.freezes_after.is_some_and(|first| {
-            let (from, ttl) =
-                self.renewed_when_seen.map_or((self.seen, first), |(at, ms)| (at, Duration::from_millis(ms)));
-            now.saturating_duration_since(from) >= ttl
-        });
-        match &self.state {
-            RunState::Running if has_lapsed && !self.is_attended() => RunState::Frozen,
-            state => state.clone(),
-        }
-    }
-
-    /// Whether a runner has claimed the run, or its gang has begun.
+    /// Whether a runner has claimed the run, or all ranks of its gang have connected.
     pub fn has_begun(&self) -> bool {
-        self.runner.is_some() || self.gang.begun
+        self.gang.coordinator.is_gathered() || self.gang.is_one() && self.gang.ranks[0].runner.is_some()
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::record::request_for_test;
-
-    #[test]
-    fn a_disconnected_run_is_frozen_once_its_last_renewal_has_expired() {
-        let request = RunRequest { freeze_on_lapse: true, ..request_for_test() };
-        let mut run = Run { state: RunState::Running, ..Run::new("a".to_owned(), Gang::of(1)).leased(&request) };
-        run.renewed_when_seen = Some((run.seen, 30_000));
-        let after = |run: &Run, seconds| run.state_at(run.seen + Duration::from_secs(seconds));
-        assert_eq!([after(&run, 29), after(&run, 30)], [RunState::Running, RunState::Frozen]);
-        run.attended = Some(1);
-        assert_eq!(after(&run, 30), RunState::Running);
-        (run.attended, run.freezes_after) = (None, None);
-        assert_eq!(after(&run, 30), RunState::Running);
+    pub fn has_ended(&self) -> bool {
+        matches!(self.state, RunState::Ended(_))
     }
 }

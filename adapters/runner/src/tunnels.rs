@@ -12,7 +12,6 @@ use adapter_stream::Carrier;
 use futures::StreamExt as _;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The metadata in which a runner names itself.
@@ -53,7 +52,7 @@ impl tunnel_server::Tunnel for TunnelService {
 impl RunnerGateway {
     /// Opens a stream into a rank of a run.
     pub async fn attach(&self, key: RunKey, rank: u32, target: Target) -> Result<RunStream, AttachError> {
-        let run = lock(&self.inner.runs).get(&key).map(|run| (run.state_at(Instant::now()), run.gang.ranks.len()));
+        let run = lock(&self.inner.runs).get(&key).map(|run| (run.state.clone(), run.gang.ranks.len()));
         match run {
             Some((RunState::Running, ranks)) if (rank as usize) < ranks.max(1) => {}
             Some((RunState::Running, _)) => return Err(AttachError::no_rank(rank)),

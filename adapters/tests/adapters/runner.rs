@@ -4,6 +4,7 @@ mod entering;
 mod environment;
 mod jobs;
 mod network;
+mod slurm_job;
 mod takeover;
 
 use crate::common;
@@ -490,7 +491,9 @@ async fn ranks_start_together_and_form_one_run() {
     assert!(view.state == RunState::Starting && !view.attended, "one alone does not begin: {view:?}");
     let _zero = start_rank(&gateway, &asked.key, dir.path(), 0);
     let end = end(&gateway, &asked.key).await;
-    assert_eq!((end.exit_code, code(&end), end.outputs.len()), (Some(0), None, 1));
+    assert_eq!((end.exit_code, code(&end), end.outputs.len()), (Some(0), None, 2));
+    let report = std::fs::read_to_string(&end.outputs[1].source).expect("a report");
+    assert!(report.contains("rank 1 wrote another version"), "{report}");
     let zero = "0 of 2, 0 is at 127.0.0.1\n";
     assert_eq!(std::fs::read_to_string(&end.outputs[0].source).expect("there"), zero);
     let whole = format!("{zero}\n==> rank 1 <==\n1 of 2, 0 is at 127.0.0.1\n");
@@ -508,7 +511,31 @@ async fn the_first_rank_that_fails_ends_the_others() {
     let end = end(&gateway, &asked.key).await;
     assert_eq!((end.exit_code, code(&end)), (Some(5), Some(ReasonCode::ExitNonzero)));
     assert!(end.reason.is_some_and(|reason| reason.detail.starts_with("rank 1: ")));
-    assert_eq!(zero.wait().await.expect("it ends").code(), Some(0), "nobody wants it any more");
+    assert!(!zero.wait().await.expect("it ends").success(), "its command was stopped");
+}
+
+#[tokio::test]
+async fn a_rank_that_vanishes_is_the_cause_although_another_fails_first() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let mut config = GatewayConfig::new(&dir.path().join("desk"));
+    config.lost_ms = 200;
+    let gateway = RunnerGateway::open(config).await.expect("the gateway opens");
+
+    // Rank 1 waits to be stopped for rank 0's failure, and then takes its runner with it.
+    let asked = gang(&format!(
+        "cd {}; if [ $CAUSEWAY_RANK = 0 ]; then until [ -e ready ]; do sleep 0.05; done; exit 1; fi; \
+        trap 'kill -9 $(cat runner); exit' TERM; touch ready; while :; do sleep 0.05; done",
+        dir.path().display()
+    ));
+    accept(&gateway, &asked);
+    let one = start_rank(&gateway, &asked.key, dir.path(), 1);
+    std::fs::write(dir.path().join("runner"), one.id().expect("it runs").to_string()).expect("written");
+    let _zero = start_rank(&gateway, &asked.key, dir.path(), 0);
+
+    assert_eq!(code(&end(&gateway, &asked.key).await), Some(ReasonCode::RunLost));
+    let verdict = gateway.verdict(&asked.key).expect("a verdict");
+    assert!(verdict.rank == Some(1) && verdict.host.is_some() && verdict.blames_host(), "{verdict:?}");
+    assert!(gateway.leaves_job(&asked.key));
 }
 
 #[tokio::test]

@@ -2,7 +2,6 @@
 
 use super::storage::RankStorage;
 use super::{FromRunner, Sender, ToRunner, blocking, disk_failure, order, to_message};
-use crate::gang::Gathering;
 use crate::inner::{Attachment, Inner};
 use crate::record::{GatewayRecord, length};
 use crate::{PIECE_BYTES_MAX, checkpoints, proto};
@@ -10,6 +9,7 @@ use adapter_contract::contract::{RunKey, RunState, without_program};
 use adapter_contract::job::RunSecrets;
 use adapter_contract::sync::lock;
 use adapter_files::log::{self, Part};
+use consensus_gang::internal::RankReport;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
 use std::io::{self, Read as _, Seek as _};
@@ -78,16 +78,14 @@ impl Connection {
             self.settle(Reason::new(ReasonCode::BackendUnsupported, why.clone())).await?;
             return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
         }
+
+        self.report(RankReport::Connected);
+        let Some(addresses) = self.gather(&mut attachment).await? else {
+            let why = "the run ended before all its ranks connected".to_owned();
+            return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
+        };
         if ranks > 1 {
-            let Some(address) = self.gather(ranks, &mut attachment).await? else {
-                let why = "the run ended before all its ranks connected".to_owned();
-                return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
-            };
-            adapter_contract::gang::specialize(&mut record.request, self.hello.rank, address);
-            let addresses: Vec<String> = match lock(&self.gateway.runs).get(&self.key) {
-                Some(run) => run.gang.ranks.iter().map(|rank| rank.address.clone()).collect(),
-                None => Vec::new(),
-            };
+            adapter_contract::gang::specialize(&mut record.request, self.hello.rank, addresses[0].clone());
             // No run has this name, so the key is no run's token.
             let key = crate::token(&self.gateway.secret, &format!("ranks of {}", self.hello.run));
             adapter_contract::gang::connect(&mut record.request, &addresses, &key);
@@ -114,7 +112,8 @@ impl Connection {
             index_kept: Some(index_kept),
             outputs_kept,
             checkpoint_kept: checkpoints::latest(&folder).map_or(0, |found| found.sequence),
-            lease_ttl_ms: attachment.lease_ttl_ms,
+            // A command that has frozen meanwhile is reported before Renew thaws it.
+            lease_ttl_ms: if self.hello.has_order { 0 } else { attachment.lease_ttl_ms },
         }))
         .await?;
         // Deliver any cancellation that arrived before this connection.
@@ -132,10 +131,8 @@ impl Connection {
                 }
                 message = inbound.message() => match message?.and_then(|message| message.says) {
                     Some(FromRunner::Input(wanted)) => self.send_input(&record, &wanted).await?,
-                    // Only rank 0 determines the run's state.
-                    Some(FromRunner::Running(_) | FromRunner::Frozen(_)) if self.hello.rank > 0 => {}
-                    Some(FromRunner::Running(_)) => self.gateway.set(&self.key, RunState::Running),
-                    Some(FromRunner::Frozen(_)) => self.gateway.set(&self.key, RunState::Frozen),
+                    Some(FromRunner::Running(_)) => self.report(RankReport::Running),
+                    Some(FromRunner::Frozen(_)) => self.report(RankReport::Frozen),
                     Some(FromRunner::Log(piece)) => self.storage.keep_log(&piece)?,
                     Some(FromRunner::Output(piece)) => match self.storage.keep_output(&record, &piece) {
                         Err(status) if status.code() == Code::ResourceExhausted => return self.refuse_outputs().await,
@@ -151,7 +148,11 @@ impl Connection {
                     }
                     Some(FromRunner::Progress(progress)) => self.storage.keep_progress(&progress.text),
                     Some(FromRunner::End(end)) => {
+                        let has_failed = !end.reason_code.is_empty();
                         self.storage.keep_end(&record, end).await?;
+                        if has_failed {
+                            self.wait_for_other_ranks(&mut attachment).await;
+                        }
                         return self.send(ToRunner::EndKept(proto::EndKept {})).await;
                     }
                     Some(FromRunner::Hello(_)) => return Err(Status::invalid_argument("a second Hello")),
@@ -161,25 +162,41 @@ impl Connection {
         }
     }
 
-    /// Waits until all ranks have connected. Returns rank 0's address, or `None` if the run has ended.
-    async fn gather(&self, ranks: u32, attachment: &mut Attachment) -> Result<Option<String>, Status> {
+    fn report(&self, report: RankReport) {
+        self.gateway.coordinate(&self.key, |gang| {
+            // A later connection of the runner may have replaced this one.
+            if gang.ranks.iter().any(|rank| rank.attended == Some(self.number)) {
+                gang.report(self.hello.rank, report);
+            }
+        });
+    }
+
+    /// Waits until all ranks have connected. Returns their addresses, or `None` if the run has ended.
+    async fn gather(&self, attachment: &mut Attachment) -> Result<Option<Vec<String>>, Status> {
         loop {
             // Mark before checking, so that any later change ends the wait.
             attachment.control.mark_unchanged();
-            match self.gateway.gathering(&self.key) {
-                None => return Ok(None),
-                Some(Gathering::Begun { address }) => return Ok(Some(address)),
-                Some(Gathering::Waits { come, left }) if left.is_zero() => {
-                    let why = format!("the platform started only {come} of {ranks} ranks in time");
-                    self.settle(Reason::new(ReasonCode::NoCapacityNow, why)).await?;
-                }
-                Some(Gathering::Waits { left, .. }) => {
-                    self.send(ToRunner::Wait(proto::Wait {})).await?;
-                    // Removing the run closes this channel, and the next iteration finds the run gone.
-                    let _ = tokio::time::timeout(left.min(WAIT_INTERVAL), attachment.control.changed()).await;
-                }
+            let gathered = self.gateway.with_live_gang(&self.key, |gang| {
+                // After a restart of the node, a new order needs the addresses of ranks that have yet to reconnect.
+                let lacks_addresses = !self.hello.has_order && gang.coordinator.has_silent_rank();
+                let addresses = gang.ranks.iter().map(|rank| rank.address.clone());
+                (gang.coordinator.is_gathered() && !lacks_addresses).then(|| addresses.collect::<Vec<_>>())
+            });
+            if gathered != Some(None) {
+                return Ok(gathered.flatten());
             }
+
+            self.send(ToRunner::Wait(proto::Wait {})).await?;
+            // Removing the run closes this channel, and the next iteration finds the run gone.
+            let _ = tokio::time::timeout(WAIT_INTERVAL, attachment.control.changed()).await;
         }
+    }
+
+    /// Holds back a runner that would exit with an error, because its platform might then kill the others.
+    async fn wait_for_other_ranks(&self, attachment: &mut Attachment) {
+        while self.gateway.with_live_gang(&self.key, |gang| gang.coordinator.have_all_ended()) == Some(false)
+            && attachment.control.changed().await.is_ok()
+        {}
     }
 
     /// Waits until the node has supplied the run's secrets. Returns `None` if the run has ended.
@@ -188,7 +205,9 @@ impl Connection {
         loop {
             attachment.control.mark_unchanged();
             let (secrets, is_cancelled) = match lock(&self.gateway.runs).get(&self.key) {
-                Some(run) if !matches!(run.state, RunState::Ended(_)) => (run.secrets.clone(), run.cancel.is_some()),
+                Some(run) if !matches!(run.state, RunState::Ended(_)) => {
+                    (run.secrets.clone(), run.gang.coordinator.is_cancelled())
+                }
                 _ => return Ok(None),
             };
             if secrets.is_some() {
@@ -208,7 +227,9 @@ impl Connection {
     /// Forwards new cancellations and renewals to the runner. Returns `true` if the run ended without this runner.
     async fn forward_controls(&self, forwarded: &mut Forwarded) -> Result<bool, Status> {
         let (ended, cancel, renewed) = match lock(&self.gateway.runs).get(&self.key) {
-            Some(run) => (matches!(run.state, RunState::Ended(_)), run.cancel, run.renewed),
+            Some(run) => {
+                (matches!(run.state, RunState::Ended(_)), run.gang.coordinator.stop_order(self.hello.rank), run.renewed)
+            }
             None => (true, None, None),
         };
         if ended {
@@ -224,7 +245,9 @@ impl Connection {
             && forwarded.renewed != Some(at)
         {
             forwarded.renewed = Some(at);
-            self.send(ToRunner::Renew(proto::Renew { ttl_ms })).await?;
+            if let ttl_ms @ 1.. = ttl_ms.saturating_sub(at.elapsed().as_millis() as u64) {
+                self.send(ToRunner::Renew(proto::Renew { ttl_ms })).await?;
+            }
         }
         Ok(false)
     }

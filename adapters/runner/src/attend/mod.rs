@@ -2,6 +2,7 @@
 
 mod connection;
 mod order;
+pub(crate) mod phases;
 mod result;
 mod storage;
 

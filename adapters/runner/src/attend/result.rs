@@ -56,15 +56,15 @@ fn hash(path: &Path) -> io::Result<(ContentDigest, u64)> {
     Ok((ContentDigest(hash.finalize().into()), size))
 }
 
+/// The reason that a runner reports; `None` for success.
+pub(super) fn reason_of(code: &str, detail: &str) -> Option<Reason> {
+    let known = ReasonCode::ALL.iter().copied().find(|known| known.code() == code);
+    (!code.is_empty())
+        .then(|| Reason::new(known.unwrap_or(ReasonCode::Internal), detail.replace(char::is_control, " ")))
+}
+
 fn checked_end(end: &proto::End, record: &GatewayRecord, outputs: Vec<OutputFound>) -> Result<RunEnd, Status> {
-    let reason = match end.reason_code.as_str() {
-        "" => None,
-        code => {
-            let known = ReasonCode::ALL.iter().find(|known| known.code() == code);
-            let detail: String = end.reason_detail.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
-            Some(Reason::new(*known.unwrap_or(&ReasonCode::Internal), detail))
-        }
-    };
+    let reason = reason_of(&end.reason_code, &end.reason_detail);
     if end.exit_code.is_none() && end.signal.is_none() && reason.is_none() {
         return Err(Status::invalid_argument("end: expected an exit code, a signal or a reason"));
     }

@@ -2,21 +2,18 @@
 
 use super::{blocking, disk_failure};
 use crate::checkpoints::Draft;
+use crate::gang::Rank;
 use crate::inner::Inner;
 use crate::record::{GatewayFolder, GatewayRecord, append, length};
 use crate::{PIECE_BYTES_MAX, proto};
 use adapter_contract::contract::RunKey;
 use adapter_contract::sync::lock;
 use adapter_files::log::Part;
-use adapter_protocol::wire::sending_ms;
 use cpi::reason::Reason;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::Instant;
 use tonic::Status;
-
-/// The least grace period of a gang's other ranks after one has failed, in which they can save a checkpoint.
-const SAVING_MS: u64 = 30_000;
 
 /// The files of one rank of a run.
 pub(super) struct RankStorage {
@@ -33,6 +30,7 @@ impl RankStorage {
     }
 
     pub fn extend_checkpoint(&self, draft: Option<Draft>, piece: &proto::CheckpointPiece) -> Result<Draft, Status> {
+        self.update(|rank| rank.sent_at = Some(Instant::now()));
         let path = self.folder().0.join(format!("checkpoint-draft-{}", self.connection));
         // An archive is larger than the files in it, which the runner limits.
         let bytes_max = self.gateway.config.output_bytes_max.saturating_mul(2);
@@ -45,11 +43,16 @@ impl RankStorage {
         blocking(move || draft.keep(&end, &folder)).await?.map_err(|error| disk_failure(&self.key, &error))
     }
 
-    pub fn keep_progress(&self, text: &str) {
-        if let Some(run) = lock(&self.gateway.runs).get_mut(&self.key).filter(|_| self.rank == 0) {
-            let line: String = text.chars().filter(|c| !c.is_control()).take(Reason::DETAIL_CHARS_MAX).collect();
-            run.progress = Some(line).filter(|line| !line.is_empty());
+    fn update(&self, change: impl FnOnce(&mut Rank)) {
+        let mut runs = lock(&self.gateway.runs);
+        if let Some(rank) = runs.get_mut(&self.key).and_then(|run| run.gang.ranks.get_mut(self.rank as usize)) {
+            change(rank);
         }
+    }
+
+    pub fn keep_progress(&self, text: &str) {
+        let line: String = text.chars().filter(|c| !c.is_control()).take(Reason::DETAIL_CHARS_MAX).collect();
+        self.update(|rank| rank.progress = Some(line).filter(|line| !line.is_empty()));
     }
 
     pub fn keep_log(&self, piece: &proto::LogPiece) -> Result<(), Status> {
@@ -61,7 +64,7 @@ impl RankStorage {
             .filter(|run| !run.gang.is_one())
             .map(|run| Arc::clone(&run.writing));
         let _guard = gang.as_ref().map(|writing| lock(writing));
-        if gang.is_some() && self.gateway.gathering(&self.key).is_none() {
+        if gang.is_some() && self.gateway.with_live_gang(&self.key, |_| ()).is_none() {
             return Err(Status::cancelled("the run has ended"));
         }
         let bytes_max = part.bytes_max(self.gateway.config.log_bytes_max);
@@ -69,6 +72,7 @@ impl RankStorage {
     }
 
     pub fn keep_output(&self, record: &GatewayRecord, piece: &proto::OutputPiece) -> Result<(), Status> {
+        self.update(|rank| rank.sent_at = Some(Instant::now()));
         let index = piece.index as usize;
         if index >= record.returnable().count() {
             return Err(Status::invalid_argument("output.index: expected one of the order's outputs"));
@@ -96,15 +100,10 @@ impl RankStorage {
     pub async fn keep_end(&self, record: &GatewayRecord, end: proto::End) -> Result<(), Status> {
         let (gateway, record, folder) = (Arc::clone(&self.gateway), record.clone(), self.folder());
         let (key, rank) = (self.key, self.rank);
-        let saving_ms = record.options.checkpoint.as_ref().map(|_| record.options.grace_ms.unwrap_or(0).max(SAVING_MS));
-        let sending_ms = sending_ms(record.request.need.storage_bytes).saturating_add(gateway.config.linger_ms);
         let keep = move || {
             let end = super::result::verify(end, &record, &folder)?;
-            gateway.end_rank(&key, rank, end, saving_ms).map_err(|error| disk_failure(&key, &error))
+            gateway.end_rank(&key, rank, end).map_err(|error| disk_failure(&key, &error))
         };
-        blocking(keep).await??;
-        let Some(saving_ms) = saving_ms else { return Ok(()) };
-        let within = Duration::from_millis(saving_ms.saturating_add(sending_ms));
-        Arc::clone(&self.gateway).end_after_saving(key, within).await.map_err(|error| disk_failure(&key, &error))
+        blocking(keep).await?
     }
 }

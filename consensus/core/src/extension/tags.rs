@@ -1,6 +1,7 @@
 //! Every extension tag. A released tag keeps its number, its type and its meaning, and a number is never reused.
 
 use super::{Extensions, Tag};
+use crate::negotiation::continuation::{KeptServers, RunHistory};
 use crate::negotiation::outage::PlannedStop;
 use crate::negotiation::planned_stop::StopNoted;
 use crate::negotiation::{Canceller, Cause, JobNeeds, Pin};
@@ -106,6 +107,8 @@ tags! {
     // Images: from 136.
     /// On a task: its document has `args` or `user`, which earlier releases cannot read.
     pub(crate) IMAGE_FIELDS: bool = critical(136);
+    /// On a task: the digest that each of its images' names stood for in the first run with that image.
+    pub IMAGE_PINS: BTreeMap<String, String> = optional(440);
 
     // Datasets: from 230.
     /// On a task: its document names datasets, which earlier releases cannot read.
@@ -122,6 +125,38 @@ tags! {
     // Services: from 340.
     /// On an activity report and its event: the run has been preempted, and its notice has begun.
     pub PREEMPTED: bool = optional(340);
+
+    // Continuing a task: from 420.
+    /// On a lease: the worker or the platform's host that caused its run's end.
+    pub(crate) BAD_HOST: String = optional(420);
+    /// On a task: what its earlier runs mean for the next.
+    pub(crate) RUN_HISTORY: RunHistory = optional(421);
+    /// On an end: the servers that are kept for the task's next run.
+    pub(crate) KEPT_SERVERS: KeptServers = optional(422);
+    /// A notice: the task still waits for those servers.
+    pub(crate) KEEP_SERVERS: KeptServers = optional(423);
+    /// A notice: the servers of this run are no longer wanted.
+    pub(crate) RELEASE_SERVERS: crate::negotiation::Attempt = optional(424);
+
+    // Stalls and checkpoints: from 410.
+    /// On a task: its document has `stall_timeout`, which earlier releases cannot read.
+    pub(crate) STALL_FIELDS: bool = critical(410);
+    /// A notice: a run has stopped logging and saving or, without a text, has continued.
+    pub(crate) STALL_WARNING: (crate::negotiation::Attempt, Option<String>) = optional(411);
+    /// On a task, and on each event that changes this: the run that has stalled, with its provider's warning.
+    #[doc(hidden)]
+    pub STALLED_RUN: Option<(cpi::ids::Fence, String)> = optional(412);
+    /// On a lease: the number of the task's latest checkpoint before this run.
+    #[doc(hidden)]
+    pub CHECKPOINT_BASE: u64 = optional(413);
+
+    // Gangs: from 400.
+    /// On a report that a run is frozen: its lease is valid, so the cause is in the provider's region.
+    pub(crate) FROZEN_LOCALLY: bool = optional(400);
+
+    // Credit: from 450.
+    /// On a task: its last run that ended with a cause, and that cause.
+    pub(crate) ENDED_CAUSE: (cpi::ids::Fence, Cause) = optional(450);
 
     // Pools: from 64.
 

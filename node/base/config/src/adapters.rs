@@ -177,7 +177,7 @@ section! {
         pub output_bytes_max: u64 = 1 << 44,
         /// Milliseconds that a runner keeps trying to report after its command ended, 1000 to 86400000.
         pub linger_ms: u64 = 600_000,
-        /// Milliseconds after which a run unknown to both its platform and any runner counts as lost, 1000 to 86400000.
+        /// Milliseconds after which a disconnected runner may count as lost (docs/endings.md), 1000 to 86400000.
         pub lost_ms: u64 = 60_000,
         /// Folder with static runners for jobs that download theirs, named `causeway-runner-MACHINE` after `uname -m`.
         /// Empty: only the runner that is installed with the node is served, to machines of the node's type.

@@ -1,10 +1,12 @@
 //! This node's backends by name, and the backend of each pool. Both can change at runtime.
 
-use crate::review::{Reviewer, RunEnding};
+use crate::images::ImagePins;
+use crate::review::{Reviewer, RunEnding, VerdictSink};
 use crate::shared::FolderSource;
-use adapter_contract::contract::Adapter;
+use adapter_contract::contract::{Adapter, RunKey};
 use consensus_core::internal::Shared;
 use consensus_core::negotiation::HostInput;
+use consensus_gang::internal::Verdict;
 use cpi::resource::PoolSpec;
 use cpi::task::job::{JobFeatures, TaskDocument};
 use std::collections::BTreeMap;
@@ -24,6 +26,8 @@ struct Inner {
     /// The declared pools; each names its backend.
     pools: Vec<PoolSpec>,
     reviewer: Option<Reviewer>,
+    verdict_sink: Option<VerdictSink>,
+    image_pins: Option<Arc<dyn ImagePins>>,
     node_features: JobFeatures,
     fetch_reports: Option<mpsc::UnboundedSender<HostInput>>,
     folder_sources: Vec<Arc<dyn FolderSource>>,
@@ -66,6 +70,22 @@ impl Backends {
         self.write(|inner| inner.reviewer = Some(reviewer));
     }
 
+    /// Gives `sink` the verdict on each run that fails, before its end is reported.
+    #[doc(hidden)]
+    pub fn send_verdicts_to(&self, sink: VerdictSink) {
+        self.write(|inner| inner.verdict_sink = Some(sink));
+    }
+
+    /// Pins the images of tasks. Call it before the executor starts.
+    #[doc(hidden)]
+    pub fn pin_images_with(&self, pins: Arc<dyn ImagePins>) {
+        self.write(|inner| inner.image_pins = Some(pins));
+    }
+
+    pub(crate) fn image_pins(&self) -> Option<Arc<dyn ImagePins>> {
+        self.read(|inner| inner.image_pins.clone())
+    }
+
     /// Lets runs have the folders of `source`. Call it before the executor starts.
     pub fn add_folder_source(&self, source: Arc<dyn FolderSource>) {
         self.write(|inner| inner.folder_sources.push(source));
@@ -99,6 +119,12 @@ impl Backends {
     pub(crate) async fn review(&self, ending: RunEnding) {
         if let Some(reviewer) = self.read(|inner| inner.reviewer.clone()) {
             reviewer(ending).await;
+        }
+    }
+
+    pub(crate) async fn publish_verdict(&self, key: RunKey, verdict: Verdict) {
+        if let Some(sink) = self.read(|inner| inner.verdict_sink.clone()) {
+            sink(key, verdict).await;
         }
     }
 

@@ -7,7 +7,9 @@ use crate::channel::{RunCommand, RunLease, RunReport, RunReportState};
 use crate::custodians::{BoundInputs, Custodians, Saver};
 use crate::events::{BackendEvent, listen_to_all};
 use crate::finish::Finisher;
+use crate::images::TaggedImage;
 use crate::job::{Done, Job, Phase, keep_named, never_ran, outcome_of};
+use crate::judging::{Freezes, Judging};
 use crate::stage;
 use crate::table::{RunSnapshot, RunTable};
 use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState, Usage};
@@ -170,7 +172,10 @@ impl RunExecutor {
                     Some(command) => executor.handle_command(command),
                     None => return,
                 },
-                _ = activity_timer.tick(), if !executor.jobs.is_empty() => executor.poll_activity(),
+                _ = activity_timer.tick(), if !executor.jobs.is_empty() => {
+                    executor.poll_activity();
+                    executor.poll_stalls();
+                }
                 _ = poll_timer.tick() => {
                     round += 1;
                     executor.poll_runs(Some(round));
@@ -224,7 +229,10 @@ impl RunExecutor {
                     bound: None,
                     folders: Vec::new(),
                     saver: None,
+                    pinning: None,
                     activity: Activity::default(),
+                    freezes: Freezes::default(),
+                    stall: Default::default(),
                 };
                 self.jobs.insert(key, job);
                 return Some(key);
@@ -258,12 +266,16 @@ impl RunExecutor {
             adapter: Arc::clone(&job.adapter),
             done: done.clone(),
         };
+        let judging = Judging::of(job, &self.backends);
         spawn_task(async move {
             let staging = trace.scope(async {
                 stage::stage(&lease, &spec, &fetcher, bytes_max).await?;
                 crate::shared::stage(&sources, &run, fetcher.store()).await
             });
             let staged = stop.run_until_cancelled(staging).await;
+            if let Some(Err(reason)) = &staged {
+                judging.conclude_staging(reason.clone()).await;
+            }
             if let Some(staged) = staged {
                 let _ = done.send(Done::Staged(key, staged));
             }
@@ -302,6 +314,7 @@ impl RunExecutor {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         job.phase = Phase::Staging;
         let (lease, spec, stop) = (job.lease.clone(), Arc::clone(&job.spec), job.stop.clone());
+        let image = TaggedImage::of(job, self.backends.image_pins());
         let (custodians, store, done) = (self.custodians.clone(), self.fetcher.store().clone(), self.done.clone());
         spawn_task(async move {
             if spec.job.checkpoint.is_some() {
@@ -310,7 +323,7 @@ impl RunExecutor {
                 let mark = move || store.pin(run, [], []).and_then(|()| store.mark_unsubmitted(key));
                 let _ = spawn_blocking(mark).await;
             }
-            let fetching = lease.trace.scope(BoundInputs::fetch(custodians, &lease, &spec, store));
+            let fetching = lease.trace.scope(BoundInputs::fetch(custodians, &lease, &spec, image, store));
             if let Some(inputs) = stop.run_until_cancelled(fetching).await {
                 let _ = done.send(Done::StagedBound(key, inputs.map(Box::new)));
             }
@@ -319,7 +332,8 @@ impl RunExecutor {
 
     pub(super) fn submit(&mut self, key: RunKey) {
         let Some(job) = self.jobs.get_mut(&key) else { return };
-        if job.bound.is_none() && BoundInputs::are_needed(&job.spec) {
+        let has_tag = TaggedImage::of(job, self.backends.image_pins()).is_some();
+        if job.bound.is_none() && (has_tag || BoundInputs::are_needed(&job.spec)) {
             return self.stage_bound(key);
         }
         // Staging may have been slow. The run gets the rest of its lease, and freezes immediately if none is left.
@@ -344,7 +358,7 @@ impl RunExecutor {
         let trace = job.lease.trace;
         tracing::info!(%trace, task_id = %key.task, fence = %key.fence, pool = job.lease.pool, "starting run");
         let (adapter, done, store) = (Arc::clone(&job.adapter), self.done.clone(), self.fetcher.store().clone());
-        let (backends, mut ending) = (self.backends.clone(), job.ending(None));
+        let judging = Judging::of(job, &self.backends);
         spawn_task(async move {
             if let Err(error) = mark_submitted(store, key).await {
                 let error = AdapterError::fatal(ReasonCode::DiskFull, format!("failed to record the start: {error}"));
@@ -352,7 +366,7 @@ impl RunExecutor {
             }
             let mut wait = SUBMIT_BACK_OFF;
             let mut tries = 1;
-            let submitted = loop {
+            let mut submitted = loop {
                 match adapter.submit_job(request.clone(), options.clone()).await {
                     // Submit is idempotent by key, so retrying is safe.
                     Err(error) if error.retryable && tries < SUBMIT_TRIES => {
@@ -363,9 +377,8 @@ impl RunExecutor {
                     other => break other,
                 }
             };
-            if let Err(error) = &submitted {
-                ending.failure = Some(error.reason.clone());
-                backends.review(ending).await;
+            if let Err(error) = &mut submitted {
+                error.reason = judging.conclude(Some(error.reason.clone())).await.unwrap_or(error.reason.clone());
             }
             let _ = done.send(Done::Submitted(key, submitted));
         });
@@ -419,7 +432,9 @@ impl RunExecutor {
         let mut living: BTreeMap<&str, Vec<ActiveRun>> = BTreeMap::new();
         for key in keys {
             let Some(job) = self.jobs.get(&key) else { continue };
-            if matches!(job.phase, Phase::Starting | Phase::Running | Phase::Frozen) {
+            if matches!(job.phase, Phase::Starting | Phase::Running | Phase::Frozen)
+                && !self.renew_reattached(job, until)
+            {
                 living.entry(&job.lease.pool).or_default().push((key, Arc::clone(&job.adapter)));
             }
         }
@@ -528,6 +543,7 @@ impl RunExecutor {
                 Err(error) => self.lose(key, &error.to_string()),
             },
             Done::Activity(key, observation) => self.note_activity(key, observation),
+            Done::Written(key, written) => self.note_written(key, written),
             Done::NoSpace(key, text) => self.report(key, RunReportState::Activity(text)),
             Done::Finished(key, outcome) => self.over(key, RunReportState::Ended(outcome)),
         }
@@ -539,6 +555,13 @@ impl RunExecutor {
         if !matches!(job.phase, Phase::Starting | Phase::Running | Phase::Frozen) {
             return;
         }
+        if job.phase == Phase::Starting && job.pinning.is_none() {
+            let image = TaggedImage::of(job, self.backends.image_pins());
+            job.pinning = image.map(|image| image.start_pinning(self.done.clone()));
+        }
+        if let Some(pinning) = job.pinning.as_ref().filter(|_| state != RunState::Starting) {
+            pinning.note_start();
+        }
         if job.saver.is_none() && !matches!(state, RunState::Starting) {
             job.saver = Saver::start(self.custodians.as_ref(), job);
         }
@@ -546,6 +569,7 @@ impl RunExecutor {
             RunState::Starting => {}
             RunState::Running if job.phase != Phase::Running => {
                 job.phase = Phase::Running;
+                job.freezes.thaw();
                 // Keep the inputs of a reattached run, whose runner may not have fetched them yet. Also keep those of a
                 // multi-rank run: it counts as running once the first rank is, while others may still be fetching.
                 if job.start && job.spec.ranks == 1 {
@@ -556,6 +580,7 @@ impl RunExecutor {
             RunState::Running => {}
             RunState::Frozen if job.phase != Phase::Frozen => {
                 job.phase = Phase::Frozen;
+                job.freezes.freeze(!job.start);
                 self.report(key, RunReportState::Frozen);
             }
             RunState::Frozen => {}
@@ -566,7 +591,8 @@ impl RunExecutor {
     fn finish(&mut self, key: RunKey, mut end: RunEnd) {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         keep_named(&mut end, &job.spec);
-        let (backends, ending) = (self.backends.clone(), job.ending(end.reason.clone()));
+        job.freezes.thaw();
+        let judging = Judging::of(job, &self.backends);
         let started = job.phase == Phase::Starting && end.exit_code.is_some();
         if job.phase == Phase::Starting && end.exit_code.is_none() && end.signal.is_none() {
             end.reason = end.reason.map(|reason| start_failure(&job.lease.pool, reason));
@@ -577,6 +603,7 @@ impl RunExecutor {
         }
         job.phase = Phase::Ending;
         let saver = job.saver.take();
+        let pinning = job.pinning.take();
         if job.cancel {
             // A cancellation must not wait for space.
             job.stop.cancel();
@@ -605,7 +632,10 @@ impl RunExecutor {
             self.report(key, RunReportState::Started);
         }
         spawn_task(async move {
-            backends.review(ending).await;
+            end.reason = judging.conclude(end.reason.take()).await;
+            if let Some(pinning) = pinning {
+                pinning.finish().await;
+            }
             // The task stays bound to this run until its end is reported, so its last checkpoint still counts.
             if let Some(saver) = saver {
                 saver.finish().await;
@@ -625,8 +655,8 @@ impl RunExecutor {
         // An unanswered submission may have started the command, unless that takes a runner, which would have reported.
         let is_unanswered = error.reason.code == ReasonCode::AdapterDown;
         let may_have_run = is_unanswered && !job.adapter.capabilities().by_runner;
-        if is_unanswered && !may_have_run {
-            // Turn away a runner that connects before the run is released.
+        if (is_unanswered && !may_have_run) || job.spec.ranks > 1 {
+            // Turn away a runner that connects before the run is released, and stop the ranks that were submitted.
             self.cancel_run(key);
         }
         let reason = if may_have_run { error.reason } else { start_failure(&job.lease.pool, error.reason) };
@@ -650,6 +680,7 @@ impl RunExecutor {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         job.phase = Phase::Over(state.clone());
         job.saver = None;
+        job.pinning = None;
         if job.release {
             let adapter = Arc::clone(&job.adapter);
             self.jobs.remove(&key);

@@ -60,7 +60,10 @@ pub(super) struct Job {
     pub folders: Vec<crate::shared::Delivery>,
     /// Copies its checkpoints while it runs.
     pub saver: Option<Saver>,
+    pub pinning: Option<crate::images::Pinning>,
     pub activity: crate::activity::Activity,
+    pub freezes: crate::judging::Freezes,
+    pub stall: crate::stall::StallWatch,
 }
 
 impl Job {
@@ -70,6 +73,7 @@ impl Job {
         let saves = self.lease.need.chip_milli > 0 || self.spec.job.checkpoint.is_some();
         match self.spec.job.grace_period {
             Some(grace) => grace.ms,
+            None if self.stall.has_timed_out => crate::stall::GRACE_MS,
             None if saves && self.adapter.job_features().contains(JobFeatures::GRACE_PERIOD) => {
                 default_ms.max(SAVING_GRACE_MS)
             }
@@ -94,6 +98,8 @@ pub(super) enum Done {
     Found(RunKey, Result<Option<RunState>, AdapterError>),
     /// `Adapter::progress` and `Adapter::waiting`.
     Activity(RunKey, crate::activity::Observation),
+    /// What a run has written, if that could be found out.
+    Written(RunKey, Option<crate::stall::Written>),
     /// The results wait for space in the store.
     NoSpace(RunKey, String),
     /// Outputs and logs were stored.

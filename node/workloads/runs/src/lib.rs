@@ -25,7 +25,9 @@ mod fetch_first;
 mod finish;
 mod folders;
 mod housekeeping;
+mod images;
 mod job;
+mod judging;
 pub mod logs;
 mod outage;
 mod report;
@@ -33,11 +35,14 @@ mod resupply;
 pub mod review;
 pub mod shared;
 mod stage;
+mod stall;
 mod table;
 pub mod usage;
 
 pub use consensus_core::legacy::waiting_reason;
 pub use executor::{ExecutorParts, ExecutorSettings, PendingLimit, RunExecutor};
+#[doc(hidden)] // for `node-tasks`
+pub use images::ImagePins;
 pub use outage::wait_for_backend;
 pub use table::{RunSnapshot, RunTable};
 

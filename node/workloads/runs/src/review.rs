@@ -2,9 +2,10 @@
 //! the task.
 
 use adapter_contract::contract::RunKey;
+use consensus_gang::internal::Verdict;
 use cpi::reason::Reason;
 use futures::future::BoxFuture;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 /// A run that has ended, or that its backend refused.
@@ -19,13 +20,20 @@ pub struct RunEnding {
     pub admitted: Instant,
     /// `None` if it succeeded.
     pub failure: Option<Reason>,
+    /// The cause of that failure, as far as it is known without the machines' checks.
+    #[doc(hidden)]
+    pub suspected: Option<Verdict>,
+    /// It was stopped at its `stall_timeout`.
+    #[doc(hidden)]
+    pub has_stalled: bool,
+    /// Where the reviewer puts the faults that it finds.
+    #[doc(hidden)]
+    pub host_faults: Arc<Mutex<Vec<Verdict>>>,
 }
 
 /// The end is reported when the returned future completes.
 pub type Reviewer = Arc<dyn Fn(RunEnding) -> BoxFuture<'static, ()> + Send + Sync>;
 
-impl crate::job::Job {
-    pub(super) fn ending(&self, failure: Option<Reason>) -> RunEnding {
-        RunEnding { key: self.lease.key, pool: self.lease.pool.clone(), admitted: self.admitted, failure }
-    }
-}
+/// Gives the negotiator a run's verdict. The end is reported when the returned future completes.
+#[doc(hidden)]
+pub type VerdictSink = Arc<dyn Fn(RunKey, Verdict) -> BoxFuture<'static, ()> + Send + Sync>;

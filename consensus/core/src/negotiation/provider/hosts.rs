@@ -8,6 +8,7 @@ use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::LeasePhase;
+use crate::negotiation::target::Target;
 use crate::negotiation::volumes::{HostKey, host_key};
 use crate::time::{Monotonic, Now};
 use cpi::ids::MemberId;
@@ -53,6 +54,15 @@ pub enum HostInput {
     Fetched(Attempt),
     /// The program of a run has exited. Its end follows once its files are collected.
     Exited(Attempt),
+    /// Why a run is ending. Its end, or its displacement, follows.
+    #[doc(hidden)]
+    Judged(Attempt, consensus_gang::internal::Verdict),
+    /// A run has stopped logging and saving or, without a warning, has continued. It may be lost, so repeat it.
+    #[doc(hidden)]
+    Silent(Attempt, Option<String>),
+    /// A run's checkpoints are numbered after this one.
+    #[doc(hidden)]
+    CheckpointBase(Attempt, u64),
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +74,12 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
+    /// The number of the worker `name`, if it is in the class of `target`.
+    pub fn server_of(&self, name: &str, target: &Target) -> Option<u32> {
+        let (pool, class, server) = self.workers.get(&host_key(name))?;
+        (*pool == target.pool && *class == target.class).then_some(*server)
+    }
+
     /// Whether to ask `origin` to renew a lease.
     pub fn renews(&self, now: Now, attempt: &Attempt, origin: MemberId, out: &Outbox) -> bool {
         let is_covered =
@@ -127,6 +143,17 @@ impl Provider {
                 self.changes += 1;
             }
             HostInput::Exited(attempt) => self.spot.note_exited(&attempt),
+            HostInput::Silent(attempt, warning) => {
+                if let Some(holder) = self.holder_of(&attempt).filter(|holder| out.supports(*holder, EXTENSIONS)) {
+                    out.notify(holder, crate::extension::tags::STALL_WARNING, &(attempt, warning));
+                }
+            }
+            HostInput::CheckpointBase(attempt, sequence) => {
+                let Some(lease) = self.leases.get_mut(&attempt) else { return };
+                lease.extensions.set(crate::extension::tags::CHECKPOINT_BASE, &sequence);
+                lease.write(out);
+            }
+            HostInput::Judged(attempt, verdict) => self.note_verdict(attempt, &verdict),
             HostInput::Withhold(withheld) => {
                 self.hosts.withheld = withheld;
                 self.withhold_chips();

@@ -99,10 +99,7 @@ impl Driver {
                 self.checks.entry(machine.name.clone()).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(check)));
             }
         }
-        if unreachable != self.unreachable {
-            hosts.send(HostInput::Unreachable(unreachable.clone())).await?;
-            self.unreachable = unreachable;
-        }
+        self.unreachable = unreachable;
         Ok(())
     }
 
@@ -120,14 +117,11 @@ impl Driver {
         Ok(())
     }
 
-    /// Names the offline worker in the task's history, and stops the meter once the run has frozen.
+    /// Names the offline worker in the task's history. The run's coordinator decides how long to wait for it.
     async fn show_outage(&self, hosts: &Hosts, machine: &Machine, lease: &LeaseRecord) -> Result<(), ApiError> {
         if !self.unreachable.contains(&lease.attempt) {
             let notice = RunNotice::Activity(format!("worker {} is offline", machine.name));
             hosts.negotiation.feed(Input::Run(lease.attempt, notice)).await?;
-        }
-        if !lease.finish_on_partition {
-            hosts.plugins.workers().report_lapse(key_of(lease));
         }
         Ok(())
     }
@@ -136,7 +130,7 @@ impl Driver {
 fn note_connection(hosts: &Hosts, machine: &Machine) {
     hosts.table.with(&machine.name, |host| {
         host.set(MACHINE, HostState::Offline, machine.offline_for.map(|_| "it has no connection to the node"));
-        host.set(MACHINE, HostState::Unavailable, machine.problem.as_deref().filter(|_| machine.offline_for.is_none()));
+        host.set_unready(machine.problem.clone().filter(|_| machine.offline_for.is_none()));
         if machine.offline_for.is_some_and(|time| time > REBOOT_TIME) {
             host.set(MACHINE, HostState::ShuttingDown, None);
         }

@@ -4,10 +4,12 @@
 //! - `host` derives one host's faults from its reports, and `table` holds and stores all hosts.
 //! - `driver` polls the reports and acts on them.
 //! - `review` examines the host of a run that ended, and `streaks` counts its failures.
+//! - `check` has it run its operator's own check.
 //! - `drains` keeps the deadlines of drains, which apply to every backend.
 //! - `admin` lists, excludes and returns; `metrics` counts.
 
 mod admin;
+mod check;
 mod drains;
 mod driver;
 mod host;
@@ -94,6 +96,7 @@ impl Hosts {
             Arc::new(Self { plugins, table, negotiation, streaks: Mutex::default(), withheld: Default::default() });
         let weak = Arc::downgrade(&hosts);
         metrics::register(metrics, weak.clone());
+        hosts.plugins.backends().send_verdicts_to(review::verdict_sink(hosts.negotiation.clone()));
         hosts.plugins.backends().review_with(Arc::new(move |ending| {
             let hosts = weak.upgrade();
             Box::pin(async move {

@@ -1,5 +1,5 @@
-//! Examines the host of a run that has ended, before the end is reported. If the host is at fault, the task is placed
-//! again instead of failing.
+//! Examines the host of a run that has ended, before the end is reported. The judge gets the faults that are
+//! found, so the task is placed again instead of failing.
 
 use super::host::part_for;
 use super::streaks::Failure;
@@ -7,12 +7,28 @@ use super::{Hosts, LOCAL, Machine, key_of, reason_of};
 use adapter_contract::host::{HostRequest, Severity};
 use adapter_contract::sync::lock;
 use consensus_core::negotiation::{Attempt, HostInput, LeaseRecord};
+use consensus_gang::internal::{EndCause, Verdict};
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::Owner;
 use node_api::hosts::{HostState, NODE_HOST};
 use node_api::problem::ApiError;
-use node_runs::review::RunEnding;
+use node_runs::review::{RunEnding, VerdictSink};
+use node_tasks::negotiation::NegotiationHandle;
+use std::sync::Arc;
 use std::time::Instant;
+
+/// Passes verdicts to the negotiator.
+pub(super) fn verdict_sink(negotiation: NegotiationHandle) -> VerdictSink {
+    Arc::new(move |run, verdict| {
+        let negotiation = negotiation.clone();
+        Box::pin(async move {
+            let input = HostInput::Judged(run, verdict);
+            if let Err(error) = negotiation.update(move |machine, now| machine.handle_host(now, input)).await {
+                tracing::warn!(task_id = %run.task, %error, "failed to report why a run ended");
+            }
+        })
+    })
+}
 
 impl Hosts {
     pub(super) async fn review(&self, ending: RunEnding) -> Result<(), ApiError> {
@@ -25,11 +41,21 @@ impl Hosts {
             names.push(NODE_HOST.to_owned());
         }
         let is_gang = names.len() > 1;
-        let reviews: Vec<_> = names.into_iter().map(|name| self.review_host(name, &ending, is_gang)).collect();
-        futures::future::join_all(reviews).await.into_iter().collect()
+
+        // Checking the survivors of a lost machine would only delay the next run.
+        if is_gang && ending.suspected.as_ref().is_some_and(|verdict| verdict.cause == EndCause::MachineLost) {
+            return self.announce().await;
+        }
+
+        let reviews: Vec<_> =
+            (0..).zip(names.clone()).map(|(rank, name)| self.review_host(rank, name, &ending, is_gang)).collect();
+        let reviewed = futures::future::join_all(reviews).await;
+
+        self.check_suspects(&names, &ending).await;
+        reviewed.into_iter().collect()
     }
 
-    async fn review_host(&self, name: String, ending: &RunEnding, is_gang: bool) -> Result<(), ApiError> {
+    async fn review_host(&self, rank: u32, name: String, ending: &RunEnding, is_gang: bool) -> Result<(), ApiError> {
         let (key, admitted) = (ending.key, ending.admitted);
         let Some(failure) = &ending.failure else {
             // The latest report may be older than the run.
@@ -50,6 +76,9 @@ impl Hosts {
         let lease = self.negotiation.inspect(move |machine| machine.provider().lease_record(attempt).cloned());
         let Some(lease) = lease.await?.filter(|lease| lease.outcome.is_none()) else { return Ok(()) };
         let (machine, mut request) = (self.machine(&name)?, HostRequest::default());
+        if machine.offline_for.is_some() {
+            return Ok(());
+        }
         (request.recheck_disk, request.recheck_chips) = (true, lease.quantity.chip_milli > 0);
         self.poll(&machine, request).await?;
         let cause = self.table.with(&name, |host| {
@@ -60,14 +89,19 @@ impl Hosts {
             host.cause_for(key, Severity::Transient).or(lacking).map(reason_of)
         });
         // Nothing shows on which machine a gang's unexplained failure began.
-        let count = || if is_gang { None } else { self.count_failure(&machine, &lease, admitted, failure) };
+        let is_after_freeze = ending.suspected.as_ref().is_some_and(|verdict| verdict.cause == EndCause::Freeze);
+        let count =
+            || if is_gang || is_after_freeze { None } else { self.count_failure(&machine, &lease, admitted, failure) };
         let Some(reason) = cause.or_else(count) else {
             return Ok(());
         };
         self.table.with(&name, |host| host.note_task(key));
-        let announced = self.announce().await;
-        self.displace(&lease, reason).await?;
-        announced
+
+        let cause =
+            if reason.code == ReasonCode::PoolCordoned { EndCause::Maintenance } else { EndCause::MachineFault };
+        let fault = Verdict::new(cause, reason).at(rank, Some(name));
+        lock(&ending.host_faults).push(if is_gang { fault.spelled_out() } else { fault });
+        self.announce().await
     }
 
     /// Counts a failure that no check explains. Returns the run's new reason if a part that it used is quarantined.

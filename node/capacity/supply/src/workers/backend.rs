@@ -1,5 +1,6 @@
 //! The adapter of the worker pools. A run goes to the workers that its lease names, and so do all later calls.
 
+use super::gang::policy_of;
 use super::roster::Record;
 use super::{Worker, Workers};
 use adapter_contract::attach::{AttachError, RunStream, Target};
@@ -7,12 +8,14 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
+use adapter_contract::internal::steady_ms;
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::resources::Capabilities;
 use adapter_contract::sync::lock;
 use adapter_contract::volume::{VolumeReport, VolumeRequest};
 use adapter_host::WORKER_POOL;
 use async_trait::async_trait;
+use consensus_gang::internal::Verdict;
 use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
@@ -20,13 +23,12 @@ use futures::future::join_all;
 use node_api::workers::WORKERS_BACKEND;
 use node_telemetry::internal::spawn_task;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::broadcast;
 
-/// How long an offline worker's runs are kept. Their origins usually give them up sooner.
+/// How long an offline worker is waited for that still has the files of an ended run.
 const LOST_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// The same for a run that is being stopped, which has only its checkpoint and its log to deliver.
+/// The same for a run that was cancelled, which has only its checkpoint and its log to deliver.
 const ABANDONED_AFTER: Duration = Duration::from_secs(15 * 60);
 
 impl Workers {
@@ -77,8 +79,11 @@ impl Workers {
     /// Fails at once if the run's worker is offline. The error is final if the run is not worth a longer wait.
     pub(super) fn reachable(&self, worker: &Worker, key: RunKey) -> Result<(), AdapterError> {
         let name = &worker.record.name;
-        let limit = if lock(&self.abandoned).contains(&key) { ABANDONED_AFTER } else { LOST_AFTER };
-        if worker.adapter.connection().is_some() {
+        let is_cancelled = self.coordinate(key, |coordinator| coordinator.is_cancelled()) == Some(true);
+        let limit = if is_cancelled { ABANDONED_AFTER } else { LOST_AFTER };
+        if self.is_lost(key, name) {
+            Err(AdapterError::fatal(ReasonCode::RunLost, format!("the run on worker {name} was given up")))
+        } else if worker.adapter.connection().is_some() {
             Ok(())
         } else if worker.seen_at.elapsed() < limit {
             Err(AdapterError::passing(ReasonCode::AdapterDown, format!("worker {name} is offline")))
@@ -91,15 +96,18 @@ impl Workers {
         }
     }
 
-    async fn cancel_on(&self, worker: &Worker, key: RunKey, grace_ms: u64) -> Result<(), AdapterError> {
-        self.reachable(worker, key).inspect_err(|_| lock(&self.abandoned).extend([key]))?;
-        worker.adapter.cancel(key, grace_ms).await
+    /// Whether the run's coordinator has given up its rank on the worker `name`.
+    fn is_lost(&self, key: RunKey, name: &str) -> bool {
+        let rank = self.names_for(key).iter().position(|other| other == name);
+        rank.and_then(|rank| self.coordinate(key, |coordinator| coordinator.is_lost(rank as u32))) == Some(true)
     }
 
-    /// Reports the run of an offline worker as frozen if its lease there has lapsed.
-    pub(crate) fn report_lapse(&self, key: RunKey) {
-        if lock(&self.lapses).get(&key).is_some_and(|lapse| *lapse <= Instant::now()) {
-            let _ = self.events.send(RunEvent { key, state: RunState::Frozen });
+    /// The worker of the run's first rank. Fails at once if that rank was given up.
+    async fn log_worker_of(&self, key: RunKey) -> Result<Worker, AdapterError> {
+        let worker = self.required_worker_of(key).await?;
+        match self.reachable(&worker, key) {
+            Err(error) if !error.retryable => Err(error),
+            _ => Ok(worker),
         }
     }
 }
@@ -150,6 +158,16 @@ impl Adapter for Workers {
             ready: ready > 0 || is_idle,
             notes: vec![format!("{ready} of {} workers are ready", workers.len())],
         }
+    }
+
+    async fn image_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        let mut calls = Vec::new();
+        for worker in self.workers_of(key).await? {
+            if self.reachable(&worker, key).is_ok() {
+                calls.push(async move { worker.adapter.image_digests(key).await.unwrap_or_default() });
+            }
+        }
+        Ok(futures::future::join_all(calls).await.concat())
     }
 
     async fn usage(&self, key: RunKey) -> Result<Vec<adapter_contract::usage::Sample>, AdapterError> {
@@ -203,27 +221,29 @@ impl Adapter for Workers {
             return Err(AdapterError::fatal(ReasonCode::ShapeTooLarge, why));
         }
         (request.pool, request.class) = (WORKER_POOL.to_owned(), WORKER_POOL.to_owned());
-        let (key, lapse) = (request.key, Instant::now() + Duration::from_millis(request.lease_ttl_ms));
-        let status = worker.adapter.submit_job(request, options).await?;
-        lock(&self.lapses).entry(key).or_insert(lapse);
-        Ok(status)
+        let key = request.key;
+        self.open_coordinator(key, &self.names_for(key), Some(policy_of(&request, &options))).await;
+        worker.adapter.submit_job(request, options).await.map_err(|error| self.refused(key, &worker, error))
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
         let names = self.names_of(key).await?;
-        if names.len() > 1 {
-            return self.gang_status(key, &names).await;
+        if names.is_empty() {
+            return Ok(None);
         }
-        match self.worker_of(key).await? {
-            Some(worker) => {
-                self.reachable(&worker, key)?;
-                worker.adapter.status(key).await
-            }
-            None if lock(&self.runs).contains_key(&key) => {
-                Err(AdapterError::fatal(ReasonCode::RunLost, "the run's worker was removed"))
-            }
-            None => Ok(None),
+        let state = self.advance(key, &names).await;
+
+        // The error makes the executor wait for the log and the last checkpoint of a run that ended by itself.
+        if let (Some(RunState::Ended(_)), [name]) = (&state, names.as_slice())
+            && let Some(worker) = self.get(name).filter(|_| !self.is_lost(key, name))
+        {
+            self.reachable(&worker, key)?;
         }
+        Ok(state.map(|state| RunStatus { key, state }))
+    }
+
+    fn verdict(&self, key: RunKey) -> Option<Verdict> {
+        self.verdict_of(key)
     }
 
     /// Omits the runs of offline workers. The monitor removes their orphans when they return.
@@ -250,7 +270,7 @@ impl Adapter for Workers {
         if names.len() > 1 {
             return self.gang_logs(key, &names, (stream, offset, bytes_max)).await;
         }
-        self.required_worker_of(key).await?.adapter.logs(key, stream, offset, bytes_max).await
+        self.log_worker_of(key).await?.adapter.logs(key, stream, offset, bytes_max).await
     }
 
     async fn attach(&self, key: RunKey, rank: u32, target: Target) -> Result<RunStream, AttachError> {
@@ -260,23 +280,37 @@ impl Adapter for Workers {
         worker.adapter.attach(key, 0, target).await
     }
 
+    async fn rank_log(
+        &self,
+        key: RunKey,
+        rank: u32,
+        stream: Option<LogStream>,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<LogChunk, AdapterError> {
+        let names = self.names_of(key).await?;
+        let worker = self.rank_worker(key, &names, rank as usize)?;
+        match stream {
+            Some(stream) => worker.adapter.logs(key, stream, offset, bytes_max).await,
+            None => worker.adapter.log_index(key, offset, bytes_max).await,
+        }
+    }
+
     async fn log_index(&self, key: RunKey, offset: u64, bytes_max: usize) -> Result<LogChunk, AdapterError> {
-        self.required_worker_of(key).await?.adapter.log_index(key, offset, bytes_max).await
+        self.log_worker_of(key).await?.adapter.log_index(key, offset, bytes_max).await
     }
 
     /// Does not wait for the workers: a pool's runs are renewed in turn, and one slow worker would freeze the others'.
     /// The ranks of a gang are renewed only together, so that they also freeze together.
     async fn renew(&self, key: RunKey, ttl_ms: u64) -> Result<(), AdapterError> {
         self.required_worker_of(key).await?;
-        let workers = self.workers_of(key).await?;
-        if workers.iter().all(|worker| worker.adapter.connection().is_some()) {
-            let (lapses, lapse) = (Arc::clone(&self.lapses), Instant::now() + Duration::from_millis(ttl_ms));
+        let mut workers = self.workers_of(key).await?;
+        workers.retain(|worker| self.reachable(worker, key).is_ok());
+        if self.coordinate(key, |coordinator| coordinator.renew(steady_ms(), ttl_ms)) != Some(false) {
             spawn_task(async move {
                 let renewals: Vec<_> = workers.iter().map(|worker| worker.adapter.renew(key, ttl_ms)).collect();
                 if let Some(error) = join_all(renewals).await.into_iter().find_map(Result::err) {
                     tracing::debug!(task_id = %key.task, %error, "failed to renew the lease of a run on a worker");
-                } else if let Some(known) = lock(&lapses).get_mut(&key) {
-                    *known = lapse;
                 }
             });
         }
@@ -292,17 +326,14 @@ impl Adapter for Workers {
                 Err(_) => others.push(key),
             }
         }
-        for (name, keys) in by_worker {
+        for (name, mut keys) in by_worker {
             match self.get(&name) {
                 None => others.extend(keys),
                 Some(worker) if worker.adapter.connection().is_none() => {}
                 Some(worker) => {
-                    let lapses = Arc::clone(&self.lapses);
-                    spawn_task(async move {
-                        for key in worker.adapter.renew_on_worker(&keys, until).await {
-                            lock(&lapses).entry(key).and_modify(|lapse| *lapse = until.into_std());
-                        }
-                    });
+                    let ttl_ms = until.saturating_duration_since(tokio::time::Instant::now()).as_millis() as u64;
+                    keys.retain(|key| self.coordinate(*key, |it| it.renew(steady_ms(), ttl_ms)) != Some(false));
+                    spawn_task(async move { drop(worker.adapter.renew_on_worker(&keys, until).await) });
                 }
             }
         }
@@ -315,21 +346,19 @@ impl Adapter for Workers {
     }
 
     async fn cancel(&self, key: RunKey, grace_ms: u64) -> Result<(), AdapterError> {
-        let workers = self.workers_of(key).await?;
-        let cancellations: Vec<_> = workers.iter().map(|worker| self.cancel_on(worker, key, grace_ms)).collect();
-        join_all(cancellations).await.into_iter().collect()
+        self.cancel_ranks(key, &self.names_of(key).await?, grace_ms).await
     }
 
     async fn remove(&self, key: RunKey) -> Result<(), AdapterError> {
         let workers = self.workers_of(key).await?;
-        lock(&self.lapses).remove(&key);
-        lock(&self.abandoned).remove(&key);
         let mut with_orphans = Vec::new();
         for worker in &workers {
             match worker.adapter.remove(key).await {
                 Ok(()) => {}
                 // A rank may have outlived its gang on a worker that was offline.
-                Err(error) if error.retryable || workers.len() > 1 => with_orphans.push(&worker.record.name),
+                Err(error) if error.retryable || workers.len() > 1 || self.is_lost(key, &worker.record.name) => {
+                    with_orphans.push(&worker.record.name)
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -346,8 +375,13 @@ impl Adapter for Workers {
         self.required_worker_of(key).await?;
         let workers = self.workers_of(key).await?;
         let holds: Vec<_> = workers.iter().map(|worker| hold_on(worker, key, &folder, workers.len() > 1)).collect();
-        let held: Vec<bool> = join_all(holds).await.into_iter().collect::<Result<_, _>>()?;
-        Ok(held.into_iter().all(|is_complete| is_complete))
+        let held = join_all(holds).await;
+
+        let mut is_complete = true;
+        for (worker, held) in workers.iter().zip(held) {
+            is_complete &= held.map_err(|error| self.refused(key, worker, error))?;
+        }
+        Ok(is_complete)
     }
 
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
@@ -361,6 +395,10 @@ impl Adapter for Workers {
     }
 
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
+        let names = self.names_of(key).await?;
+        if names.len() > 1 {
+            return Ok(self.gang_progress(key, &names).await);
+        }
         let Some(worker) = self.worker_of(key).await? else { return Ok(None) };
         self.reachable(&worker, key)?;
         worker.adapter.progress(key).await

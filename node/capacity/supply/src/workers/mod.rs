@@ -6,7 +6,7 @@
 //! - `enrolment` issues tokens and admits machines.
 //! - `monitor` follows each connection, and checks a worker before it gets work.
 //! - `backend` is the adapter of the pools: it routes each call to the run's worker.
-//! - `gang` runs one task on several workers, and combines the files of its ranks.
+//! - `gang` drives each run's coordinator, and combines the files of its ranks.
 //! - `vacancies` stands in for the machines that elastic pools have yet to start.
 //! - `admin` lists, drains and removes workers.
 
@@ -59,10 +59,6 @@ pub(crate) struct Workers {
     /// The workers of each known run, by rank. The leases are the durable source.
     runs: Mutex<BTreeMap<RunKey, Vec<String>>>,
     gangs: Shared<Mutex<BTreeMap<RunKey, gang::Gang>>>,
-    /// When each run freezes, by the last renewal that reached its worker.
-    lapses: Arc<Mutex<BTreeMap<RunKey, Instant>>>,
-    /// The runs that were cancelled while their worker was offline.
-    abandoned: Mutex<BTreeSet<RunKey>>,
     pub(crate) hosts: Arc<HostTable>,
     invitations: Shared<Mutex<enrolment::Invitations>>,
     elastic: Shared<Mutex<vacancies::ElasticPools>>,
@@ -122,8 +118,6 @@ impl Workers {
             workers: Shared::default(),
             runs: Mutex::default(),
             gangs: Shared::default(),
-            lapses: Arc::default(),
-            abandoned: Mutex::default(),
             hosts: Arc::new(hosts),
             invitations: Shared::default(),
             elastic: Shared::default(),
@@ -146,6 +140,7 @@ impl Workers {
             );
             let forwarding = Arc::clone(self).forward_events(self.worker_events.subscribe());
             background::spawn("worker_events", stop.clone().run_until_cancelled_owned(forwarding));
+            background::spawn("worker_runs", stop.clone().run_until_cancelled_owned(Arc::clone(self).keep_time()));
             background::spawn("worker_monitor", stop.clone().run_until_cancelled_owned(Arc::clone(self).monitor()));
         }
     }

@@ -3,7 +3,7 @@
 
 use super::roster::{Hardware, Record, Slot, assign};
 use super::{Worker, Workers, key_of};
-use adapter_contract::contract::{Adapter as _, RunState};
+use adapter_contract::contract::Adapter as _;
 use adapter_contract::sync::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,9 +64,6 @@ impl Workers {
         for run in runs {
             if worker.leases(&leases).any(|lease| key_of(lease) == run.key) {
                 self.remember(run.key, &leases);
-                if run.state == RunState::Running {
-                    lock(&self.lapses).entry(run.key).or_insert_with(Instant::now);
-                }
             } else if !lock(&self.runs).contains_key(&run.key) {
                 let (member, tasks) =
                     (run.key.fence.epoch.member, self.negotiation.get().map(|it| it.read_model().records()));

@@ -103,3 +103,27 @@ async fn a_stuck_backend_does_not_block_renewals_on_other_backends() {
     assert_eq!(region.next().await, RunReportState::Started);
     assert!(region.ended().await.is_success());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_soon_after_a_long_freeze_is_an_interruption() {
+    use cpi::reason::ReasonCode::{ExitNonzero, RunLost};
+
+    for (frozen_s, restarts, code) in [(1, false, ExitNonzero), (60, false, RunLost), (60, true, RunLost)] {
+        let mut region = Region::new();
+        let short = RunLease { lease_ttl_ms: 100, ..lease(1, PLAIN) };
+        region.fake.script(short.key.task, FakeScript { run_ms: 500, exit_code: 1, ..writes() });
+        region.send(RunCommand::Prepare(Box::new(short.clone()))).await;
+        region.send(start(short.key)).await;
+        while region.next().await != RunReportState::Frozen {}
+
+        tokio::time::sleep(Duration::from_secs(frozen_s)).await;
+        if restarts {
+            region = region.restarted();
+            region.send(RunCommand::Reattach(Box::new(short.clone()))).await;
+        }
+        region.send(RunCommand::Renew { keys: vec![short.key], until: later() }).await;
+
+        let outcome = region.ended().await;
+        assert_eq!((outcome.exit_code, outcome.reason.unwrap().code), (Some(1), code));
+    }
+}

@@ -1,0 +1,33 @@
+//! Keeps the judge's verdict on a run's lease, where retries, billing and credit read it when the run ends.
+
+use super::Provider;
+use crate::extension::tags;
+use crate::negotiation::cause::Cause;
+use crate::negotiation::message::Attempt;
+use crate::negotiation::record::LeasePhase;
+use consensus_gang::internal::{EndCause, Verdict};
+
+impl Provider {
+    /// The tags are written with the end or the displacement that follows.
+    pub(super) fn note_verdict(&mut self, attempt: Attempt, verdict: &Verdict) {
+        let Some(lease) = self.leases.get_mut(&attempt).filter(|lease| lease.record.phase != LeasePhase::Ended) else {
+            return;
+        };
+        if let Some(host) = verdict.host.as_ref().filter(|_| verdict.blames_host()) {
+            lease.extensions.set(tags::BAD_HOST, host);
+        }
+
+        let cause = match verdict.cause {
+            EndCause::Stall => Cause::Stalled,
+            EndCause::PoolTimeLimit => Cause::PoolTimeLimit,
+            EndCause::Freeze => Cause::Freeze,
+            EndCause::Eviction => Cause::PlatformEviction,
+            _ => return,
+        };
+
+        // If the provider had already stopped the run, that came first.
+        if lease.record.outcome.is_none() {
+            lease.extensions.set(tags::CAUSE, &cause);
+        }
+    }
+}

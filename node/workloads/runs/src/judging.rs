@@ -1,0 +1,128 @@
+//! Judges the end of a run on any backend, from the backend's account, the machines' health and the run's freezes.
+
+use crate::backends::Backends;
+use crate::executor::RunExecutor;
+use crate::job::{Done, Job, Phase};
+use crate::review::RunEnding;
+use adapter_contract::contract::{Adapter, RunKey, RunState};
+use adapter_contract::sync::lock;
+use consensus_gang::internal::{EndCause, Verdict, judge};
+use cpi::reason::Reason;
+use node_telemetry::internal::spawn_task;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A shorter freeze trips no watchdog.
+const FREEZE_MIN: Duration = Duration::from_secs(5);
+/// How long the first renewal after a restart waits to learn whether the run is frozen.
+const STATUS_WITHIN: Duration = Duration::from_secs(5);
+
+/// When a run was last frozen for long enough to harm it.
+#[derive(Default)]
+pub(super) struct Freezes {
+    /// When the present freeze becomes that long.
+    harmful_from: Option<Instant>,
+    thawed_at: Option<Instant>,
+}
+
+impl Freezes {
+    /// For a run that was found after a restart, the freeze may have begun much earlier.
+    pub fn freeze(&mut self, is_reattached: bool) {
+        self.harmful_from = Some(Instant::now() + if is_reattached { Duration::ZERO } else { FREEZE_MIN });
+    }
+
+    pub fn thaw(&mut self) {
+        let now = Instant::now();
+        if self.harmful_from.take().is_some_and(|from| from <= now) {
+            self.thawed_at = Some(now);
+        }
+    }
+}
+
+/// What the executor knows of a run when it ends.
+pub(super) struct Judging {
+    ending: RunEnding,
+    adapter: Arc<dyn Adapter>,
+    backends: Backends,
+    since_thaw_ms: Option<u64>,
+}
+
+impl Judging {
+    pub fn of(job: &Job, backends: &Backends) -> Self {
+        let ending = RunEnding {
+            key: job.lease.key,
+            pool: job.lease.pool.clone(),
+            admitted: job.admitted,
+            failure: None,
+            suspected: None,
+            has_stalled: job.stall.has_timed_out,
+            host_faults: Arc::default(),
+        };
+        let since_thaw_ms = job.freezes.thawed_at.map(|at| at.elapsed().as_millis() as u64);
+        Self { ending, adapter: Arc::clone(&job.adapter), backends: backends.clone(), since_thaw_ms }
+    }
+
+    /// Has the machines examined, gives the negotiator the verdict, and returns the reason with which the run ends.
+    pub async fn conclude(mut self, failure: Option<Reason>) -> Option<Reason> {
+        let suspected = failure.clone().and_then(|failure| judge(&[self.account_of(failure)], self.since_thaw_ms));
+        self.ending.failure = failure;
+        self.ending.suspected.clone_from(&suspected);
+        self.backends.review(self.ending.clone()).await;
+
+        // A fault that a check finds was there before the run noticed it.
+        let mut findings = lock(&self.ending.host_faults).clone();
+        findings.push(suspected?);
+        let verdict = judge(&findings, None)?;
+
+        let reason = verdict.reason.clone();
+        self.publish(verdict).await;
+        Some(reason)
+    }
+
+    /// Names the machine that refused the run's files, if one did.
+    pub async fn conclude_staging(self, failure: Reason) {
+        self.publish(self.account_of(failure)).await;
+    }
+
+    fn account_of(&self, failure: Reason) -> Verdict {
+        match self.adapter.verdict(self.ending.key).filter(|verdict| verdict.reason.code == failure.code) {
+            Some(verdict) => Verdict { reason: failure, ..verdict },
+            None => Verdict::of(failure),
+        }
+    }
+
+    async fn publish(&self, verdict: Verdict) {
+        // The negotiator knows why it cancelled a run.
+        if verdict.cause != EndCause::Cancelled {
+            let RunKey { task, fence } = self.ending.key;
+            tracing::info!(task_id = %task, %fence, cause = ?verdict.cause, rank = verdict.rank, host = verdict.host, "run failed");
+            self.backends.publish_verdict(self.ending.key, verdict).await;
+        }
+    }
+}
+
+impl RunExecutor {
+    /// Renews a reattached run whose state is not known yet. Asks for that first, because the renewal would hide a freeze.
+    /// Returns false for any other run.
+    pub(super) fn renew_reattached(&self, job: &Job, until: Instant) -> bool {
+        if job.phase != Phase::Starting || job.start {
+            return false;
+        }
+
+        let key = job.lease.key;
+        let adapter = Arc::clone(&job.adapter);
+        let done = self.done.clone();
+        spawn_task(async move {
+            if let Ok(Ok(Some(status))) = tokio::time::timeout(STATUS_WITHIN, adapter.status(key)).await
+                && status.state == RunState::Frozen
+            {
+                let _ = done.send(Done::Found(key, Ok(Some(RunState::Frozen))));
+            }
+            for (_, error) in adapter.renew_all(vec![key], until).await {
+                tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to renew the lease of a run");
+            }
+        });
+        true
+    }
+}
