@@ -67,6 +67,8 @@ pub(crate) struct Seller {
     terms: BTreeMap<RunId, ChargingTerms>,
     /// When this node started, and the runs whose backends have not reported on them since.
     unreported: (Timestamp, BTreeSet<RunId>),
+    /// The leases that this node found at its start.
+    restored: BTreeSet<RunId>,
 }
 
 impl Seller {
@@ -83,6 +85,7 @@ impl Seller {
             extended: BTreeMap::new(),
             terms: BTreeMap::new(),
             unreported: Default::default(),
+            restored: BTreeSet::new(),
         }
     }
 
@@ -182,8 +185,11 @@ impl Seller {
         }
     }
 
-    /// Closes, at their last checkpoint, the meters of leases that ended just before a crash.
+    /// Notes the leases that outlasted a stop, and closes at their last checkpoint the meters of those that ended just
+    /// before a crash.
     pub fn close_orphans(&mut self, book: &mut Book<impl Store>, leases: &BTreeSet<RunId>) {
+        self.restored.clone_from(leases);
+
         let at = book.state.alive_at;
         let is_orphan = |run: &RunId| Subject::of(*run) == Subject::Task && !leases.contains(run);
         for run in book.live(Side::Provider).filter(is_orphan).collect::<Vec<_>>() {
@@ -258,10 +264,7 @@ impl Seller {
                         sale.supersede(at);
                     }
                     sale.settle();
-                    // A region has no reason to doubt its own record as the buyer.
-                    sale.may_be_lost = sale.buyer == self.me
-                        || sale.meter.was_interrupted()
-                        || at.0 > sale.meter.read_at.0 + LATE_ACK_MS;
+                    sale.may_be_lost = self.may_be_lost(run, sale, at);
                     self.issue(run, sale, Kind::Final, at);
                 }
             }
@@ -271,6 +274,18 @@ impl Seller {
             | Observation::Allocation(_) => {}
         }
         Ok(())
+    }
+
+    /// Whether the buyer may have given up a run before it acknowledged the run's end.
+    fn may_be_lost(&self, run: RunId, sale: &Sale, acknowledged_at: Timestamp) -> bool {
+        // The meter does not show every outage: a crash may have lost it, or each of several stops may have been brief.
+        let had_outage = sale.meter.was_interrupted() || self.restored.contains(&run);
+        let is_late = acknowledged_at.0 > sale.meter.read_at.0 + LATE_ACK_MS;
+        // After a partition, this is the only sign if the backend cannot freeze a run.
+        let is_uncollected = sale.meter.usage.result_bytes > 0 && sale.meter.usage.egress_bytes == 0;
+
+        // A region has no reason to doubt its own record as the buyer.
+        sale.buyer == self.me || had_outage || is_late || is_uncollected
     }
 
     /// Rates the meter's reading and queues it as the run's next receipt.

@@ -98,6 +98,47 @@ fn a_lost_run_is_charged_up_to_its_checkpoint_or_in_full_if_the_buyer_ended_it()
 }
 
 #[test]
+fn a_run_that_was_replaced_while_its_provider_was_down_is_conceded_although_it_ended_normally() {
+    // The crash loses a meter that was not stored yet, or each outage is too brief for the meter to show.
+    for (saved_ms, outages_ms) in [(0, &[31_000][..]), (5_000, &[16_000, 16_000])] {
+        let mut world = World::new(0);
+        let deal = start(&mut world, &[]);
+        if saved_ms > 0 {
+            world.pass(saved_ms);
+            save(&mut world, deal, true);
+            world.pass(1_000);
+        }
+
+        for outage_ms in outages_ms {
+            world.nodes[1].is_down = true;
+            world.pass(*outage_ms);
+            world.restart(1);
+            world.pass(1_500);
+        }
+
+        end(&mut world, deal, RunEnding::Interrupted, Some(Outcome { wall_ms: Some(13_000), ..Outcome::default() }));
+        assert_eq!(world.agreed(deal), saved_ms);
+        world.audit();
+    }
+}
+
+#[test]
+fn without_an_outage_a_run_that_ended_normally_is_conceded_only_if_its_results_were_not_fetched() {
+    for sent_bytes in [0, 100] {
+        let mut world = World::new(0);
+        let deal = start(&mut world, &[]);
+        world.pass(5_000);
+        world.observe(1, Observation::Sent(deal.run, sent_bytes));
+
+        end(&mut world, deal, RunEnding::Interrupted, Some(Outcome { result_bytes: 100, ..Outcome::default() }));
+        match sent_bytes {
+            0 => assert_eq!(world.agreed(deal), 0),
+            _ => super::disputes::assert_disputed(&world, deal, Ground::RunLost),
+        }
+    }
+}
+
+#[test]
 fn a_provider_accepts_that_the_buyer_lacks_its_last_checkpoint_but_not_that_it_lacks_hours_of_them() {
     for (hours, expected) in [(0, Some(20_000)), (2, None)] {
         let mut world = World::new(0);
