@@ -1,13 +1,13 @@
 //! Derives evidence from the records that the negotiator stores.
 //!
 //! A member is judged on the tasks that this node holds, and a partner on the leases of its pools. Failures of the
-//! submitter's program and cancellations are no evidence either way.
+//! submitter's program and cancellations are no evidence either way. The cause of a run's end refines its reason code.
 
 use crate::evidence::{Citation, Evidence, Kind, Subject};
 use consensus_core::custody::CustodyRecord;
 use consensus_core::extension::tags;
 use consensus_core::negotiation::{
-    Actor, EndedRun, EventKind, LeasePhase, LeaseRecord, Record, Row, RowExtensions, SpotHistory, SpotTerms, TaskEvent,
+    Actor, Cause, EndedRun, EventKind, LeasePhase, LeaseRecord, Record, Row, RowExtensions, TaskEvent,
 };
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
@@ -86,19 +86,10 @@ impl Observer {
                 None
             }
             Record::Event(event) => self.of_event(event, rows),
-            // A preemption keeps the terms of spot capacity.
-            Record::EndedRun(run) => {
-                let preempted = SpotHistory::of(&rows.get(Row::Task(run.task))).last_preempted;
-                self.of_abandoned_run(run).filter(|_| preempted != Some(run.fence))
-            }
-            Record::Lease(lease) if SpotTerms::is_preempted(&rows.get(Row::Lease(lease.attempt))) => None,
-            Record::Custody(custody) => {
-                let preempted = SpotHistory::of(&rows.get(Row::Task(custody.task))).last_preempted;
-                let is_preempted = custody.binding.as_deref().is_some_and(|binding| Some(binding.fence) == preempted);
-                self.of_custody(custody).filter(|_| !is_preempted)
-            }
-            Record::Unseated(custody) => self.of_custody(custody),
-            Record::Lease(lease) => of_lease(now, lease, &partner_of),
+            Record::EndedRun(run) => self.of_abandoned_run(run, rows),
+            Record::Custody(custody) => self.of_custody(custody, rows),
+            Record::Unseated(custody) => self.of_custody(custody, rows),
+            Record::Lease(lease) => of_lease(now, lease, rows, &partner_of),
             _ => None,
         });
         evidence.filter(|evidence| evidence.subject != me).collect()
@@ -151,19 +142,23 @@ impl Observer {
     }
 
     /// A run that was lost, or that failed and is retried.
-    fn of_abandoned_run(&mut self, run: &EndedRun) -> Option<Evidence> {
+    fn of_abandoned_run(&mut self, run: &EndedRun, rows: &RowExtensions) -> Option<Evidence> {
         self.awards.remove(&run.task);
         let reason = run.reason.as_ref()?;
+        let cause = Cause::of_ended_run(&rows.get(Row::Task(run.task)), run.fence);
         let is_lost = run.logs.is_none();
         let is_silence = is_lost && (reason.code == ReasonCode::RunLost || reason.code.fault() == Fault::Network);
-        let kind =
-            if is_silence { (!self.is_excused(run.at)).then_some(Kind::RunFailed) } else { failure_kind(reason) };
+        let kind = if is_silence {
+            (!self.is_excused(run.at)).then_some(Kind::RunFailed)
+        } else {
+            failure_kind(reason, cause)
+        };
         let citation = Citation::Run(RunId { task: run.task, fence: run.fence });
         Some(Evidence::new(Subject::Member(run.provider), kind?, run.at, citation, reason.to_string()))
     }
 
     /// The run whose outcome ended its task.
-    fn of_custody(&mut self, custody: &CustodyRecord) -> Option<Evidence> {
+    fn of_custody(&mut self, custody: &CustodyRecord, rows: &RowExtensions) -> Option<Evidence> {
         let is_holder = custody.written.member == self.me;
         if custody.closed || !is_holder {
             self.awards.remove(&custody.task);
@@ -180,28 +175,47 @@ impl Observer {
             end.at,
             RunId { task: custody.task, fence: binding.fence },
             reason,
+            Cause::of_ended_run(&rows.get(Row::Task(custody.task)), binding.fence),
         )
     }
 }
 
-fn of_lease(now: Timestamp, lease: &LeaseRecord, partner_of: impl Fn(&str) -> Option<SmolStr>) -> Option<Evidence> {
+fn of_lease(
+    now: Timestamp,
+    lease: &LeaseRecord,
+    rows: &RowExtensions,
+    partner_of: impl Fn(&str) -> Option<SmolStr>,
+) -> Option<Evidence> {
     let reason = lease.outcome.as_ref().filter(|_| lease.phase == LeasePhase::Ended)?.reason.as_ref();
     // Evictions and the node's disk are the sponsor's responsibility.
     if reason.is_some_and(|reason| matches!(reason.code, ReasonCode::PolicyRefused | ReasonCode::DiskFull)) {
         return None;
     }
-    of_outcome(Subject::Partner(partner_of(lease.target.pool.as_str())?), now, lease.attempt, reason)
+    let cause = Cause::of_lease(&rows.get(Row::Lease(lease.attempt)));
+    of_outcome(Subject::Partner(partner_of(lease.target.pool.as_str())?), now, lease.attempt, reason, cause)
 }
 
-fn of_outcome(subject: Subject, at: Timestamp, run: RunId, reason: Option<&Reason>) -> Option<Evidence> {
-    let kind = reason.map_or(Some(Kind::AwardHonoured), failure_kind)?;
+fn of_outcome(subject: Subject, at: Timestamp, run: RunId, reason: Option<&Reason>, cause: Cause) -> Option<Evidence> {
+    let kind = reason.map_or(Some(Kind::AwardHonoured), |reason| failure_kind(reason, cause))?;
     Some(Evidence::new(subject, kind, at, Citation::Run(run), reason.map(ToString::to_string).unwrap_or_default()))
 }
 
 /// How a failure that the provider reported counts against it, if at all.
-fn failure_kind(reason: &Reason) -> Option<Kind> {
-    match reason.code {
-        ReasonCode::NoCapacityNow | ReasonCode::HoldLost | ReasonCode::PolicyRefused => Some(Kind::AwardDropped),
-        code => (code.fault() == Fault::Provider).then_some(Kind::RunFailed),
+fn failure_kind(reason: &Reason, cause: Cause) -> Option<Kind> {
+    match (cause, reason.code) {
+        // A preemption keeps the terms of spot capacity. The buyer can cause a stall or a freeze.
+        (Cause::Preemption | Cause::Stalled | Cause::Freeze, _) => None,
+        (_, code) if code.fault() != Fault::Provider => None,
+        // The provider took the capacity back, and left a running program time to save.
+        (Cause::PlatformEviction, _)
+        | (
+            _,
+            ReasonCode::NoCapacityNow
+            | ReasonCode::HoldLost
+            | ReasonCode::PolicyRefused
+            | ReasonCode::PoolCordoned
+            | ReasonCode::RegionDraining,
+        ) => Some(Kind::AwardDropped),
+        _ => Some(Kind::RunFailed),
     }
 }

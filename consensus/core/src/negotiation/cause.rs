@@ -2,7 +2,7 @@
 
 use crate::extension::{Extensions, tags};
 use crate::legacy;
-use cpi::ids::MemberId;
+use cpi::ids::{Fence, MemberId};
 use cpi::reason::Reason;
 use serde::{Deserialize, Serialize};
 
@@ -35,12 +35,44 @@ pub enum Cause {
     BookingEnd,
     /// The run had spot capacity, which a guaranteed task needed.
     Preemption,
+    /// The run neither logged nor saved for its `stall_timeout`.
+    Stalled,
+    /// The platform's time limit came before the run's own.
+    PoolTimeLimit,
+    /// The program failed soon after it had been frozen.
+    Freeze,
+    /// The pool's platform, or its administrator, ended the job.
+    PlatformEviction,
 }
 
 impl Cause {
     /// The cause of a message or lease with these extensions and this reason.
     pub(super) fn of(extensions: &Extensions, reason: Option<&Reason>) -> Self {
         reason.map_or(Self::Other, |reason| extensions.get(tags::CAUSE).unwrap_or_else(|| legacy::cause_of(reason)))
+    }
+
+    /// Why the run of a lease with these extensions ended.
+    #[doc(hidden)]
+    pub fn of_lease(lease: &Extensions) -> Self {
+        lease.get(tags::CAUSE).unwrap_or_default()
+    }
+
+    /// Why the run `fence` ended, if it is the last ended run of a task with these extensions.
+    #[doc(hidden)]
+    pub fn of_ended_run(task: &Extensions, fence: Fence) -> Self {
+        match task.get(tags::ENDED_CAUSE) {
+            Some((ended, cause)) if ended == fence => cause,
+            _ if super::SpotHistory::of(task).last_preempted == Some(fence) => Self::Preemption,
+            _ => Self::Other,
+        }
+    }
+
+    /// Records in a task's extensions that this cause ended the run `fence`.
+    #[doc(hidden)]
+    pub fn record_end(self, task: &mut Extensions, fence: Fence) {
+        if self != Self::Other {
+            task.set(tags::ENDED_CAUSE, &(fence, self));
+        }
     }
 
     /// Whether a pool's platform refuses the task for a reason that waiting does not change.

@@ -3,9 +3,10 @@
 use super::{PROVIDER, day};
 use crate::{Kind, Observer, Subject};
 use consensus_core::custody::{Binding, CancelMark, CustodyRecord, EndMark};
+use consensus_core::extension::Extensions;
 use consensus_core::negotiation::{
-    Actor, EndedRun, EventKind, LeasePhase, LeaseRecord, Need, Record, RunOutcome, Seats, Target, TaskEvent,
-    TaskRecord, TaskState,
+    Actor, Cause, EndedRun, EventKind, LeasePhase, LeaseRecord, Need, Record, Row, RowExtensions, RunOutcome, Seats,
+    Target, TaskEvent, TaskRecord, TaskState,
 };
 use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, Epoch, Fence, LeaseId, MemberId, TaskId};
@@ -90,6 +91,33 @@ fn an_end_counts_by_whose_fault_it_is() {
     assert_eq!(ended(closed(ME, None)), [], "a region does not score itself");
     let written = Epoch { counter: 2, member: MemberId(3) };
     assert_eq!(ended(CustodyRecord { written, ..closed(OTHER, None) }), [], "another member holds the task");
+}
+
+#[test]
+fn the_cause_of_an_end_refines_its_code() {
+    let counted = |code, cause: Cause, fence| {
+        let mut task = Extensions::default();
+        cause.record_end(&mut task, fence);
+        let mut rows = RowExtensions::default();
+        rows.insert(Row::Task(TASK), task);
+
+        let records = [Record::Custody(Arc::new(closed(OTHER, Some(code))))];
+        Observer::new(ME, day(0)).observe_extended(day(1), &records, &rows, |_| None).pop().map(|it| it.kind)
+    };
+
+    for (code, cause, expected) in [
+        (ReasonCode::RunLost, Cause::Other, Some(Kind::RunFailed)),
+        (ReasonCode::RunLost, Cause::PlatformEviction, Some(Kind::AwardDropped)),
+        (ReasonCode::PoolCordoned, Cause::Other, Some(Kind::AwardDropped)),
+        (ReasonCode::RunLost, Cause::Freeze, None),
+        (ReasonCode::RunLost, Cause::Stalled, None),
+        (ReasonCode::TimeLimit, Cause::PoolTimeLimit, None),
+    ] {
+        assert_eq!(counted(code, cause, FENCE), expected, "{code} {cause:?}");
+    }
+
+    let earlier = Fence { attempt: 0, ..FENCE };
+    assert_eq!(counted(ReasonCode::RunLost, Cause::Stalled, earlier), Some(Kind::RunFailed));
 }
 
 #[test]
