@@ -5,7 +5,7 @@ use crate::command::port::Port;
 use crate::local::container::Start;
 use crate::local::folder::NoticeState;
 use crate::local::supervisor::{child, entry, environment, loader, sys};
-use crate::local::{clock, folder};
+use crate::local::{clock, folder, rank_warning};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
@@ -22,6 +22,12 @@ impl Supervision<'_> {
     /// Runs the command. When this returns, the run has no processes.
     pub(super) fn run_command(&mut self) -> io::Result<()> {
         self.step = Step::Command;
+
+        // Downloads and the wait for the other ranks are neither charged nor taken from `max_runtime`.
+        self.started_ms = crate::local::clock::boot_ms();
+        let counts_from_ms = if self.lapsed { self.frozen_until_ms } else { self.started_ms };
+        self.time_limit_ms = counts_from_ms.saturating_add(self.record.request.max_runtime_ms);
+
         self.begin_checkpoints();
         let output = self.logs.connect(self.record.uid)?;
         let port = Port::choose(self.name, self.record.is_rank());
@@ -53,6 +59,7 @@ impl Supervision<'_> {
         let (failure, failure_end) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
         let sandbox = self.sandbox();
         let listener = entry::listen(self.name);
+        let warning_file = self.record.rank().and_then(|_| rank_warning::create(&self.folder.0));
         let Some(main) = sys::fork()? else {
             let Err(error) = sandbox.enter(Some(output.each_ref().map(|end| end.as_fd()))).and_then(|inside| {
                 let image = self.image.as_ref();
@@ -68,6 +75,7 @@ impl Supervision<'_> {
                 if let Some(folder) = &start.workdir {
                     variables.insert("PWD".to_owned(), folder.as_os_str().as_encoded_bytes().to_vec());
                 }
+                rank_warning::write(warning_file, &variables);
                 if let Some(listener) = &listener {
                     entry::start(listener, &mut variables, sandbox.network);
                 }

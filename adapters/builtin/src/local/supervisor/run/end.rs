@@ -72,7 +72,7 @@ impl Supervision<'_> {
         let reason = collected.failure.map(|reason| self.limits.explain(reason));
         let (cpu_ms, resident_peak) = children_usage();
         let memory_peak_bytes = self.group.as_ref().and_then(RunGroup::memory_peak).unwrap_or(resident_peak);
-        let wall_ms = clock::boot_ms().saturating_sub(self.started_ms);
+        let wall_ms = if self.status.is_some() { clock::boot_ms().saturating_sub(self.started_ms) } else { 0 };
         let usage = Usage { wall_ms, cpu_ms, memory_peak_bytes };
         RunEnd { exit_code, signal, reason, usage, outputs: collected.found }
     }
