@@ -2,6 +2,7 @@
 
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, age, column, wide};
+use crate::task::spread::{Spread, has_requested_chips};
 use crate::{Context, dict, pool};
 use clap::Args;
 use consensus_core::negotiation::{ClassPrice, default_size};
@@ -11,6 +12,7 @@ use cpi::task::ChipRequest;
 use node_api::pools::{ClassView, PoolView, QuantityView};
 use node_api::prices::{ClassPriceView, PricedPool};
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 const COLUMNS: &[Column] = &[
     column("MODEL", "model", Kind::Text),
@@ -40,11 +42,19 @@ pub struct GpusArgs {
 
 /// Lists the server classes that have chips, by model and then by price.
 pub async fn run(GpusArgs { chips }: GpusArgs, context: &Context) -> Result<Exit, CliError> {
-    let request = chips.as_deref().map(ChipRequest::parse).transpose().map_err(CliError::usage)?;
-    let client = context.client()?;
-    let pools = client.list_as::<PricedPool>("/v1/pools", vec![("limit", Some("1000".to_owned()))], true);
-    let (pools, dictionary) = tokio::try_join!(pools, dict::active(&client))?;
-    let rows = rows(&pools.items, &dictionary, request.as_ref())?;
+    let mut request = chips.as_deref().map(ChipRequest::parse).transpose().map_err(CliError::usage)?;
+    let (pools, dictionary) = catalogue(context).await?;
+
+    let on_offer = pools.iter().filter(|it| !it.unpriced).map(|it| &it.pool);
+    if let Some(spread) = request.as_ref().and_then(|request| Spread::of(request, on_offer, &dictionary)) {
+        let Spread { servers, chips_each } = spread;
+        context
+            .output
+            .say(format!("that is {servers} servers with {chips_each} chips each; PRICE/H and START are for one"));
+        request = request.map(|request| spread.per_server(request));
+    }
+
+    let rows = rows(&pools, &dictionary, request.as_ref())?;
     context.output.list(&json!({ "items": rows }), COLUMNS, "code")?;
     if !rows.is_empty() {
         let chips = shlex::try_quote(chips.as_deref().unwrap_or("MODEL:1")).unwrap_or_default();
@@ -53,6 +63,14 @@ pub async fn run(GpusArgs { chips }: GpusArgs, context: &Context) -> Result<Exit
         context.output.say(format!("no region has a server with {chips}; `causeway gpus` lists all chips on offer"));
     }
     Ok(Exit::Ok)
+}
+
+/// The pools of all regions, and the dictionary that names their chips.
+pub(crate) async fn catalogue(context: &Context) -> Result<(Vec<PricedPool>, Arc<Dictionary>), CliError> {
+    let client = context.client()?;
+    let pools = client.list_as::<PricedPool>("/v1/pools", vec![("limit", Some("1000".to_owned()))], true);
+    let (pools, dictionary) = tokio::try_join!(pools, dict::active(&client))?;
+    Ok((pools.items.clone(), Arc::new(dictionary)))
 }
 
 fn rows(pools: &[PricedPool], dictionary: &Dictionary, request: Option<&ChipRequest>) -> Result<Vec<Value>, CliError> {
@@ -66,15 +84,13 @@ fn rows(pools: &[PricedPool], dictionary: &Dictionary, request: Option<&ChipRequ
     if request.is_some_and(|request| request.chip_milli() == 0) {
         return Err(CliError::usage("the number of chips must be more than 0"));
     }
-    let kind = request.and_then(|request| request.kind);
     // A pool without a price is not on offer.
     let priced = pools.iter().filter(|it| !it.unpriced);
     let classes = priced.flat_map(|it| it.pool.classes.iter().map(move |class| (it, class)));
     let milli_of = |class: &ClassView| request.map_or(class.per_server.chip_milli.min(1000), ChipRequest::chip_milli);
     let suits = |class: &ClassView| {
         class.per_server.chip_milli >= milli_of(class).max(1)
-            && (model.is_none() || models.contains(&class.chip_model.as_deref().unwrap_or_default()))
-            && kind.is_none_or(|kind| class.chip_kind.as_deref() == Some(kind.code()))
+            && request.is_none_or(|request| has_requested_chips(class, request, &models))
     };
     let classes: Vec<_> = classes.filter(|(_, class)| suits(class)).collect();
     let mut rows = Vec::new();

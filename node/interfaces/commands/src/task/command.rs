@@ -3,21 +3,29 @@
 use super::document::check_task;
 use super::env::EnvArgs;
 use super::files::LinkArgs;
+use super::spread::Spread;
 use super::submit::{SubmitOptions, submit};
 use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::print;
 use clap::Args;
-use cpi::task::{Format, ParsedTask, Places};
+use consensus_billing::money::{Currency, parse_micro};
+use cpi::dictionary::Dictionary;
+use cpi::task::{Budget, ChipRequest, Format, ParsedTask, Places, RANKS_MAX};
+use node_api::prices::PricedPool;
 use serde_json::{Value, json};
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
+
+/// Millionths in a cent or fen.
+const MINOR_MICRO: u64 = 10_000;
 
 /// Arguments of `causeway run`. Values are written as in a task document.
 #[derive(Debug, Args)]
 #[command(after_help = "The current folder is sent as the run's directory. The exit code is 7 if the task fails.\n\
     Ctrl-C leaves the task running: `causeway cancel` stops it.\n\n\
     Examples:\n  causeway run --gpus A100:1 --memory 32G -- python train.py\n  \
+    causeway run --gpus H800:64 --time 14d --checkpoint ckpt -- torchrun train.py\n  \
     causeway run --env SEED=7 --fetch results/ -- ./simulate --out results")]
 pub struct CommandArgs {
     /// The task's name. Default: the program's, or the script's if the task is followed at a terminal.
@@ -26,9 +34,12 @@ pub struct CommandArgs {
     /// Container image.
     #[arg(long)]
     image: Option<String>,
-    /// Accelerators: a number, a model, or both as in A100:8.
+    /// Accelerators: a number, a model, or both as in A100:8. More than a server has, as in H800:64, means several servers.
     #[arg(long, visible_alias = "chips", alias = "gpu", value_name = "MODEL:N")]
     gpus: Option<String>,
+    /// Run the command on this many servers at once. --gpus, --cpu, --memory and --storage are then for each.
+    #[arg(long, alias = "nodes", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(RANKS_MAX)))]
+    ranks: Option<u32>,
     /// Cores. Default: the accelerators' share of the server, or 1.
     #[arg(long, alias = "cpus", value_name = "N")]
     cpu: Option<String>,
@@ -44,6 +55,15 @@ pub struct CommandArgs {
     /// Time between SIGTERM and SIGKILL.
     #[arg(long, value_name = "TIME")]
     grace_period: Option<String>,
+    /// Restart a run that neither logs nor saves a checkpoint for this long.
+    #[arg(long, value_name = "TIME")]
+    stall_timeout: Option<String>,
+    /// Run again up to this many times if the program fails; 0 for never. Interruptions do not count.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=19))]
+    retry: Option<u32>,
+    /// The most that all runs may cost together, with its currency, as in 500000CNY.
+    #[arg(long, value_name = "AMOUNT", value_parser = parse_budget)]
+    budget: Option<Budget>,
     #[command(flatten)]
     env: EnvArgs,
     /// Pass this secret of the project as a variable.
@@ -123,7 +143,10 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
         let hint = Some(format!("causeway task run {file} --wait --logs"));
         return Err(CliError::Usage { message: format!("{file} looks like a task document, not a program"), hint });
     }
-    let document = arguments.document()?;
+
+    let mut document = arguments.document()?;
+    arguments.spread_chips(&mut document, context).await?;
+
     let mut parsed = ParsedTask::parse(document.to_string().as_bytes(), Format::Json)
         .map_err(|error| CliError::usage(without_line(&error.to_string())))?;
     // The user never saw the document, so its line numbers would only confuse.
@@ -163,8 +186,12 @@ impl CommandArgs {
             "command": self.command,
             "workdir": self.workdir()?,
             "resources": { "gpus": self.gpus, "cpu": self.cpu, "memory": self.memory, "storage": self.storage },
+            "ranks": self.ranks,
+            "retry": self.retry.map(retry_policy),
+            "budget": self.budget,
             "max_runtime": self.max_runtime,
             "grace_period": self.grace_period,
+            "stall_timeout": self.stall_timeout,
             "secrets": self.secret,
             "inputs": self.input,
             "volumes": self.volume,
@@ -182,6 +209,34 @@ impl CommandArgs {
         });
         remove_empty_fields(&mut document);
         Ok(document)
+    }
+
+    /// Without `--ranks`, turns a request for more chips than a server has into one for several servers.
+    async fn spread_chips(&self, document: &mut Value, context: &Context) -> Result<(), CliError> {
+        // Parsing the document reports an invalid request.
+        let request = self.gpus.as_deref().and_then(|text| ChipRequest::parse(text).ok());
+        let Some(request) = request.filter(|request| self.ranks.is_none() && Spread::may_apply(request)) else {
+            return Ok(());
+        };
+
+        let (pools, dictionary) = match crate::gpus::catalogue(context).await {
+            Ok(catalogue) => catalogue,
+            // `--print` needs no node, and a submitter may lack the permission to list pools.
+            Err(error) if self.print || matches!(&error, CliError::Problem(problem) if problem.status == 403) => {
+                (Vec::new(), Dictionary::latest())
+            }
+            Err(error) => return Err(error),
+        };
+        let is_allowed = |it: &&PricedPool| self.regions.is_empty() || self.regions.contains(&it.pool.region);
+        let allowed = pools.iter().filter(is_allowed).map(|it| &it.pool);
+
+        if let Some(spread) = Spread::of(&request, allowed, &dictionary) {
+            let Spread { servers, chips_each } = spread;
+            context.output.say(format!("the command runs on each of {servers} servers with {chips_each} chips"));
+            document["ranks"] = json!(servers);
+            document["resources"]["gpus"] = json!(spread.per_server(request));
+        }
+        Ok(())
     }
 
     /// The last part of the script's, the program's or the image's path.
@@ -211,6 +266,22 @@ impl CommandArgs {
     }
 }
 
+fn retry_policy(retries: u32) -> Value {
+    json!({ "max_attempts": retries + 1, "on_exit": (retries > 0).then_some("any") })
+}
+
+/// Reads `200CNY`, `199.50 CNY` or `CNY 200`.
+fn parse_budget(text: &str) -> Result<Budget, &'static str> {
+    const EXPECTED: &str = "write an amount with at most two decimals and its currency, as in 200CNY";
+
+    let amount = text.trim_matches(|c: char| c.is_ascii_alphabetic() || c == ' ');
+    let micro = parse_micro(amount).ok().filter(|micro| micro.is_multiple_of(MINOR_MICRO)).ok_or(EXPECTED)?;
+
+    let code = text.strip_prefix(amount).or_else(|| text.strip_suffix(amount));
+    let currency = Currency::parse(code.map(str::trim).filter(|code| !code.is_empty()).ok_or(EXPECTED)?)?;
+    Ok(Budget { amount_minor: micro / MINOR_MICRO, currency: currency.as_str().to_owned() })
+}
+
 /// The script or module that an interpreter or launcher is asked to run.
 fn script_in(command: &[String]) -> Option<&String> {
     const LAUNCHERS: [&str; 11] =
@@ -236,7 +307,37 @@ fn without_line(message: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::script_in;
+    use super::*;
+    use clap::FromArgMatches as _;
+
+    fn document(flags: &str) -> Option<Value> {
+        let line = format!("run --no-workdir {flags} -- true");
+        let matches =
+            CommandArgs::augment_args(clap::Command::new("run")).try_get_matches_from(line.split(' ')).ok()?;
+        let document = CommandArgs::from_arg_matches(&matches).unwrap().document().unwrap();
+        assert!(ParsedTask::parse(document.to_string().as_bytes(), Format::Json).is_ok(), "{document}");
+        Some(document)
+    }
+
+    #[test]
+    fn ranks_retries_and_a_budget_become_fields() {
+        let all = document("--ranks 8 --retry 4 --budget 199.5cny").unwrap();
+        assert_eq!(all["ranks"], 8);
+        assert_eq!(all["retry"], json!({ "max_attempts": 5, "on_exit": "any" }));
+        assert_eq!(all["budget"], json!({ "amount_minor": 19_950, "currency": "CNY" }));
+
+        assert_eq!(document("--retry 0").unwrap()["retry"], json!({ "max_attempts": 1 }));
+        assert_eq!(document("--budget EUR2").unwrap().get("retry"), None);
+    }
+
+    #[test]
+    fn doubtful_values_are_refused() {
+        for flags in
+            ["--ranks 0", "--retry 20", "--budget 200", "--budget 5kCNY", "--budget CNY5k", "--budget 1.001CNY"]
+        {
+            assert_eq!(document(flags), None, "{flags}");
+        }
+    }
 
     #[test]
     fn only_an_interpreter_or_launcher_has_a_script() {

@@ -19,6 +19,7 @@ mod report;
 mod retry;
 pub mod shortcuts;
 pub(crate) mod show;
+pub(crate) mod spread;
 mod status_line;
 pub(crate) mod submit;
 pub(crate) mod tickets;
