@@ -12,12 +12,13 @@ CARGO   := $(CURDIR)/scripts/cargo.py
 BIN     := $(CARGO_TARGET_DIR)/debug
 RELEASE := $(CARGO_TARGET_DIR)/release
 SWEEP    = $(BIN)/netsim sweep --seed $(SEED) --count
+MARATHON = python3 -B tests/marathon/run.py --programs $(BIN)
 STAGE   := scripts/ci/stage.py
 IDLE    := nice -n 19
 NEEDS   := scripts/ci/needs.py
 MISSING := $(CARGO_TARGET_DIR)/missing-needs
 NEXTEST  = env PATH="$$PATH:$$(dirname "$$(scripts/nextest.sh)")" $(CARGO) nextest run --workspace
-SHIPPED := causeway causeway-demo causeway-runner causeway-client $(addprefix causeway-adapter-,local slurm kubernetes openstack vmware rest)
+SHIPPED := causeway causeway-demo causeway-runner causeway-client $(addprefix causeway-adapter-,local slurm kubernetes kubelet openstack vmware rest)
 MAKEFLAGS += --no-print-directory
 PORTAL  := portal/node_modules/.package-lock.json
 NPM     := scripts/npm.sh $(CARGO_TARGET_DIR)/tmp
@@ -36,6 +37,9 @@ SEEDS   ?= 2000
 BACKENDS ?= local rest slurm kubernetes openstack vmware containers
 # make upgrade-test: the commit to upgrade from, or OLD=path/to/causeway for a program that is already built
 OLD_COMMIT ?= 0d3bb1c
+# make marathon
+MARATHON_SITES ?= workers slurm
+MARATHON_SEEDS ?= 1 2 3
 # make focus
 PYTHON ?= python3.12
 PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
@@ -43,7 +47,7 @@ PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby sdk backends \
 	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
-	test-build test-nodes test-rust test-simulator test-soak test-browser release-tools profiling e2e quick check-slow check-scripts \
+	test-build test-docs test-nodes test-rust test-simulator test-soak test-marathon test-browser release-tools profiling e2e quick check-slow check-scripts \
 	check-portal
 
 FIRST_TARGETS := ring build unit test check package
@@ -96,22 +100,25 @@ ring: setup ## five regions on this machine, three tasks placed across them, and
 	$(CARGO) build --workspace --bin causeway --bin causeway-demo
 	$(BIN)/causeway lab up --data $(DATA) --delay $(DELAY) --keep $(KEEP)
 
-test: setup ## all tests, the simulator's fault scenarios, a two-minute soak and the portal's browser tests
+test: setup ## all tests, the simulator's fault scenarios, a two-minute soak and marathon, and the portal's browser tests
 	@$(MAKE) --jobs 2 tools test-build
-	@$(MAKE) --jobs 4 --keep-going test-nodes test-simulator $(BESIDE); code=$$?; $(NEEDS) report $(MISSING); exit $$code
+	@$(MAKE) --jobs 6 --keep-going test-nodes test-simulator test-docs $(BESIDE); code=$$?; $(NEEDS) report $(MISSING); exit $$code
 
-# The stages of `make test`. The simulator fills idle time; the soak and the browser mostly wait, so they run together.
+# The stages of `make test`. The simulator fills idle time; the soak, the marathon and the browser mostly wait, so they run together.
 test-build: setup
 	$(STAGE) "compiling" $(CARGO) build --workspace --all-targets
-	$(STAGE) "doc tests" $(CARGO) test --workspace --doc
+test-docs:
+	$(STAGE) "doc tests" $(IDLE) $(CARGO) test --workspace --doc
 test-nodes:
-	@$(MAKE) test-rust; code=$$?; $(MAKE) test-soak test-browser && exit $$code
+	@$(MAKE) test-rust; code=$$?; $(MAKE) test-soak test-marathon test-browser && exit $$code
 test-rust:
 	$(STAGE) "Rust tests" $(NEXTEST) --filterset "$$($(NEEDS) filter $(MISSING))"
 test-simulator:
-	$(STAGE) "simulator" $(IDLE) $(SWEEP) 16
+	$(STAGE) "simulator" $(IDLE) $(SWEEP) 20
 test-soak:
 	$(NEEDS) left-out $(MISSING) soak || $(STAGE) "soak" $(BIN)/soak --minutes 2 --rate 3 --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
+test-marathon:
+	$(NEEDS) left-out $(MISSING) marathon || $(STAGE) "marathon" $(MARATHON) --only die drain replace --seed $(SEED) --slack 20
 test-browser:
 	$(NEEDS) left-out $(MISSING) browser || $(STAGE) "browser tests" make test-portal
 
@@ -139,8 +146,9 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh examples/run.sh examples/serve/run.sh examples/elastic/node.sh packaging/postinst packaging/prerm \
 	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/packages/host/*.sh) \
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh \
+	$(wildcard scripts/backends/kubelet/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh
-LINTED_PYTHON := sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench examples scripts/api scripts/ci scripts/cargo.py tests/counterparts/chat tests/packages/helm
+LINTED_PYTHON := tests/marathon scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench examples scripts/api scripts/ci scripts/cargo.py tests/counterparts/chat tests/packages/helm
 
 quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
@@ -161,8 +169,8 @@ check-scripts:
 	cmp configs/kubernetes/rbac.yaml packaging/helm/files/rbac.yaml
 	modules=$$($(NPM))/node_modules && cd tests/counterparts/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
 	tools=$$(scripts/python.sh) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
-		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples \
-		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ scripts/api scripts/ci scripts/cargo.py tests/packages/helm
+		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples tests/marathon \
+		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ scripts/backends/kubelet scripts/api scripts/ci scripts/cargo.py tests/packages/helm
 	python3 -B -m unittest discover scripts/ci
 check-portal:
 	cd portal && npm run typecheck && npx eslint .
@@ -262,9 +270,18 @@ models: build ## run a task with a real model (downloads 269 MB from huggingface
 	$(CARGO) test --workspace --test e2e -- --ignored --nocapture models::
 
 .PHONY: torchrun
-torchrun: build ## train with PyTorch on two workers in network namespaces (needs root and micromamba; PYTORCH=folder of its environment)
-	test -x "$(PYTORCH)/bin/torchrun" || micromamba create --yes --quiet --prefix "$(PYTORCH)" --override-channels --channel conda-forge pytorch-cpu
+torchrun: build $(PYTORCH)/bin/torchrun ## train with PyTorch on two workers in network namespaces (needs root and micromamba; PYTORCH=folder of its environment)
 	CAUSEWAY_PYTORCH="$(PYTORCH)" $(CARGO) test --workspace --test e2e -- --ignored --nocapture gangs::
+
+$(PYTORCH)/bin/torchrun:
+	micromamba create --yes --quiet --prefix "$(PYTORCH)" --override-channels --channel conda-forge pytorch-cpu
+
+.PHONY: marathon
+marathon: build $(PYTORCH)/bin/torchrun ## torchrun through 20 disruptions, on workers and on Slurm (needs root; takes hours; docs/marathon.md)
+	@scripts/setup.sh test
+	for site in $(MARATHON_SITES); do for seed in $(MARATHON_SEEDS); do \
+		$(MARATHON) --site $$site --seed $$seed --program torchrun --pytorch "$(PYTORCH)" $$(test $$site != workers || echo --recovery 60) || exit; \
+	done; done
 
 wheel: ## a wheel with the Python SDK and a client-only `causeway`, in dist/ (options: scripts/wheel.sh)
 	@$(if $(PROGRAMS),,scripts/setup.sh && scripts/rocksdb.sh &&) CARGO="$(CARGO)" scripts/wheel.sh

@@ -32,13 +32,18 @@ NEEDS = [
         "archives::jail:: every_seed_is_accepted stored_findings_stay_fixed "
         # These look for a run's PIDs from outside, but an ordinary user's runs have a PID namespace.
         "local_runs::a_cancel_ends_the_whole_tree local_runs::a_run_whose_supervisor local_runs::leftover_children",
-        "soak",
+        "soak marathon",
     ),
     Need(
         "nftables, iproute2 and slirp4netns",
         "[ -x /usr/sbin/nft ] && hash ip slirp4netns",
         "local_sandbox:: federation::relaying:: jobs::gangs::",
-        "soak",
+        "soak marathon",
+    ),
+    Need(
+        "Python 3.11, and a kernel with bridges",
+        "python3 -c 'import tomllib' && unshare --net ip link add name switch type bridge",
+        stages="marathon",
     ),
     Need(
         "Node.js 20.19 and npm",
@@ -48,7 +53,7 @@ NEEDS = [
     ),
     Need(
         "Chromium and a Chinese font",
-        'command -v "${CHROMIUM:-chromium}" && fc-list :lang=zh | grep .',
+        'command -v "${CHROMIUM:-chromium}" chromium-headless-shell && fc-list :lang=zh | grep .',
         stages="browser",
     ),
     Need("SeaweedFS, from conda-forge or CAUSEWAY_WEED", "scripts/seaweedfs.sh", "jobs::object_storage::"),

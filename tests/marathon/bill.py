@@ -1,0 +1,49 @@
+"""Compares each run's receipt with the work that the final weights hold, by the program's own journal."""
+
+from typing import Any
+
+from regions import Federation, Region
+from shell import Failure, wait_for
+
+HOUR_MS = 3_600_000
+
+
+def confirmed_receipts(region: Region, task: str) -> dict[str, Any]:
+    """The task's receipts by fence, once both regions have signed them all."""
+
+    def poll() -> dict[str, Any] | None:
+        receipts = region.json("receipt", "list", "--task", task, "--all")["items"]
+        if any(receipt["state"] != "confirmed" for receipt in receipts):
+            return None
+        return {receipt["id"][len(task) + 1 :]: receipt for receipt in receipts}
+
+    return wait_for(f"the receipts at {region.name} to be confirmed", poll)
+
+
+def check(federation: Federation, task: str, journal: dict[str, Any], slack_s: float) -> None:
+    """A run may differ by `slack_s`, because a checkpoint is dated when it is packed, not when it was written."""
+    bought = confirmed_receipts(federation.origin, task)
+    sold = confirmed_receipts(federation.provider, task)
+    problems = [f"run {fence} has no receipt" for fence in (journal.keys() | sold.keys()) - bought.keys()]
+
+    print(f"{'run':12} {'steps':>6} {'kept':>9} {'billed':>9} {'CNY':>9}")
+    for fence, receipt in bought.items():
+        kept = journal.get(fence, {"steps": 0, "seconds": 0})
+        billed_s = receipt["billed_ms"] / 1000
+        amount = receipt["amount_micro"]
+        print(f"{fence:12} {kept['steps']:6} {kept['seconds']:7.1f} s {billed_s:7.1f} s {amount / 1e6:9.4f}")
+
+        # A provider does not charge the time in which it could not know that the run worked.
+        unknown_s = sum(free["ms"] for free in receipt["free"] if free["reason"] == "unmetered") / 1000
+        most_s = kept["seconds"] + slack_s if fence in journal else 0
+        if not kept["seconds"] - unknown_s - slack_s <= billed_s <= most_s:
+            problems.append(f"run {fence} kept {kept['seconds']:.1f} s of work, but is billed {billed_s:.1f} s")
+
+        price = receipt["price_hour_micro"]
+        if price == 0 or abs(amount - price * receipt["billed_ms"] / HOUR_MS) > 1:
+            problems.append(f"the amount of run {fence} is not its time at the pool's price")
+        if amount != sold.get(fence, {"amount_micro": 0})["amount_micro"]:
+            problems.append(f"the regions have different amounts for run {fence}")
+
+    if problems:
+        raise Failure("; ".join(problems))

@@ -1,0 +1,140 @@
+"""A real Slurm cluster, added with `causeway adapter add`: one node for each rank, and a spare."""
+
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from machines import HEAD, Machine
+from regions import Region
+from shell import Failure, run, spawn, wait_for
+from sites.base import PRICE, Site
+
+REST = "127.0.0.1:6820"
+USER = "daemon"
+REBOOT_S = 20
+# Long enough for the adapter to read the partitions again, and for the origin to get the new catalogue.
+DISCOVERY_S = 45
+
+
+class Slurm(Site):
+    # Slurm may keep a job's nodes until it has noticed the dead one, which takes five minutes and more.
+    recovery_timeout_s = 900
+
+    def __init__(self, provider: Region, folder: Path, planned: list[str], pytorch: Path | None) -> None:
+        super().__init__(provider, folder, planned, pytorch)
+        self.machines: dict[str, Machine] = {}
+        self.state = folder / "slurm"
+
+    def start(self) -> None:
+        if not shutil.which("slurmrestd"):
+            raise Failure("Slurm is missing: install munge, slurm-wlm, slurmrestd and slurm-wlm-jwt-plugin")
+
+        for number in range(1, self.ranks + 2):
+            machine = Machine(number, self.folder)
+            self.machines[machine.name] = machine
+        self.start_controller()
+        for host in self.machines:
+            self.boot(host)
+
+        if self.pytorch:
+            # The jobs' user may be unable to enter the folders above it.
+            shared = self.folder / "pytorch"
+            shared.mkdir()
+            run("mount", "--bind", "--read-only", self.pytorch, shared)
+            self.pytorch = shared
+
+        scratch = self.folder / "scratch"
+        scratch.mkdir()
+        scratch.chmod(0o1777)
+        cluster = ["--url", f"http://{REST}", "--user", USER, "--pool", "train", "--set", f"run_dir={scratch}"]
+        self.provider.run("adapter", "add", "slurm", *cluster, "--advertise", HEAD, *PRICE)
+
+    def stop(self) -> None:
+        for machine in self.machines.values():
+            machine.kill_processes()
+        if self.pytorch == self.folder / "pytorch":
+            run("umount", "--lazy", self.folder / "pytorch")
+
+    def start_controller(self) -> None:
+        (self.state / "state").mkdir(parents=True)
+        for key in (self.state / "munge.key", self.state / "jwt.key"):
+            key.touch(0o600)
+            key.write_bytes(os.urandom(32))
+
+        config = self.state / "slurm.conf"
+        template = Path(__file__).with_suffix(".conf").read_text()
+        config.write_text(template.format(folder=self.state, servers=len(self.machines)))
+        os.environ["SLURM_CONF"] = str(config)
+
+        files = [f"--{kind}-file={self.state}/munge.{kind}" for kind in ("key", "pid", "seed", "log")]
+        run("munged", "--force", f"--socket={self.state}/munge.socket", *files)
+        spawn(self.folder / "slurmctld.log", "slurmctld", "-D", "-c")
+
+        variables = ["SLURM_JWT=daemon", "SLURMRESTD_SECURITY=disable_user_check"]
+        plugins = ["-a", "rest_auth/jwt", "-s", "openapi/v0.0.38"]
+        spawn(self.folder / "slurmrestd.log", "env", *variables, "slurmrestd", *plugins, REST)
+
+    def boot(self, host: str) -> None:
+        def is_in_service() -> bool:
+            state = run("sinfo", "--noheader", "--partition=train", f"--nodes={host}", "--format=%t").strip()
+            if state.startswith(("down", "drain", "drng")):
+                self.set_state(host, "resume")
+            return state in ("idle", "alloc", "mix")
+
+        shutil.rmtree(self.state / host, ignore_errors=True)
+        (self.state / host).mkdir()
+        self.machines[host].connect()
+        self.machines[host].spawn("slurmd", "-D", "-b")
+        wait_for(f"node {host}", is_in_service)
+
+    def set_state(self, host: str, state: str) -> None:
+        run("scontrol", "update", f"node={host}", f"state={state}", "reason=marathon")
+
+    def vacate(self, host: str) -> None:
+        self.set_state(host, "drain")
+        run("scancel", f"--user={USER}", f"--nodelist={host}")
+
+    @contextmanager
+    def die(self, host: str) -> Iterator[None]:
+        self.machines[host].cut_power()
+        yield
+        self.boot(host)
+
+    @contextmanager
+    def reboot(self, host: str) -> Iterator[None]:
+        """Nobody notifies Slurm, which learns of the reboot when the node registers again."""
+        self.machines[host].kill_processes()
+        time.sleep(REBOOT_S)
+        self.boot(host)
+        yield
+
+    @contextmanager
+    def drain(self, host: str) -> Iterator[None]:
+        self.vacate(host)
+        yield
+        self.set_state(host, "resume")
+
+    @contextmanager
+    def replace(self, host: str) -> Iterator[None]:
+        """The new server has the old one's name."""
+        self.machines[host].kill_processes()
+        self.set_state(host, "down")
+        yield
+        self.boot(host)
+
+    @contextmanager
+    def preempt(self) -> Iterator[None]:
+        nodes = f"--nodes={len(self.machines)}"
+        run("sbatch", "--partition=urgent", nodes, "--exclusive", "--output=/dev/null", "--wrap=sleep 5")
+        yield
+
+    @contextmanager
+    def time_limit(self) -> Iterator[None]:
+        run("scontrol", "update", "partition=train", "MaxTime=3")
+        time.sleep(DISCOVERY_S)
+        yield
+        run("scontrol", "update", "partition=train", "MaxTime=UNLIMITED")
+        time.sleep(DISCOVERY_S)

@@ -1,0 +1,96 @@
+"""The training job, as its submitter sees it."""
+
+import json
+import shutil
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from regions import Region
+from shell import Failure, wait_for
+from sites.base import Site
+
+
+class Progress(NamedTuple):
+    """A line of rank 0's log. Its run resumed from `first_step`, and took the next step at `first_at`."""
+
+    fence: str
+    step: int
+    first_step: int
+    at: float
+    first_at: float
+
+
+class Task:
+    def __init__(self, name: str, origin: Region, site: Site, steps: int = 0) -> None:
+        self.origin = origin
+        self.site = site
+        self.folder = site.folder / name
+        shutil.copytree(Path(__file__).with_name("job"), self.folder)
+
+        command = (
+            f"{site.pytorch}/bin/python {site.pytorch}/bin/torchrun pytorch.py" if site.pytorch else "python3 light.py"
+        )
+        document = {
+            "name": name,
+            "run": f"export STARTED_AT=$(date +%s.%N); trap 'exit 75' TERM; {command}",
+            "env": {"STEPS": str(steps)},
+            "workdir": ".",
+            "ranks": site.ranks,
+            "resources": {"cpu": 1, "memory": "2G", "storage": "200M"},
+            "placement": {"regions": [site.provider.name]},
+            "max_runtime": "14d",
+            "checkpoint": {"path": "checkpoints", "every": "5s"},
+            "outputs": ["result/"],
+        }
+        if "hang" in site.planned:
+            # The hung ranks handle SIGTERM, so they use their whole grace period.
+            document |= {"stall_timeout": "2m" if site.pytorch else "1m", "grace_period": "30s"}
+
+        file = self.folder / "task.json"
+        file.write_text(json.dumps(document | site.task_fields()))
+        wait_for("the site's pool to be on sale", self.is_pool_on_sale)
+        self.id = origin.run("task", "run", file, "-o", "name").strip()
+
+    def is_pool_on_sale(self) -> bool:
+        pools = self.origin.json("pool", "list")["items"]
+        return any(pool["cpu_core_hour_micro"] > 0 and not pool["cordoned"] for pool in pools)
+
+    def has_succeeded(self) -> bool:
+        status = self.origin.json("task", "status", self.id)
+        if status["state"] in ("failed", "cancelled"):
+            raise Failure(f"the task ended as {status['state']}: {status['reason']}")
+        return bool(status["state"] == "succeeded")
+
+    def wait_for_step(self, after: float, not_in: str = "") -> Progress:
+        """Waits for a step later than `after`, in another run than that with the fence `not_in`."""
+
+        def new_step() -> Progress | None:
+            if self.has_succeeded():
+                raise Failure("the task succeeded before it had finished")
+
+            log = self.origin.run("task", "logs", self.id, "--stdout", "--tail", 3)
+            lines = [line for line in log.splitlines() if line.startswith("{") and line.endswith("}")]
+            last = Progress(**json.loads(lines[-1])) if lines else None
+            return last if last and last.at > after and last.fence != not_in else None
+
+        return wait_for("the next training step", new_step, self.site.recovery_timeout_s)
+
+    def wait_for_checkpoint(self, progress: Progress) -> None:
+        def is_saved() -> bool:
+            return bool(self.origin.json("task", "checkpoint", self.id)["fence"] == progress.fence)
+
+        wait_for(f"a checkpoint of run {progress.fence}", is_saved, self.site.recovery_timeout_s)
+
+    def enter(self, rank: int, script: str) -> str:
+        command = ["exec", self.id, "--rank", str(rank), "--", "sh", "-c", f"{script} && echo"]
+        return wait_for(f"a shell in rank {rank}", lambda: self.origin.run(*command)).strip()
+
+    def results(self) -> list[Any]:
+        """Waits for the end, and returns what each rank wrote."""
+        wait_for("the end of the task", self.has_succeeded, self.site.recovery_timeout_s)
+        self.origin.run("task", "artifacts", self.id, "--output", self.folder)
+
+        files = sorted(self.folder.glob("result/rank-*.json"))
+        if len(files) != self.site.ranks:
+            raise Failure(f"only these ranks returned outputs: {[file.name for file in files]}")
+        return [json.loads(file.read_text()) for file in files]
