@@ -16,9 +16,11 @@ pub const CALENDAR: &str = "calendar";
 pub const PLANNED_STOPS: &str = "planned-stops";
 /// The peer records and checks the [terms](crate::negotiation::ChargingTerms) by which a run is charged.
 pub const CHARGING: &str = "charging";
+/// The peer continues a task across a pool's time limit, and releases the servers that are kept for a gang.
+pub(crate) const CONTINUATION: &str = "continuation";
 
 /// The capabilities of this release's state machines. A released name never changes its meaning.
-const ALL: &[&str] = &[EXTENSIONS, CATALOGUE, CALENDAR, PLANNED_STOPS, CHARGING];
+const ALL: &[&str] = &[EXTENSIONS, CATALOGUE, CALENDAR, PLANNED_STOPS, CHARGING, CONTINUATION];
 
 /// A set of capability names, cheap to clone. It is empty for releases before 0.3.0.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

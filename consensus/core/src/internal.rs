@@ -6,6 +6,8 @@ use std::ops::Deref;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, Weak};
 
+pub use crate::negotiation::continuation::default_retry_note;
+
 /// An `Arc<T>` that is cheap to compile, for the private fields of a service that others hold.
 ///
 /// For each future that holds an `Arc<T>`, rustc proves `Send` and `Sync` through every type that `T` contains, and it

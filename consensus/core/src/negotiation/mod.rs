@@ -30,6 +30,7 @@ mod charging;
 mod class_price;
 mod config;
 mod contents;
+pub(crate) mod continuation;
 mod cost;
 mod counter;
 mod credit;

@@ -112,6 +112,9 @@ impl Negotiator {
         self.handle_funds_notice(now, from, notice);
         self.handle_queue_notice(now, from, notice);
         self.origin.note_backlog(now, from, notice);
+        if let Some((run, warning)) = notice.get(tags::STALL_WARNING) {
+            self.origin.warn_of_stall(now, from, run, warning, &mut self.out);
+        }
         self.settle(now);
     }
 
@@ -254,6 +257,7 @@ impl Negotiator {
     fn settle_provider(&mut self, now: Now) {
         self.provider.settle_outlooks(now);
         self.provider.settle_spot(now, &mut self.out);
+        self.provider.assign_spares(now);
         self.provider.review_changes(now, &mut self.out);
         // A call that has expired gives its room back to the spot runs there.
         self.provider.settle_spot(now, &mut self.out);
@@ -288,10 +292,7 @@ impl Negotiator {
             }
             Message::Accepted(accepted) => origin.accepted(now, from, *accepted, extensions, out),
             Message::Progress(attempt, progress) => origin.progress(now, from, attempt, progress, extensions, out),
-            Message::Ended(ended) => {
-                let cause = Cause::of(extensions, ended.outcome.reason.as_ref());
-                origin.ended(now, from, *ended, cause, out);
-            }
+            Message::Ended(ended) => origin.ended(now, from, *ended, extensions, out),
             Message::Gone(attempt, reason) => origin.gone(now, from, attempt, reason, out),
             Message::Has(about, contents) => origin.has_contents(now, from, about, contents),
             // The driver answers this itself.
@@ -302,7 +303,13 @@ impl Negotiator {
 
     /// Applies a change on this region's machines. Drain the actions afterwards.
     pub fn handle_host(&mut self, now: Now, input: super::HostInput) {
-        self.provider.handle_host(now, input, &mut self.out);
+        let me = self.me();
+        match input {
+            super::HostInput::Silent(run, warning) if self.provider.holder_of(&run) == Some(me) => {
+                self.origin.warn_of_stall(now, me, run, warning, &mut self.out);
+            }
+            input => self.provider.handle_host(now, input, &mut self.out),
+        }
         self.settle(now);
     }
 

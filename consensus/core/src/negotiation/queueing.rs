@@ -89,5 +89,11 @@ impl Negotiator {
         if let Some(task) = notice.get(tags::WITHDRAWN) {
             self.provider.unlist(from, task);
         }
+        if let Some(kept) = notice.get(tags::KEEP_SERVERS) {
+            self.provider.renew_kept(now, from, kept);
+        }
+        if let Some(run) = notice.get(tags::RELEASE_SERVERS) {
+            self.provider.release_kept(from, run);
+        }
     }
 }

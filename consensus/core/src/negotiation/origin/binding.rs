@@ -81,6 +81,8 @@ impl Origin {
         }
         task.begin_charged(charging);
         task.begin_spot(extensions);
+        task.release_servers(out);
+        task.shortage = None;
         let Phase::Placing(round) = &mut task.phase else { return };
         round.note(from, Answer::Chosen);
         let mut start_in_ms = None;

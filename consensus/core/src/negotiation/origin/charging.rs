@@ -97,8 +97,9 @@ impl Origin {
     fn note_stored_checkpoint(&mut self, run: Attempt, checkpoint: CheckpointMark, out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&run.task) else { return };
         let is_new = task.change_charged(run.fence, |charged| charged.note_checkpoint(checkpoint));
+        let is_first = task.note_saved(run.fence);
         // Otherwise the task's next write includes it.
-        if is_new && task.bound().is_some() {
+        if (is_new || is_first) && task.bound().is_some() {
             out.persist(task.take_records());
         }
     }

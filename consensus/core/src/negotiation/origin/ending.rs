@@ -95,6 +95,7 @@ impl Origin {
     /// Persists the end. It takes effect once a quorum of custodians has stored it.
     pub(crate) fn record_end(&mut self, id: TaskId, ack: Option<(MemberId, Attempt)>, out: &mut Outbox) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
+        task.release_servers(out);
         out.persist(task.take_records());
         task.phase = Phase::Ending(task.custody.revision, ack);
         self.timers.disarm(Due::Task(id));

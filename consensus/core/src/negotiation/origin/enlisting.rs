@@ -76,6 +76,11 @@ impl Queued {
         self.listings.len() >= self.full.clamp(1, 2) && self.listings.iter().all(|listing| listing.is_confirmed)
     }
 
+    /// A region that has listed it, and so had servers that suit it.
+    pub fn confirmed_by(&self) -> Option<MemberId> {
+        self.listings.iter().find(|listing| listing.is_confirmed).map(|listing| listing.member)
+    }
+
     /// Records a region's response to a listing.
     pub fn note_decline(&mut self, now: Monotonic, from: MemberId, counter: Option<&Counter>, out: &Outbox) {
         let listing = self.listings.iter_mut().find(|listing| listing.member == from);
@@ -142,10 +147,12 @@ impl Origin {
         if regions.is_empty() {
             return self.withdraw(id, out);
         }
+        task.shortage = None;
         let size = task.need.variants.first().map(|way| size_range(way)[0]).unwrap_or_default();
         let predicted = cost(&size).saturating_mul(task.queue.predicted_ms.into());
         let work = *task.queue.work.get_or_insert(predicted);
-        let mut position = LISTED_MAX;
+        let keeper = task.keeper().filter(|member| regions.contains(member));
+        let mut position = if keeper.is_some() { 0 } else { LISTED_MAX };
         for (order, key) in self.waitlists.0.entry(task.charge.project).or_default().iter_mut().zip(task.keys(work)) {
             order.insert(key);
             position = position.min(order.range(..key).take(LISTED_MAX).count());
@@ -158,10 +165,14 @@ impl Origin {
         // Keep the present listings. Origins start at different regions, each at its own.
         let (me, listing_in) = (self.me, |member: &MemberId| queue.listings.iter().find(|it| it.member == *member));
         regions.sort_by_cached_key(|member| {
-            (listing_in(member).map_or(2, |it| u8::from(!it.reserves)), member.0.wrapping_sub(me.0))
+            (
+                Some(*member) != keeper,
+                listing_in(member).map_or(2, |it| u8::from(!it.reserves)),
+                member.0.wrapping_sub(me.0),
+            )
         });
         regions.truncate(regions_at(position));
-        let home = queue.home(now.mono, id, &regions);
+        let home = keeper.or_else(|| queue.home(now.mono, id, &regions));
         for member in regions {
             let (reserves, has_calendar) = (Some(member) == home, out.supports(member, CALENDAR));
             let before = task.queue.listings.iter().copied().find(|listing| listing.member == member);

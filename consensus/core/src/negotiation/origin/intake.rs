@@ -105,6 +105,7 @@ impl Origin {
             displaced: false,
             failed_at: Vec::new(),
             evictions: 0,
+            shortage: None,
             sought: None,
             custodians_changed: false,
             expected: None,
@@ -235,6 +236,7 @@ impl Origin {
             displaced: false,
             failed_at: extensions.get(tags::FAILED_REGIONS).unwrap_or_default(),
             evictions: extensions.get(tags::EVICTIONS).unwrap_or_default(),
+            shortage: None,
             sought: None,
             custodians_changed: false,
             expected: None,
@@ -248,6 +250,9 @@ impl Origin {
             extensions,
         });
         task.hide_flexibility();
+        if task.history().used_ms > 0 {
+            task.limit_to_remainder();
+        }
         let me = self.me;
         if task.custody.end.is_some() {
             self.tasks.insert(id, task);
@@ -291,6 +296,7 @@ impl Origin {
             // The next fence may have been used by a round that was never persisted, so skip it.
             task.custody.fence.attempt = task.custody.fence.attempt.saturating_add(1);
             task.record_event(now, Actor::Origin(me), EventKind::Resumed, TaskState::Pending, None, None, None, detail);
+            task.renew_servers(now, out);
             self.ready.insert(task.rank());
             self.timers.arm(Due::Pump, now.mono);
         }

@@ -8,6 +8,7 @@
 //! `spending` applies their hard budgets, and `sizing` chooses default amounts. `outage` waits for unreachable runs, and
 //! `overdue` keeps them until they are replaced. `flexibility` chooses between spot and guaranteed capacity, `starts`
 //! compares starting times, and `deferral` holds tasks back until theirs.
+//! `retrying` decides whether a task runs again, and `returning` brings it back to its servers.
 
 mod binding;
 mod booked;
@@ -19,6 +20,7 @@ mod fair_queue;
 pub(super) mod flexibility;
 mod funding;
 mod hindsight;
+mod image_pin;
 mod intake;
 mod limiting;
 pub(crate) mod notes;
@@ -32,6 +34,8 @@ mod planning;
 mod prediction;
 mod projects;
 pub(crate) mod queueing;
+mod retrying;
+mod returning;
 mod round;
 mod running;
 mod seeking;

@@ -86,8 +86,11 @@ impl Origin {
     }
 
     pub(crate) fn note_checkpoint(&mut self, now: Now, run: Attempt) {
-        let bound = self.tasks.get_mut(&run.task).and_then(|task| task.bound_mut());
-        if let Some(bound) = bound.filter(|bound| bound.fence == run.fence) {
+        let Some(task) = self.tasks.get_mut(&run.task) else { return };
+        // The task's next write includes this.
+        task.note_saved(run.fence);
+
+        if let Some(bound) = task.bound_mut().filter(|bound| bound.fence == run.fence) {
             bound.saved_ms = bound.began.map_or(0, |began| now.wall.0.saturating_sub(began.0));
         }
     }

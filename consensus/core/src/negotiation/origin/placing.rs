@@ -46,6 +46,8 @@ impl Origin {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let fence = task.next_fence();
         let mut ranking = ranked(&self.directory, &self.projects, &self.config, self.me, task, now, false);
+        task.renew_servers(now, out);
+        task.stay_with_servers(now, &mut ranking);
         task.stopped_by.take_if(|reason| !is_full(reason.code));
         if self.defer_for_best(now, id, &mut ranking, out) {
             return;
@@ -112,7 +114,10 @@ impl Origin {
             task.unwritten.push(Record::Decision(Box::new(round.decision(id, now))));
         }
         if hopeless {
-            self.end_without_run(now, id, reason, out);
+            match self.shortage(now, id, None) {
+                Some(shortage) => self.wait(now, id, shortage, None, out),
+                None => self.end_without_run(now, id, reason, out),
+            }
         } else {
             self.wait(now, id, reason, None, out);
             self.enlist(now, id, &full, out);
@@ -167,7 +172,10 @@ impl Origin {
             };
             let is_unsuitable = |one: &Ranked| round.decline_of(one).is_some_and(is_final);
             if round.candidates.iter().all(is_unsuitable) && !reason.code.is_retryable() {
-                self.end_without_run(now, id, reason, out);
+                match self.shortage(now, id, Some(&reason)) {
+                    Some(shortage) => self.give_up(now, id, shortage, out),
+                    None => self.end_without_run(now, id, reason, out),
+                }
             } else if !self.ask_for_less(now, id, out) {
                 self.give_up(now, id, reason, out);
             }

@@ -1,5 +1,6 @@
 //! Bound runs: their leases, progress and end. A result counts once it is recorded under the bound fence.
 
+use super::retrying::Restart;
 use super::task::{Bound, Phase, Task};
 use super::{Due, Origin};
 use crate::custody::EndMark;
@@ -11,7 +12,6 @@ use crate::negotiation::charging::RunEnding;
 use crate::negotiation::contents::long_contents;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::message::{Attempt, Ended, Message, Progress, Renew, Renewed};
-use crate::negotiation::outage::is_interruption;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::time::{Now, Timestamp};
@@ -73,6 +73,7 @@ impl Origin {
             Phase::Collecting(bound, outcome) if bound.repeat_at <= now.mono => {
                 bound.repeat_at = now.mono.plus_ms(10 * resend_ms);
                 fetch(id, bound.fence, bound.provider, outcome, out);
+                task.renew_servers(now, out);
             }
             _ => {}
         }
@@ -163,10 +164,15 @@ impl Origin {
                 }
             }
             Progress::Frozen => {
-                // The next renewal thaws the run, and clears this reason.
-                task.shown = Some(ReasonCode::PeerUnreachable);
+                let reason = if extensions.get(tags::FROZEN_LOCALLY) == Some(true) {
+                    let why = "a machine of the run lost contact with its region, or its platform suspended the job";
+                    Some(Reason::new(ReasonCode::AdapterDown, why))
+                } else {
+                    // The next renewal thaws the run, and clears this reason.
+                    task.shown = Some(ReasonCode::PeerUnreachable);
+                    Some(ReasonCode::PeerUnreachable.into())
+                };
                 let state = task.state;
-                let reason = Some(ReasonCode::PeerUnreachable.into());
                 task.record_event(
                     now,
                     Actor::Provider(from),
@@ -240,7 +246,7 @@ impl Origin {
     }
 
     /// Handles the end of a run: fetches its results first, then records the end.
-    pub(crate) fn ended(&mut self, now: Now, from: MemberId, ended: Ended, cause: Cause, out: &mut Outbox) {
+    pub(crate) fn ended(&mut self, now: Now, from: MemberId, ended: Ended, extensions: &Extensions, out: &mut Outbox) {
         let attempt = Attempt { task: ended.task, fence: ended.fence };
         self.recall_overdue(now, from, attempt, out);
         let Some(task) = self.tasks.get_mut(&ended.task) else {
@@ -265,7 +271,17 @@ impl Origin {
         };
         bound.acknowledged = true;
         let outcome = ended.outcome;
-        task.cause = task.accepted_cause(cause);
+        task.cause = task.accepted_cause(Cause::of(extensions, outcome.reason.as_ref()));
+        if let Some(kept) = extensions.get(tags::KEPT_SERVERS).filter(|kept| kept.run == attempt && kept.is_bounded()) {
+            task.change_history(|history| history.kept = Some((from, now.wall, kept)));
+
+            // A task that has had its whole `max_runtime` queues again like any other.
+            let is_at_limit = outcome.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::TimeLimit);
+            if task.restart_after(&bound, &outcome).is_none_or(|restart| restart == Restart::Failed && is_at_limit) {
+                task.release_servers(out);
+            }
+        }
+
         let is_preempted = task.cause == Cause::Preemption;
         if (outcome.exit_code.is_some() && !is_preempted) || outcome.is_success() {
             self.predictor.learn(&task.queue.kinship, outcome.wall_ms, task.need.max_runtime_ms);
@@ -391,24 +407,21 @@ impl Origin {
         let Phase::Collecting(bound, outcome) = &task.phase else { return };
         let (bound, outcome) = ((**bound).clone(), (**outcome).clone());
         let attempt = Attempt { task: id, fence: bound.fence };
+        task.cause.record_end(&mut task.extensions, bound.fence);
+
         let stopping = task.is_stopping();
         let is_shrunk = !bound.started && outcome.reason.as_ref().is_some_and(|reason| task.shrink_after(reason));
-        let is_providers = matches!(task.cause, Cause::BookingEnd | Cause::Eviction | Cause::OrderFailure)
-            || (task.cause == Cause::StartFailure && !bound.started);
-        if task.cause == Cause::Preemption {
-            task.count_preemption(bound.fence, outcome.wall_ms, bound.saved_ms);
-        } else if is_shrunk
-            || outcome
-                .reason
-                .as_ref()
-                .is_some_and(|reason| is_providers || (is_interruption(reason) && !task.is_probe()))
-        {
-            task.count_interruption();
+        let restart = if is_shrunk { Some(Restart::Interrupted) } else { task.restart_after(&bound, &outcome) };
+        if let Some(restart) = restart {
+            task.count_run(restart, &bound, &outcome);
         }
-        if let Some(reason) =
-            outcome.reason.clone().filter(|_| !stopping && (is_shrunk || is_retryable(task, &outcome)))
+
+        if let Some(mut reason) = outcome.reason.clone().filter(|_| !stopping && restart.is_some())
             && task.has_attempts_left()
         {
+            if restart == Some(Restart::Continued) {
+                reason.detail = "the pool's time limit came first; the task continues from its checkpoint".to_owned();
+            }
             task.note_run(now, reason.clone(), true);
             self.place_again(now, id, reason, Some((bound.provider, attempt)), out);
             return;
@@ -417,7 +430,7 @@ impl Origin {
             Some(task.stop_reason())
         } else {
             outcome.reason.clone().map(|reason| {
-                if task.custody.runs > 1 && is_retryable(task, &outcome) {
+                if task.custody.runs > 1 && restart.is_some() {
                     Reason::new(
                         ReasonCode::AttemptsExhausted,
                         format!("{} runs; the last: {reason}", task.custody.runs),
@@ -491,12 +504,21 @@ impl Origin {
             task.keep_size();
         }
         task.reset_size();
+        task.change_history(|history| {
+            history.provider = Some(bound.provider);
+            history.has_started |= bound.started;
+        });
         (task.phase, task.shown) = (Phase::Waiting, None);
         let persist = out.persist(task.take_records());
         let (rank, pause) = (task.rank(), task.backoff_ms);
+        let has_servers = task.keeper().is_some();
         self.unbind(id, bound);
         self.waiting.insert(rank);
         self.timers.arm(Due::Task(id), now.mono.plus_ms(pause));
+        if has_servers {
+            // Otherwise its project's other tasks would take its share of the quota.
+            self.wake_task(rank);
+        }
         Some(persist)
     }
 
@@ -508,18 +530,6 @@ impl Origin {
             region.learned.failure.learn(false);
         }
     }
-}
-
-/// Whether the failure is retryable: a provider, network or federation fault, or an exit code in `retry.on_exit`.
-fn is_retryable(task: &Task, outcome: &RunOutcome) -> bool {
-    let Some(reason) = &outcome.reason else { return false };
-    // A signal counts as a shell reports it, unless the provider sent it to stop the run.
-    let signal = outcome.signal.filter(|_| matches!(reason.code, ReasonCode::KilledBySignal | ReasonCode::Oom));
-    let code = outcome.exit_code.or(signal.map(|signal| signal.saturating_add(128)));
-    let by_code = code.is_some_and(|code| task.retry.on_exit.contains(&code));
-    by_code
-        || matches!(task.cause, Cause::BookingEnd | Cause::StartFailure)
-        || matches!(reason.code.fault(), Fault::Provider | Fault::Network | Fault::Federation)
 }
 
 fn fetch(id: TaskId, fence: cpi::ids::Fence, from: MemberId, outcome: &RunOutcome, out: &mut Outbox) {

@@ -157,6 +157,8 @@ pub struct Task {
     pub failed_at: Vec<MemberId>,
     /// Runs that used no attempt, because they were evicted or interrupted.
     pub evictions: u32,
+    /// Its wait for servers that have left a region's catalogue.
+    pub shortage: Option<super::returning::Shortage>,
     /// Once regions were asked which of its inputs they have: those whose replies it waits for.
     pub sought: Option<BTreeSet<MemberId>>,
     /// Whether its custodians changed in this incarnation. A region asked earlier knows only the previous ones.
@@ -201,8 +203,10 @@ impl Task {
 
     /// Whether one more interruption would use no attempt.
     pub fn may_be_interrupted(&self) -> bool {
+        let interruptions = self.evictions.saturating_sub(self.history().free_runs);
+
         // A task whose document is unreadable has no attempts.
-        self.retry.max_attempts > 0 && self.evictions < interruptions_max(self.need.max_runtime_ms)
+        self.retry.max_attempts > 0 && interruptions < interruptions_max(self.need.max_runtime_ms)
     }
 
     /// Exempts the latest run from the attempts, within the bound on interruptions.

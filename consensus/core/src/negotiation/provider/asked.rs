@@ -4,8 +4,10 @@ use super::answers::CachedAnswer;
 use super::calendar::Claim;
 use super::fitting::{Fit, FitRequest};
 use super::hold::Hold;
+use super::lease::Lease;
 use super::leased::Terms;
 use super::{Due, Provider, Refusal, random_id, refuse};
+use crate::capability::CONTINUATION;
 use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::amount::share_of;
@@ -23,7 +25,7 @@ use crate::negotiation::spot::SpotTerms;
 use crate::negotiation::volumes::{HostKey, host_of};
 use crate::time::Now;
 use bytes::Bytes;
-use cpi::ids::{Epoch, Fence, MemberId, OfferId};
+use cpi::ids::{Epoch, Fence, MemberId, OfferId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
 use rand_chacha::ChaCha8Rng;
@@ -43,6 +45,10 @@ fn is_covered(need: &Need, document: &[u8]) -> Result<JobFeatures, Refusal> {
         Ok(_) => Err(refuse(ReasonCode::InvalidTask, "the task document exceeds the requirements sent with it")),
         Err(error) => Err(refuse(ReasonCode::InvalidTask, format!("cannot parse the task document: {error}"))),
     }
+}
+
+fn can_continue(origin: MemberId, features: JobFeatures, out: &Outbox) -> bool {
+    features.contains(JobFeatures::CHECKPOINTS) && out.supports(origin, CONTINUATION)
 }
 
 fn offer_message(offer: Offer, charging: Option<&ChargingTerms>, spot: Option<SpotTerms>) -> Extended<Message> {
@@ -137,6 +143,7 @@ impl Provider {
             round: ask.round,
             at: now.wall,
             entry_points: if self.needs_commands() { EntryPoints::asked(&ask, needs) } else { EntryPoints::NONE },
+            can_continue: can_continue(from, JobFeatures(needs.features), out),
             claim: self.claim(now, from, ask.task, &ask.need, terms.as_ref()).on_host(host).with_spot(is_spot),
         };
         let checked = self.check(from, ask.task, &ask.need, ask.mode);
@@ -261,6 +268,7 @@ impl Provider {
         }
         let features = is_covered(&award.need, &award.document);
         let is_spot = features.as_ref().is_ok_and(|features| features.contains(JobFeatures::SPOT));
+        let can_continue = features.as_ref().is_ok_and(|features| can_continue(from, *features, out));
         let supported = features.and_then(|features| self.supports(&award.target.pool, features));
         let price = self.holds.get(&attempt).map(|hold| hold.offer.price_hour_micro);
         let price = price.max(award.limits.price_hour_micro_max).unwrap_or(0);
@@ -307,6 +315,7 @@ impl Provider {
             round: ROUNDS_MAX,
             at: now.wall,
             entry_points: EntryPoints::of(&award.need, &award.document),
+            can_continue,
             claim: self
                 .claim(now, from, award.task, &award.need, None)
                 .on_host(host_of(&award.document))
@@ -395,6 +404,11 @@ impl Provider {
         }
     }
 
+    pub(super) fn leases_of(&self, task: TaskId) -> impl Iterator<Item = &Lease> {
+        let from_first = self.leases.range(Attempt { task, fence: LOWEST }..);
+        from_first.take_while(move |(attempt, _)| attempt.task == task).map(|(_, lease)| lease)
+    }
+
     /// Fences the attempt against the task's other leases here: releases older ones from the same origin, and returns
     /// `Fenced` if a newer one exists.
     pub(super) fn supersede(
@@ -404,13 +418,10 @@ impl Provider {
         attempt: Attempt,
         out: &mut Outbox,
     ) -> Option<ReasonCode> {
-        let low = Attempt { task: attempt.task, fence: LOWEST };
         let others: Vec<Attempt> = self
-            .leases
-            .range(low..)
-            .take_while(|(a, _)| a.task == attempt.task)
-            .filter(|(_, lease)| !lease.superseded && lease.record.phase != LeasePhase::Ended)
-            .map(|(a, _)| *a)
+            .leases_of(attempt.task)
+            .filter(|lease| !lease.superseded && lease.record.phase != LeasePhase::Ended)
+            .map(|lease| lease.record.attempt)
             .collect();
         for other in others {
             if other.fence > attempt.fence {

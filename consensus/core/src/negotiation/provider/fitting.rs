@@ -57,6 +57,8 @@ pub(super) struct FitRequest<'a> {
     pub at: Timestamp,
     /// Empty unless some pool needs commands.
     pub entry_points: EntryPoints,
+    /// Whether the task can continue from a checkpoint after a pool's time limit.
+    pub can_continue: bool,
     pub claim: Claim,
 }
 
@@ -172,7 +174,12 @@ impl Provider {
                     let waste = |fit: &Fit| (fit.chance.cost, self.leaves_chips_idle(fit));
                     let packs_better =
                         |best: &Fit| same(best) && waste(&fit) < waste(best) && !self.wins_on_credit(best, &fit);
+                    let risk = |fit: &Fit| {
+                        let kept = self.own_kept(wanted.task, (fit.chance.slot.pool, fit.chance.slot.class));
+                        (self.repeats_setback(wanted.task, fit), kept.is_none())
+                    };
                     let is_better = |best: &Fit| match (best.victims.is_empty(), fit.victims.is_empty()) {
+                        _ if risk(&fit) != risk(best) => risk(&fit) < risk(best),
                         (true, false) => false,
                         // Idle capacity is used before any is reclaimed, unless it costs more.
                         (false, true) => fit.price <= best.price,
@@ -246,7 +253,10 @@ impl Provider {
             return Err(refuse(ReasonCode::BackendUnsupported, format!("pool {} does not provide volumes", spec.name)));
         }
         if way.lacks_gangs(self.gangs_in(pool)) {
-            let detail = format!("pool {} does not support multi-server tasks", spec.name);
+            let detail = format!(
+                "pool {} does not support multi-server tasks (workers need `network = \"host\"` for them)",
+                spec.name
+            );
             return Err(refuse(ReasonCode::BackendUnsupported, detail));
         }
         if need.lacks_stop(self.stops_in(pool)) {
@@ -282,6 +292,7 @@ impl Provider {
         }
         self.check_domains((pool, class), way.ranks)?;
         self.check_platform(wanted, target, way.ranks, &each)?;
+        self.check_backoff(&wanted.claim)?;
         let quantity = way.in_all(&each);
         let ready_in_ms = self.ready_in_ms(&spec.name);
         let start_in_ms = ready_in_ms.unwrap_or_else(|| self.starts.get(&pool).map_or(0, |starts| starts.mean_ms()));

@@ -59,6 +59,8 @@ pub struct Lease {
     pub ended_at: Monotonic,
     /// The end has gone unacknowledged for a lease TTL, so the custodians are asked whether the task is over.
     pub asks_custodians: bool,
+    /// Until when servers would have been kept for its task, had it not been granted.
+    pub(super) kept_until: Option<Monotonic>,
 }
 
 impl Lease {

@@ -17,6 +17,7 @@ use crate::negotiation::event::DETAIL_CHARS_MAX;
 use crate::negotiation::input::RunNotice;
 use crate::negotiation::message::{Accepted, Attempt, Ended, Message, Progress};
 use crate::negotiation::need::Need;
+use crate::negotiation::outage::is_interruption;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::outcome::RunOutcome;
 use crate::negotiation::record::{LeasePhase, LeaseRecord, Record};
@@ -65,6 +66,9 @@ impl Provider {
         self.open_spot(attempt, terms.spot);
         let spec = self.capacity.pool(slot.pool);
         let document = self.with_notice(document, &spec.name, terms.spot);
+        let document = self.within_time_limit(document, &spec.name);
+        let document =
+            self.with_hosts_to_avoid(document, attempt.task, (slot.pool, slot.class), 1 + terms.others.len());
         let record = Arc::new(LeaseRecord {
             attempt,
             lease: LeaseId(random_id(rng)),
@@ -118,6 +122,7 @@ impl Provider {
             resend_ms: self.config.resend_every_ms,
             ended_at: now.mono,
             asks_custodians: false,
+            kept_until: self.kept_for(attempt.task).map(|(_, until)| until),
         };
         self.leases.insert(attempt, lease);
         *self.leases_of_pool.entry(slot.pool).or_default() += 1;
@@ -155,6 +160,7 @@ impl Provider {
                 lease.extensions.set(tags::RUN_START, &lease.span.start(now));
                 lease.write(out);
                 out.run_after(lease.persist, RunOrder::Start { attempt, until: lease.until });
+                self.end_keeping(attempt.task);
             }
             LeasePhase::Bound | LeasePhase::Started => {}
             LeasePhase::Ended => self.say_ended(attempt, out),
@@ -228,7 +234,11 @@ impl Provider {
             }
             RunNotice::Frozen => {
                 lease.frozen = true;
-                out.send(origin, Message::Progress(attempt, Progress::Frozen));
+
+                // A backend's clock may end a lease slightly before this one does.
+                let is_valid = lease.is_confirmed && lease.expiry() > now.mono.plus_ms(self.config.lease_ttl_ms / 4);
+                let local = if is_valid { Extensions::of(tags::FROZEN_LOCALLY, &true) } else { Extensions::default() };
+                out.send(origin, Extended::new(Message::Progress(attempt, Progress::Frozen), local));
             }
             RunNotice::Activity(text) => {
                 let wait =
@@ -276,7 +286,10 @@ impl Provider {
         let Some(lease) = self.leases.get(&attempt) else { return };
         let Some(outcome) = lease.record.outcome.clone() else { return };
         let cause = outcome.reason.as_ref().map(|reason| Cause::of(&lease.extensions, Some(reason)));
-        let extensions = cause.map(|cause| Extensions::of(tags::CAUSE, &cause)).unwrap_or_default();
+        let mut extensions = cause.map(|cause| Extensions::of(tags::CAUSE, &cause)).unwrap_or_default();
+        if let Some((kept, _)) = self.kept_for(attempt.task).filter(|(kept, _)| kept.run == attempt) {
+            extensions.set(tags::KEPT_SERVERS, kept);
+        }
         let ended = Ended { task: attempt.task, fence: attempt.fence, origin: lease.record.origin, outcome };
         out.send_after(lease.persist, lease.record.origin, Extended::new(Message::Ended(Box::new(ended)), extensions));
     }
@@ -346,9 +359,9 @@ impl Provider {
             pools.insert(lease.record.target.pool.to_string(), reason.clone());
             self.timers.arm(Due::Reorder(attempt.task), now.mono.plus_ms(ORDER_BARRED_MS));
         }
-        let failed_start = outcome.reason.clone().filter(|_| cause == Cause::StartFailure);
-        let failed_start =
-            failed_start.map(|reason| (lease.record.target.pool.to_string(), (reason, lease.record.quantity)));
+        self.prepare_restart(now, attempt, &outcome, cause, out);
+
+        let Some(lease) = self.leases.get_mut(&attempt) else { return };
         let record = lease.record_mut();
         (record.phase, record.outcome, record.document) = (LeasePhase::Ended, Some(outcome), Bytes::new());
         self.partners.charge_record(record);
@@ -356,10 +369,32 @@ impl Provider {
         lease.write(out);
         self.timers.disarm(Due::Lapse(attempt));
         self.timers.arm(Due::Resend(attempt), now.mono.plus_ms(lease.resend_ms));
-        if let Some((pool, failure)) = failed_start {
-            self.record_start_failure(now, attempt.task, pool, failure);
-        }
         self.say_ended(attempt, out);
+    }
+
+    /// Records what an unsuccessful run means for its task's next one. Call it before the lease ends.
+    fn prepare_restart(&mut self, now: Now, attempt: Attempt, outcome: &RunOutcome, cause: Cause, out: &Outbox) {
+        let (Some(lease), Some(reason)) = (self.leases.get(&attempt), &outcome.reason) else { return };
+        let is_unwanted =
+            matches!(cause, Cause::Eviction | Cause::BookingEnd | Cause::Preemption | Cause::OrderFailure);
+        if is_unwanted || reason.code == ReasonCode::Cancelled {
+            return;
+        }
+
+        let is_spot = SpotTerms::of(&lease.extensions).is_some();
+        let can_pass = is_interruption(reason) || reason.code == ReasonCode::TransferFailed;
+        let is_one_host = can_pass && lease.extensions.get(tags::BAD_HOST).is_some();
+
+        if cause == Cause::StartFailure && !is_one_host {
+            let pool = lease.record.target.pool.to_string();
+            self.record_start_failure(now, attempt.task, pool, (reason.clone(), lease.record.quantity));
+        } else if can_pass && cause != Cause::Stalled {
+            self.record_setback(now, attempt, reason, outcome.wall_ms);
+        }
+
+        if !is_spot {
+            self.keep_servers(now, attempt, out);
+        }
     }
 
     /// Deletes the lease, releases its run and leaves a tombstone.

@@ -7,7 +7,7 @@
 //! `pricing` applies tariffs, `partners` enforces each origin's quota, and `calendar` orders the waiting tasks.
 //! `platform` declines what a pool's platform would not start, and `absence` keeps runs through outages.
 //! `reclaim` chooses the spot runs that give way, `preemption` stops them, `outlook` applies series of prices and carbon
-//! intensity, and `domains` keeps gangs within one network.
+//! intensity, and `domains` keeps gangs within one network. `setbacks` keeps a task away from the hosts that failed it.
 
 pub(super) mod absence;
 mod account;
@@ -35,8 +35,10 @@ mod pricing;
 mod reclaim;
 mod renewing;
 mod restrictions;
+mod setbacks;
 mod shared;
 mod signal;
+mod verdict;
 mod volumes;
 
 use super::action::RunOrder;
@@ -108,6 +110,8 @@ pub(super) enum Due {
     Preempt,
     Outlook,
     FailedStarts(TaskId),
+    Setbacks(TaskId),
+    Kept(TaskId),
 }
 
 /// The provider's counters, for status output and metrics.
@@ -167,6 +171,7 @@ pub struct Provider {
     /// For each task, the manual pools that recently did not fulfil its work order, with the reason.
     failed_orders: BTreeMap<TaskId, BTreeMap<String, Reason>>,
     failed_starts: BTreeMap<TaskId, platform::FailedStarts>,
+    setbacks: BTreeMap<TaskId, setbacks::Setbacks>,
     /// Other users' usage of shared platforms, by pool and class name.
     pub(super) others: BTreeMap<(String, String), ExternalUsage>,
     pub(super) holds: BTreeMap<Attempt, Hold>,
@@ -243,6 +248,7 @@ impl Provider {
             evicted: BTreeMap::new(),
             failed_orders: BTreeMap::new(),
             failed_starts: BTreeMap::new(),
+            setbacks: BTreeMap::new(),
             others: BTreeMap::new(),
             holds: BTreeMap::new(),
             holds_of_class: BTreeMap::new(),
@@ -529,6 +535,7 @@ impl Provider {
 
     /// Restores the leases of an earlier incarnation, reattaches their runs and schedules prompt renewals.
     pub fn restore(&mut self, now: Now, leases: Vec<LeaseRecord>, rows: &RowExtensions, out: &mut Outbox) {
+        self.calendar.restored_at = Some(now.mono);
         for record in leases {
             let attempt = record.attempt;
             let origin = record.origin;
@@ -583,6 +590,7 @@ impl Provider {
                     resend_ms: self.config.resend_every_ms,
                     ended_at: now.mono,
                     asks_custodians: false,
+                    kept_until: None,
                 },
             );
         }
@@ -606,6 +614,8 @@ impl Provider {
                 Due::Readmit(task) => drop(self.evicted.remove(&task)),
                 Due::Reorder(task) => drop(self.failed_orders.remove(&task)),
                 Due::FailedStarts(task) => self.expire_start_failures(now, task),
+                Due::Setbacks(task) => drop(self.setbacks.remove(&task)),
+                Due::Kept(task) => self.end_keeping(task),
             }
         }
     }

@@ -4,9 +4,11 @@ use super::fitting::FitRequest;
 use super::{Due, Provider, Refusal};
 use crate::negotiation::amount::total_of;
 use crate::negotiation::cause::Cause;
+use crate::negotiation::document::{edit_document, read_document};
 use crate::negotiation::start_failure::over_limit;
 use crate::negotiation::target::Target;
 use crate::time::Now;
+use bytes::Bytes;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
@@ -73,9 +75,11 @@ impl Provider {
         let pool = target.pool.as_str();
         if let Some(limits) = self.restrictions.limits.get(pool) {
             let refuse = |why: &str| Err(Refusal::new(over_limit(pool, why), 0).because(Cause::PoolLimit));
-            if let Some(ms) = limits.runtime_ms_max.filter(|ms| wanted.need.max_runtime_ms > *ms) {
+            let is_too_short = |ms: &u64| wanted.need.max_runtime_ms > *ms && !wanted.can_continue;
+            if let Some(ms) = limits.runtime_ms_max.filter(is_too_short) {
                 let (most, asked) = (DurationText { ms }, DurationText { ms: wanted.need.max_runtime_ms });
-                return refuse(&format!("max_runtime may be at most {most}, but the task's is {asked}"));
+                let advice = "a task with a `checkpoint` continues across this limit";
+                return refuse(&format!("max_runtime may be at most {most}, but the task's is {asked}; {advice}"));
             }
             if let Some(most) = limits.ranks_max.filter(|most| ranks > *most) {
                 return refuse(&format!("ranks may be at most {most}, but the task has {ranks}"));
@@ -98,6 +102,17 @@ impl Provider {
             Some((reason, _)) => Err(Refusal::new(reason.clone(), 0).because(Cause::StartFailure)),
             None => Ok(()),
         }
+    }
+
+    /// Shortens a run to its pool's time limit. Its origin continues the task afterwards.
+    pub(super) fn within_time_limit(&self, document: Bytes, pool: &str) -> Bytes {
+        let limit_ms = self.restrictions.limits.get(pool).and_then(|limits| limits.runtime_ms_max);
+        let is_shorter = |ms: &u64| read_document(&document).is_ok_and(|task| *ms < task.max_runtime.ms);
+        let Some(ms) = limit_ms.filter(is_shorter) else { return document };
+
+        edit_document(&document, |fields| {
+            fields.insert("max_runtime".to_owned(), serde_json::json!(DurationText { ms }));
+        })
     }
 
     /// Makes a lasting refusal transient if another pool could take the task later. The origin names only pools with

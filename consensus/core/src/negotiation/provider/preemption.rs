@@ -144,6 +144,7 @@ impl Provider {
     /// Notes that a checkpoint of a run is saved, so that less is lost by preempting it.
     pub(in crate::negotiation) fn note_saved(&mut self, now: Timestamp, attempt: &Attempt) {
         self.spot.runs.get_mut(attempt).into_iter().for_each(|run| run.saved = Some(now));
+        self.note_progress(attempt.task);
     }
 
     /// Whether the server has a run that may get its room back. No spot run is placed there, since it would prevent that.

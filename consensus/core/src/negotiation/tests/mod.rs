@@ -2,6 +2,7 @@
 //! messages, with disks that lose unsynced writes.
 
 mod charging;
+mod continuing;
 mod credit;
 mod extensions;
 mod external;

@@ -4,7 +4,7 @@
 //! is called, and one that does not reserves the servers that will be free for it first. `room` lets another task onto
 //! a reserved server only if it ends before the reservation starts, or uses what that leaves over. `tenants` knows when
 //! runs end, and `forecast` estimates starts. `selling` sells servers, and `bookings` keeps them for their buyers.
-//! `growth` counts the machines that elastic pools must start.
+//! `growth` counts the machines that elastic pools must start. `kept` keeps the servers of interrupted gangs.
 //! Predictions decide the order; only `max_runtime` backs a reservation.
 //!
 //! Source: Lifka, "The ANL/IBM SP Scheduling System", 1995.
@@ -12,6 +12,7 @@
 mod bookings;
 mod forecast;
 mod growth;
+mod kept;
 mod review;
 mod room;
 mod selling;
@@ -106,6 +107,14 @@ struct Reservation {
     is_firm: bool,
 }
 
+/// The parts of the queue, in the order in which they are served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tier {
+    InterruptedGang,
+    FirmReservation,
+    Other,
+}
+
 /// A task's place in the queue; the lowest is first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Turn {
@@ -128,6 +137,11 @@ pub(in crate::negotiation) struct Calendar {
     /// The call of the task whose ask is being answered.
     answered_call: Option<Call>,
     reservations: Vec<Reservation>,
+    /// The gangs whose servers are kept, and the provider's count of changes when they last got spares.
+    gangs: BTreeMap<TaskId, kept::WaitingGang>,
+    spares_changes: u64,
+    /// When this node started, and so forgot those.
+    pub restored_at: Option<Monotonic>,
     /// In each class that has all the reservations that it may have, the first task that went without.
     unserved: BTreeMap<Place, (Claim, Way)>,
     /// The allocations in some classes, by server and then by latest end. They are valid until the provider changes.

@@ -1,7 +1,7 @@
 //! One pass over the listed tasks: calls those that can start, and reserves servers for the first that cannot.
 
 use super::room::Claim;
-use super::{Call, Listed, Reservation, Turn, Way};
+use super::{Call, Listed, Reservation, Tier, Turn, Way};
 use crate::extension::tags;
 use crate::negotiation::amount::most;
 use crate::negotiation::capacity::{Seat, Slot};
@@ -99,8 +99,8 @@ impl Provider {
         calendar.loads.retain(|project, _| projects.contains(project));
     }
 
-    /// The listed tasks in the order in which they are served: first those with a firm reservation.
-    pub(super) fn queue(&self, now: Monotonic) -> Vec<((bool, Turn), TaskId)> {
+    /// The listed tasks in the order in which they are served.
+    pub(super) fn queue(&self, now: Monotonic) -> Vec<((Tier, Turn), TaskId)> {
         let counts = |listed: &&Listed| listed.is_callable || listed.asked.since_ms(listed.since) >= PERSISTS_MS;
         let keyed = |it: &Listed| Some((self.place_in_queue(now, &it.claim, it.ways.first()?), it.claim.task));
         let mut queue: Vec<_> = self.calendar.listed.values().filter(counts).filter_map(keyed).collect();
@@ -108,9 +108,14 @@ impl Provider {
         queue
     }
 
-    pub(super) fn place_in_queue(&self, now: Monotonic, claim: &Claim, way: &Way) -> (bool, Turn) {
+    pub(super) fn place_in_queue(&self, now: Monotonic, claim: &Claim, way: &Way) -> (Tier, Turn) {
         let is_firm = self.calendar.reservations.iter().any(|it| it.is_firm && it.holder.task == claim.task);
-        (!is_firm, self.turn(now, claim, way))
+        let tier = match self.kept_for(claim.task) {
+            Some(_) => Tier::InterruptedGang,
+            None if is_firm => Tier::FirmReservation,
+            None => Tier::Other,
+        };
+        (tier, self.turn(now, claim, way))
     }
 
     /// Whether only capacity keeps a task from starting this way. One that a quota stops must keep no server idle.
@@ -146,7 +151,9 @@ impl Provider {
 
     /// Reserves the servers that will be free first, unless the class has enough reservations or no capacity to keep.
     fn reserve(&mut self, claim: &Claim, ways: &[Way], firm: Option<Reservation>) {
-        let (now, was_firm) = (claim.now.mono, firm.is_some());
+        let now = claim.now.mono;
+        let is_interrupted = self.kept_for(claim.task).is_some();
+        let was_firm = firm.is_some() || is_interrupted;
         let mut best: Option<(Monotonic, Way, Vec<u32>)> = None;
         for way in ways {
             let here = self.calendar.reservations.iter().filter(|it| it.way.place == way.place);
@@ -167,8 +174,10 @@ impl Provider {
                 continue;
             }
             self.load_tenants(now, way.place);
+            let kept = self.kept_from(claim, way.place);
             let allowed = |server| {
-                !reserved.contains(&server)
+                (is_interrupted || !reserved.contains(&server))
+                    && !kept.contains_key(&server)
                     && !self.is_lent(way.place, server)
                     && !self.is_shut(way.place, server, claim)
             };
@@ -202,6 +211,7 @@ impl Provider {
                 && !tenants.iter().any(|tenant| tenant.is_slipping && before.spare.contains_key(&tenant.server))
                 && self.hosts.withheld.is_empty()
                 && self.others.is_empty()
+                && self.calendar.gangs.is_empty()
         };
         let promised = firm.filter(is_binding).map_or(start, |before| before.promised.max(now).min(start));
         self.calendar.reservations.push(Reservation { holder: *claim, way, start, promised, spare, is_firm });

@@ -29,6 +29,7 @@ pub(in crate::negotiation::provider) struct Claim {
     pub is_preemptible: bool,
     /// The only worker on which it can run, because its volumes are there.
     pub host: Option<HostKey>,
+    pub ranks: u32,
     pub(super) project: u32,
     pub(super) load: u64,
     pub(super) priority: u8,
@@ -99,6 +100,7 @@ impl Provider {
             span: Span::of(need, terms, origin == self.me),
             is_preemptible: false,
             host: None,
+            ranks: need.variants.first().map_or(1, |way| way.ranks),
             project: terms.map_or(u32::MAX, |terms| terms.project),
             load: known.load,
             priority: need.priority,
@@ -126,7 +128,10 @@ impl Provider {
             // While the holder may be overtaken, it binds only lower priorities and larger shares.
             if holder.work.is_some() { holder.group < own.group } else { holder < own }
         };
-        if claim.is_preemptible || self.calendar.policy.ignores_reservations {
+        if claim.is_preemptible
+            || self.own_kept(claim.task, way.place).is_some()
+            || self.calendar.policy.ignores_reservations
+        {
             return Vec::new();
         }
         self.calendar.reservations.iter().filter(binds).collect()
@@ -139,6 +144,7 @@ impl Provider {
         let starts = self.calendar.reservations.iter().filter(|it| it.way.place == way.place).map(|it| it.start);
         !claim.is_preemptible
             && claim.span.booking.is_none()
+            && self.own_kept(claim.task, way.place).is_none()
             && is_useful(&way.each, &wanted.each)
             && self.calendar.listed.contains_key(&other.task)
             && starts.max().is_some_and(|start| start < claim.end())
@@ -182,7 +188,19 @@ impl Provider {
         });
         called.or_else(|| {
             let allowed = self.servers_for(place, each, ranks, claim);
-            self.would_take(place, (each, ranks), &allowed)
+            let among = |is_wanted: &dyn Fn(u32) -> bool| {
+                self.would_take(place, (each, ranks), &|server| is_wanted(server) && allowed(server))
+            };
+            let any = among(&|_| true)?;
+
+            // Its own servers have its inputs and its image.
+            let is_trusted = |server: u32| !self.is_suspect(claim.task, place, server);
+            let own = self.own_kept(claim.task, place);
+            let on_own = own.and_then(|own| among(&|server| own.contains(&server) && is_trusted(server)));
+            if on_own.is_some() || servers_of(any.0.slot, &any.1).all(is_trusted) {
+                return on_own.or(Some(any));
+            }
+            among(&is_trusted).or(Some(any))
         })
     }
 
@@ -197,8 +215,10 @@ impl Provider {
         let way = Way { place, each: *each, ranks };
         let (reservations, must_yield) = (self.reservations_against(claim, &way), self.must_yield(claim, &way));
         let headroom = self.headroom_servers(claim, &way);
+        let kept = self.kept_from(claim, place);
         move |server| {
             !must_yield
+                && kept.get(&server).is_none_or(|room| self.has_free(place, server, &room.saturating_add(each)))
                 && !headroom.contains(&server)
                 && self.spares_loans(place, server, each, claim.end())
                 && reservations.iter().all(|it| it.spares(server, each))
@@ -210,6 +230,7 @@ impl Provider {
     pub(super) fn is_shut(&self, place: Place, server: u32, claim: &Claim) -> bool {
         claim.host.is_some_and(|host| !self.is_worker(host, place, server))
             || self.is_booked_away(place, server, claim)
+            || self.is_shunned(claim, place, server)
             || (claim.is_preemptible && self.is_contested(place, server))
     }
 
@@ -221,6 +242,7 @@ impl Provider {
         others: &[Seat],
         each: &Quantity,
     ) {
+        let is_interrupted = self.kept_for(claim.task).is_some();
         let (place, calendar) = ((slot.pool, slot.class), &mut self.calendar);
         let call = calendar.answered_call.as_ref().filter(|call| (call.slot.pool, call.slot.class) == place);
         let is_counted =
@@ -232,6 +254,10 @@ impl Provider {
             for server in servers_of(slot, others).filter(|server| !is_counted(*server)) {
                 let Some(spare) = reservation.spare.get_mut(&server) else { continue };
                 reservation.is_firm &= !claim.outranks(&reservation.holder);
+                if is_interrupted {
+                    // The holder keeps its place, and the next review promises it another start.
+                    reservation.promised = Monotonic(u64::MAX);
+                }
                 *spare = spare.checked_sub(each).unwrap_or_default();
             }
         }
@@ -270,6 +296,15 @@ impl Provider {
                 .because(if self.booking_wait_ms(claim).is_some() { Cause::Promised } else { Cause::Reserved });
         } else if let Some(ms) = self.growth_wait_ms(claim, &way) {
             detail += &format!("; new machines take about {} to start", elapsed_in_words(ms));
+        } else if let Some((kept, until)) =
+            self.kept_for(claim.task).filter(|_| self.own_kept(claim.task, place).is_some())
+        {
+            let count = kept.servers.iter().filter(|server| self.has_free(place, **server, each)).count();
+            let left = elapsed_in_words(until.since_ms(now));
+            detail = format!(
+                "{name} keeps {count} of {ranks} servers for this task for up to {left}, and gives it the next free ones"
+            );
+            cause = Cause::Reserved;
         } else if let Some(own) = own {
             let within = elapsed_in_words(own.start.since_ms(now));
             let servers = if own.spare.len() == 1 { "a server is" } else { "servers are" };

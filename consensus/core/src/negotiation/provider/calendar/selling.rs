@@ -57,7 +57,8 @@ impl Provider {
         };
         let open = (0..servers)
             .zip(free_in_ms)
-            .filter(|(server, _)| self.is_in_service(place, *server) && !self.is_lent(place, *server));
+            .filter(|(server, _)| self.is_in_service(place, *server) && !self.is_lent(place, *server))
+            .filter(|(server, _)| !self.is_kept_unbooked(place, *server));
         Availability(open.map(entry).collect())
     }
 

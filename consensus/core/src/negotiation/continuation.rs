@@ -1,0 +1,96 @@
+//! What origins and providers share about continuing a task after a run has ended early.
+//!
+//! ```text
+//! origin                                   provider
+//!                                   <-     Ended + KEPT_SERVERS    the gang's servers stay reserved
+//!   notice KEEP_SERVERS             ->     repeated while the task waits; a restarted provider reserves them again
+//!   Ask                             ->     served ahead of the queue
+//!   notice RELEASE_SERVERS          ->     the task is bound, or will not run again
+//! ```
+
+use super::message::Attempt;
+use super::target::Target;
+use crate::extension::{Extensions, tags};
+use crate::time::Timestamp;
+use cpi::ids::{Fence, MemberId, TaskId};
+use cpi::resource::Quantity;
+use cpi::task::{RANKS_MAX, Retry, TaskDocument};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// How long a run must have lasted for its failure to be retried by default, in ms.
+pub(super) const DEFAULT_RETRY_AFTER_MS: u64 = 30 * 60_000;
+/// An interruption after this long, or after a new checkpoint, is a new fault and not a repetition of the last.
+pub(super) const HEALTHY_RUN_MS: u64 = 10 * 60_000;
+/// The longest pause between runs that are interrupted repeatedly, in ms.
+pub(super) const BACKOFF_MS_MAX: u64 = 15 * 60_000;
+
+/// Whether a task leaves `retry` unset. Clients send the default values in its place.
+pub(super) fn has_default_retry(retry: &Retry) -> bool {
+    *retry == Retry::default()
+}
+
+/// What the submitter must know of the default retry, if that can apply to `task`.
+pub fn default_retry_note(task: &TaskDocument) -> Option<String> {
+    let applies =
+        task.job.checkpoint.is_some() && task.max_runtime.ms > DEFAULT_RETRY_AFTER_MS && has_default_retry(&task.retry);
+
+    applies.then(|| {
+        format!(
+            "a run that fails after {} minutes or more and has saved a new checkpoint is tried again; to make a failure \
+             final, set `retry: {{ max_attempts: 1 }}` or --retry 0",
+            DEFAULT_RETRY_AFTER_MS / 60_000
+        )
+    })
+}
+
+/// The servers that a provider keeps for the next run of a gang.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeptServers {
+    /// The run that had them.
+    pub run: Attempt,
+    pub target: Target,
+    pub servers: BTreeSet<u32>,
+    /// The size of each of its `ranks`.
+    pub each: Quantity,
+    pub ranks: u32,
+    pub booking: Option<TaskId>,
+    /// How much longer they are kept at most.
+    pub for_ms: u64,
+}
+
+impl KeptServers {
+    /// Whether it is within the limits for peer input.
+    pub fn is_bounded(&self) -> bool {
+        self.ranks <= RANKS_MAX
+            && self.servers.len() <= self.ranks as usize
+            && self.target.pool.len() + self.target.class.len() <= 1_024
+    }
+}
+
+/// What a task's earlier runs mean for its next one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RunHistory {
+    /// The provider of the latest run that ended early.
+    pub provider: Option<MemberId>,
+    /// Whether any run has started its program.
+    pub has_started: bool,
+    /// The latest run that saved a new checkpoint.
+    pub saved_by: Option<Fence>,
+    /// Interruptions in a row, with no healthy run between them.
+    pub setbacks: u32,
+    /// Runs in a row that stalled or reached a pool's time limit, and saved no new checkpoint.
+    pub unsaved_runs: u32,
+    /// Runs that used neither an attempt nor an interruption.
+    pub free_runs: u32,
+    /// The part of `max_runtime` that has been used by runs which ended at a pool's time limit.
+    pub used_ms: u64,
+    /// The servers that a provider keeps, and when it reported that.
+    pub kept: Option<(MemberId, Timestamp, KeptServers)>,
+}
+
+impl RunHistory {
+    pub fn of(extensions: &Extensions) -> Self {
+        extensions.get(tags::RUN_HISTORY).unwrap_or_default()
+    }
+}

@@ -1,0 +1,165 @@
+//! Decides whether a task runs again after an unsuccessful run, and what that run counts as.
+
+use super::task::{Bound, Task};
+use crate::extension::tags;
+use crate::negotiation::cause::Cause;
+use crate::negotiation::continuation::{
+    BACKOFF_MS_MAX, DEFAULT_RETRY_AFTER_MS, HEALTHY_RUN_MS, RunHistory, has_default_retry,
+};
+use crate::negotiation::document::edit_document;
+use crate::negotiation::outage::{interruptions_max, is_interruption};
+use crate::negotiation::outcome::RunOutcome;
+use cpi::ids::Fence;
+use cpi::reason::{Fault, Reason, ReasonCode};
+use cpi::task::job::JobFeatures;
+use cpi::units::DurationText;
+
+/// A task ends after this many runs in a row that stall or reach a pool's time limit without a new checkpoint.
+const UNSAVED_RUNS_MAX: u32 = 3;
+/// A smaller remainder of `max_runtime` is not worth another run, in ms.
+const REMAINDER_MS_MIN: u64 = 5_000;
+
+/// The grounds for another run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Restart {
+    /// A guaranteed task took its spot capacity.
+    Preempted,
+    /// Its pool's time limit came before its `max_runtime`.
+    Continued,
+    /// A fault, shortage or outage that can pass.
+    Setback,
+    /// Any other end that uses no attempt.
+    Interrupted,
+    /// A failure that uses an attempt.
+    Failed,
+}
+
+impl Task {
+    pub(super) fn history(&self) -> RunHistory {
+        RunHistory::of(&self.extensions)
+    }
+
+    /// The caller persists the task.
+    pub(super) fn change_history(&mut self, change: impl FnOnce(&mut RunHistory)) {
+        let mut history = self.history();
+        change(&mut history);
+        self.extensions.set(tags::RUN_HISTORY, &history);
+    }
+
+    /// Notes that the run under `fence` has saved a checkpoint. Returns true for the bound run's first.
+    pub(super) fn note_saved(&mut self, fence: Fence) -> bool {
+        // What a stalled run saves as it is stopped is no progress.
+        let is_stalled = self.features.contains(JobFeatures::STALL_TIMEOUT)
+            && self.extensions.get(tags::STALLED_RUN).flatten().is_some_and(|(stalled, _)| stalled == fence);
+        let is_first = self.features.contains(JobFeatures::CHECKPOINTS)
+            && !is_stalled
+            && self.bound().is_some_and(|bound| bound.fence == fence)
+            && self.history().saved_by != Some(fence);
+        if is_first {
+            self.change_history(|history| history.saved_by = Some(fence));
+        }
+        is_first
+    }
+
+    /// Why the task may run again after `outcome`; `None` if that ends it.
+    pub(super) fn restart_after(&self, bound: &Bound, outcome: &RunOutcome) -> Option<Restart> {
+        let reason = outcome.reason.as_ref()?;
+        let history = self.history();
+        let has_saved = history.saved_by == Some(bound.fence);
+        let may_progress = has_saved || history.unsaved_runs < UNSAVED_RUNS_MAX - 1;
+
+        let remainder_ms = self.need.max_runtime_ms.saturating_sub(history.used_ms).saturating_sub(outcome.wall_ms);
+        // A backend that was given a shorter limit reports it as the task's own.
+        let is_at_limit =
+            self.cause == Cause::PoolTimeLimit || (reason.code == ReasonCode::TimeLimit && outcome.wall_ms > 0);
+        let may_continue = self.features.contains(JobFeatures::CHECKPOINTS) && remainder_ms >= REMAINDER_MS_MIN;
+
+        // An unreachable URL may be the submitter's mistake, unless it has served an earlier run.
+        let is_source_down = reason.code == ReasonCode::TransferFailed && !bound.started && history.has_started;
+
+        // Many hardware faults show only as a crash of the program.
+        let is_crash = matches!(reason.code, ReasonCode::ExitNonzero | ReasonCode::KilledBySignal | ReasonCode::Oom);
+        let was_working = has_saved && outcome.wall_ms >= DEFAULT_RETRY_AFTER_MS;
+
+        match self.cause {
+            Cause::Preemption => Some(Restart::Preempted),
+            Cause::Stalled => may_progress.then_some(Restart::Interrupted),
+            _ if is_at_limit && may_continue && may_progress => Some(Restart::Continued),
+            Cause::BookingEnd | Cause::Eviction | Cause::OrderFailure => Some(Restart::Interrupted),
+            Cause::StartFailure if !bound.started => Some(Restart::Setback),
+            _ if (is_interruption(reason) || is_source_down) && !self.is_probe() => Some(Restart::Setback),
+            _ if is_crash && was_working && has_default_retry(&self.retry) => Some(Restart::Interrupted),
+            _ => self.is_retried(reason, outcome).then_some(Restart::Failed),
+        }
+    }
+
+    /// Whether a failure is a provider, network or federation fault, or has an exit code in `retry.on_exit`.
+    fn is_retried(&self, reason: &Reason, outcome: &RunOutcome) -> bool {
+        // A signal counts as a shell reports it, unless the provider sent it to stop the run.
+        let signal = outcome.signal.filter(|_| matches!(reason.code, ReasonCode::KilledBySignal | ReasonCode::Oom));
+        let code = outcome.exit_code.or(signal.map(|signal| signal.saturating_add(128)));
+
+        code.is_some_and(|code| self.retry.on_exit.contains(&code))
+            || self.cause == Cause::StartFailure
+            || matches!(reason.code.fault(), Fault::Provider | Fault::Network | Fault::Federation)
+    }
+
+    /// Counts an ended run. Unless this exempts it, it has used an attempt.
+    pub(super) fn count_run(&mut self, restart: Restart, bound: &Bound, outcome: &RunOutcome) {
+        let mut history = self.history();
+        let used_before_ms = history.used_ms;
+        let has_saved = history.saved_by == Some(bound.fence);
+
+        if has_saved || outcome.wall_ms >= HEALTHY_RUN_MS {
+            history.setbacks = 0;
+        }
+        if has_saved {
+            history.unsaved_runs = 0;
+        } else if self.cause == Cause::Stalled || restart == Restart::Continued {
+            history.unsaved_runs = history.unsaved_runs.saturating_add(1);
+        }
+
+        match restart {
+            Restart::Preempted => self.count_preemption(bound.fence, outcome.wall_ms, bound.saved_ms),
+            Restart::Interrupted => self.count_interruption(),
+            Restart::Continued => {
+                history.used_ms = history.used_ms.saturating_add(outcome.wall_ms.max(1_000));
+                self.count_free_run(&mut history);
+            }
+            // One outage is one interruption, however many runs it ends.
+            Restart::Setback => {
+                history.setbacks = history.setbacks.saturating_add(1);
+                if history.setbacks == 1 {
+                    self.count_interruption();
+                } else if u64::from(history.setbacks) <= self.setbacks_max() {
+                    self.count_free_run(&mut history);
+                }
+            }
+            // A new attempt has the whole `max_runtime`.
+            Restart::Failed => history.used_ms = 0,
+        }
+
+        self.extensions.set(tags::RUN_HISTORY, &history);
+        if history.used_ms != used_before_ms {
+            self.limit_to_remainder();
+        }
+    }
+
+    fn count_free_run(&mut self, history: &mut RunHistory) {
+        history.free_runs = history.free_runs.saturating_add(1);
+        self.evictions = self.evictions.saturating_add(1);
+    }
+
+    /// With the providers' backoff, this many runs outlast an outage about as long as `max_runtime`.
+    fn setbacks_max(&self) -> u64 {
+        (self.need.max_runtime_ms / BACKOFF_MS_MAX).max(interruptions_max(self.need.max_runtime_ms).into())
+    }
+
+    /// Gives providers the part of `max_runtime` that is left.
+    pub(super) fn limit_to_remainder(&mut self) {
+        let remainder = DurationText { ms: self.need.max_runtime_ms.saturating_sub(self.history().used_ms) };
+        self.document = edit_document(&self.document, |fields| {
+            fields.insert("max_runtime".to_owned(), serde_json::json!(remainder));
+        });
+    }
+}

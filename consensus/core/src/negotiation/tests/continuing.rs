@@ -1,0 +1,338 @@
+//! Tasks that continue after a fault, a shortage, a stall or a pool's time limit.
+
+use super::net::Net;
+use super::{submission, task_id};
+use crate::capability::Capabilities;
+use crate::negotiation::*;
+use consensus_gang::internal::{EndCause, Verdict};
+use cpi::ids::MemberId;
+use cpi::reason::ReasonCode::{self, DiskFull, ExitNonzero, RunLost, TimeLimit};
+use cpi::task::job::JobFeatures;
+use rand::{RngExt as _, SeedableRng as _};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const MINUTE_MS: u64 = 60_000;
+const HOUR_MS: u64 = 60 * MINUTE_MS;
+
+/// One region, which runs its own tasks.
+struct Rack {
+    net: Net,
+    restrictions: Restrictions,
+}
+
+impl Rack {
+    fn new(servers: u32) -> Self {
+        // The tests skip minutes at a time.
+        let config = NegotiationConfig { lease_ttl_ms: HOUR_MS, digest_age_ms_max: HOUR_MS, ..Default::default() };
+        let job_features = [("p".to_owned(), JobFeatures::CHECKPOINTS)].into();
+        let restrictions = Restrictions { job_features, ..Restrictions::default() };
+
+        let mut rack = Self { net: Net::of(&[(servers, 0)], config), restrictions };
+        rack.change_pool(|pool| pool.gangs = true);
+        rack.close(&[]);
+        rack
+    }
+
+    fn pass(&mut self, steps: u64, step_ms: u64) {
+        for _ in 0..steps {
+            self.net.settle();
+            self.net.update(0, |machine, now| {
+                let listing = machine.listing(now.mono.0 + 2, HOUR_MS);
+                machine.handle_catalogue(now, crate::catalogue::Update::Listed(listing));
+            });
+            self.net.settle();
+            self.net.wait(step_ms);
+            self.net.settle();
+            self.net.tails.clear();
+        }
+    }
+
+    fn feed(&mut self, input: Input) {
+        self.net.feed(0, input);
+        self.pass(4, 250);
+    }
+
+    fn change_pool(&mut self, change: impl FnOnce(&mut OwnPool)) {
+        change(&mut self.net.nodes[0].pools[0]);
+        self.feed(Input::Pools(self.net.nodes[0].pools.clone()));
+    }
+
+    fn close(&mut self, servers: &[u32]) {
+        let class = ("p".to_owned(), "s".to_owned());
+        self.restrictions.closed_servers.insert(class, servers.iter().copied().collect());
+        self.feed(Input::Restrict(self.restrictions.clone()));
+    }
+
+    /// Submits a two-week task that fills its servers and has a checkpoint, unless `fields` differ.
+    fn submit(&mut self, n: u64, fields: Value) {
+        let mut document = json!({
+            "name": "train", "command": ["train"], "resources": { "cpu": "8" }, "max_runtime": "14d",
+            "checkpoint": { "path": "saved", "every": "30m" },
+        });
+        document.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+
+        let document = bytes::Bytes::from(document.to_string());
+        let spec = read_document(&document).unwrap().spec;
+        self.feed(Input::Submit(Box::new(Submission { document, ..submission(n, &spec) })));
+    }
+
+    fn lease(&self, n: u64) -> Option<&LeaseRecord> {
+        let mut leases = self.net.nodes[0].disk.leases.values();
+        leases.find(|lease| lease.attempt.task == task_id(n) && lease.phase == LeasePhase::Started)
+    }
+
+    fn servers(&self, n: u64) -> Vec<u32> {
+        let servers: BTreeSet<u32> = self.lease(n).into_iter().flat_map(LeaseRecord::servers).collect();
+        servers.into_iter().collect()
+    }
+
+    fn save(&mut self, n: u64) {
+        let run = self.lease(n).expect("it runs").attempt;
+        self.net.update(0, |machine, now| {
+            machine.note_own_checkpoint(now, run);
+            machine.note_checkpoint(now, run);
+        });
+    }
+
+    fn end(&mut self, n: u64, verdict: Verdict, wall_ms: u64) {
+        let run = self.lease(n).expect("it runs").attempt;
+        let outcome = RunOutcome { reason: Some(verdict.reason.clone()), wall_ms, ..RunOutcome::default() };
+        self.net.feed_host(0, HostInput::Judged(run, verdict));
+        self.feed(Input::Run(run, RunNotice::Ended(Box::new(outcome))));
+    }
+
+    fn fail(&mut self, n: u64, code: ReasonCode, wall_ms: u64) {
+        self.end(n, Verdict::of(code.into()), wall_ms);
+    }
+
+    fn failure(&self, n: u64) -> Option<ReasonCode> {
+        self.net.end(0, task_id(n)).flatten()
+    }
+}
+
+/// Task 1 had servers 0 to 2 and has lost the last, task 2 has server 3, and task 3 waits with the highest priority.
+fn interrupted_gang() -> Rack {
+    let mut rack = Rack::new(4);
+    rack.submit(1, json!({ "ranks": 3 }));
+    rack.submit(2, json!({}));
+    rack.submit(3, json!({ "priority": 100, "max_runtime": "1m" }));
+    rack.close(&[2]);
+    rack.fail(1, RunLost, HOUR_MS);
+    rack.pass(30, MINUTE_MS);
+    assert!(rack.lease(1).is_none() && rack.lease(3).is_none());
+    rack
+}
+
+#[test]
+fn a_gang_keeps_its_servers_until_the_lost_one_returns_or_another_is_free() {
+    let mut rack = interrupted_gang();
+    rack.close(&[]);
+    assert_eq!(rack.servers(1), [0, 1, 2]);
+
+    let mut rack = interrupted_gang();
+    rack.fail(2, ExitNonzero, 1);
+    assert_eq!(rack.servers(1), [0, 1, 3]);
+}
+
+#[test]
+fn kept_servers_are_released_at_a_cancellation_and_after_a_day() {
+    let mut rack = interrupted_gang();
+    rack.feed(Input::Cancel { task: task_id(1), principal: "tester".to_owned() });
+    assert!(rack.lease(3).is_some());
+
+    let mut rack = interrupted_gang();
+    rack.pass(23 * 30, 2 * MINUTE_MS);
+    assert!(rack.lease(3).is_none());
+    rack.pass(30, 2 * MINUTE_MS);
+    assert!(rack.lease(3).is_some() && rack.failure(1).is_none());
+}
+
+#[test]
+fn a_gang_that_fails_for_good_keeps_nothing() {
+    let mut rack = Rack::new(2);
+    rack.submit(1, json!({ "ranks": 2 }));
+    rack.submit(2, json!({}));
+    rack.fail(1, ExitNonzero, 1);
+    assert!(rack.lease(2).is_some());
+}
+
+#[test]
+fn kept_servers_outlast_a_restart_of_the_node() {
+    let mut rack = interrupted_gang();
+    rack.net.crash(0);
+    rack.net.start(0);
+    rack.close(&[2]);
+    rack.pass(30, MINUTE_MS);
+    assert!(rack.lease(3).is_none());
+
+    rack.close(&[]);
+    assert_eq!(rack.servers(1), [0, 1, 2]);
+}
+
+#[test]
+fn two_gangs_that_each_lack_a_server_do_not_block_each_other() {
+    let mut rack = Rack::new(4);
+    rack.submit(1, json!({ "ranks": 2 }));
+    rack.submit(2, json!({ "ranks": 2 }));
+    rack.close(&[0, 2]);
+    rack.fail(2, RunLost, HOUR_MS);
+    rack.fail(1, RunLost, HOUR_MS);
+    rack.pass(20, MINUTE_MS);
+    assert_eq!(rack.servers(2), [1, 3]);
+}
+
+#[test]
+fn gangs_return_after_any_series_of_reboots_although_other_tasks_wait() {
+    for seed in 0..8 {
+        let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(seed);
+        let mut rack = Rack::new(7);
+        for (n, ranks) in [(1, 3), (2, 2), (3, 2), (4, 1), (5, 2)] {
+            rack.submit(n, json!({ "ranks": ranks }));
+        }
+
+        for _ in 0..10 {
+            let down: Vec<u32> = (0..7).filter(|_| rng.random_bool(0.3)).collect();
+            rack.close(&down);
+            for n in 1..=3 {
+                if rack.servers(n).iter().any(|server| down.contains(server)) {
+                    rack.fail(n, RunLost, HOUR_MS);
+                }
+            }
+            rack.pass(rng.random_range(0..25), MINUTE_MS);
+        }
+
+        rack.close(&[]);
+        rack.pass(2, MINUTE_MS);
+        assert!((1..=3).all(|n| rack.lease(n).is_some()), "seed {seed}");
+    }
+}
+
+#[test]
+fn running_and_queued_gangs_wait_for_a_class_that_is_short_but_not_for_ever() {
+    let mut rack = Rack::new(2);
+    rack.submit(1, json!({ "ranks": 2 }));
+    rack.submit(2, json!({ "ranks": 2, "max_runtime": "2h" }));
+    rack.change_pool(|pool| pool.spec.classes[0].servers = 1);
+    rack.fail(1, RunLost, HOUR_MS);
+
+    rack.pass(110, MINUTE_MS);
+    assert_eq!((rack.failure(1), rack.failure(2)), (None, None));
+    rack.pass(20, MINUTE_MS);
+    assert_eq!((rack.failure(1), rack.failure(2)), (None, Some(ReasonCode::ShapeTooLarge)));
+
+    rack.change_pool(|pool| {
+        pool.spec.classes[0].servers = 2;
+        pool.spec.classes[0].name = "renamed".to_owned();
+    });
+    assert_eq!(rack.servers(1), [0, 1]);
+}
+
+#[test]
+fn a_task_leaves_a_bad_server_at_once_or_waits_for_a_better_one() {
+    let mut rack = Rack::new(2);
+    rack.submit(1, json!({}));
+    rack.fail(1, DiskFull, 0);
+    assert_eq!(rack.servers(1), [1]);
+
+    rack.submit(2, json!({}));
+    rack.fail(2, DiskFull, 0);
+    rack.fail(2, DiskFull, 0);
+    rack.pass(10, MINUTE_MS);
+    assert!(rack.lease(2).is_none());
+    rack.fail(1, ExitNonzero, 1);
+    assert_eq!(rack.servers(2), [1]);
+}
+
+#[test]
+fn a_platform_gets_the_host_to_avoid_if_it_has_another() {
+    for (servers, expected) in [(3, Some("gpu-7")), (2, None)] {
+        let mut rack = Rack::new(servers);
+        rack.submit(1, json!({ "ranks": 2 }));
+        rack.end(1, Verdict::of(RunLost.into()).at(1, Some("gpu-7".to_owned())), HOUR_MS);
+
+        let document = read_document(&rack.lease(1).unwrap().document).unwrap();
+        assert_eq!(document.env.get("CAUSEWAY_AVOID_HOSTS").map(String::as_str), expected);
+    }
+}
+
+#[test]
+fn an_outage_of_two_days_is_waited_out_with_backoff() {
+    let mut rack = Rack::new(1);
+    rack.submit(1, json!({ "retry": { "max_attempts": 1 } }));
+
+    let mut runs = 0;
+    while rack.net.now_ms < 48 * HOUR_MS {
+        if rack.lease(1).is_some() {
+            runs += 1;
+            rack.fail(1, DiskFull, 0);
+        }
+        rack.pass(1, 2 * MINUTE_MS);
+    }
+    assert!((150..220).contains(&runs), "{runs}");
+
+    rack.pass(16, MINUTE_MS);
+    rack.save(1);
+    rack.fail(1, RunLost, MINUTE_MS);
+    assert!(rack.lease(1).is_some(), "a new fault is retried at once");
+}
+
+#[test]
+fn a_task_continues_across_a_pools_time_limit_until_its_own() {
+    let mut rack = Rack::new(1);
+    let limits = PlatformLimits { runtime_ms_max: Some(2 * HOUR_MS), ..PlatformLimits::default() };
+    rack.restrictions.limits.insert("p".to_owned(), limits);
+    rack.close(&[]);
+    rack.submit(1, json!({ "max_runtime": "101h", "retry": { "max_attempts": 1 } }));
+
+    let mut hours = Vec::new();
+    while let Some(lease) = rack.lease(1) {
+        let limit_ms = read_document(&lease.document).unwrap().max_runtime.ms;
+        hours.push(limit_ms / HOUR_MS);
+        rack.save(1);
+        rack.fail(1, TimeLimit, limit_ms);
+    }
+    assert_eq!(hours, [vec![2; 50], vec![1]].concat());
+    assert_eq!(rack.failure(1), Some(TimeLimit));
+
+    // An older origin would end the task at the pool's limit.
+    rack.net.update(0, |machine, _| machine.set_capabilities(MemberId(1), Capabilities::default()));
+    rack.submit(2, json!({}));
+    assert_eq!(rack.failure(2), Some(ReasonCode::BackendUnsupported));
+}
+
+#[test]
+fn a_crash_is_retried_by_default_only_after_half_an_hour_and_a_new_checkpoint() {
+    let own_policy = json!({ "retry": { "max_attempts": 5 } });
+    for (fields, minutes, saves, is_retried) in [
+        (json!({}), 30, true, true),
+        (json!({}), 29, true, false),
+        (json!({}), 30, false, false),
+        (own_policy, 30, true, false),
+    ] {
+        let mut rack = Rack::new(1);
+        rack.submit(1, fields);
+        rack.save(1);
+        rack.fail(1, RunLost, HOUR_MS);
+
+        if saves {
+            rack.save(1);
+        }
+        rack.fail(1, ExitNonzero, minutes * MINUTE_MS);
+        assert_eq!((rack.lease(1).is_some(), rack.failure(1)), (is_retried, (!is_retried).then_some(ExitNonzero)));
+    }
+}
+
+#[test]
+fn stalls_use_no_attempt_and_end_a_task_after_three_without_a_checkpoint() {
+    let mut rack = Rack::new(1);
+    rack.submit(1, json!({ "retry": { "max_attempts": 1 } }));
+
+    for saves in [false, false, true, false, false, false] {
+        if saves {
+            rack.save(1);
+        }
+        rack.end(1, Verdict::new(EndCause::Stall, TimeLimit.into()), HOUR_MS);
+    }
+    assert_eq!(rack.failure(1), Some(TimeLimit));
+}
