@@ -122,6 +122,47 @@ impl Table {
         Ok(Self { file: file.to_owned(), columns: named, rows })
     }
 
+    /// Like `read`, for a file that may have passed through a spreadsheet. Accepts other encodings and separators, titles
+    /// above the header, empty rows, and column names with capitals or spaces.
+    pub(crate) fn read_exported(path: &Path, columns: &[&str]) -> Result<Self, InputError> {
+        let file = path.display().to_string();
+        let bytes = std::fs::read(path).map_err(|source| InputError::Open { file: file.clone(), source })?;
+        let text = cpi::text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+
+        let name_of = |cell: &str| cell.to_lowercase().replace([' ', '-'], "_");
+        let count_in =
+            |row: &csv::StringRecord, column: &str| row.iter().filter(|cell| name_of(cell) == column).count();
+        let broken = |row: &csv::StringRecord, what: String| InputError::Csv {
+            file: file.clone(),
+            line: row.position().map_or(1, csv::Position::line),
+            what,
+        };
+
+        for separator in *b",;\t|" {
+            let mut builder = csv::ReaderBuilder::new();
+            builder.delimiter(separator).has_headers(false).flexible(true).trim(csv::Trim::All);
+            // Reading valid text from memory into rows of any length cannot fail.
+            let mut records = builder.from_reader(text.as_bytes()).into_records().flatten();
+
+            let Some(header) = records.find(|row| columns.iter().all(|column| count_in(row, column) > 0)) else {
+                continue;
+            };
+            if let Some(column) = columns.iter().find(|column| count_in(&header, column) > 1) {
+                return Err(broken(&header, format!("column `{column}` appears twice")));
+            }
+
+            let rows: Vec<_> = records.filter(|row| !row.as_slice().is_empty() && *row != header).collect();
+            if let Some(row) = rows.iter().find(|row| row.iter().skip(header.len()).any(|cell| !cell.is_empty())) {
+                return Err(broken(row, format!("the row has more cells than the header's {}", header.len())));
+            }
+            return Ok(Self { file, columns: header.iter().map(name_of).zip(0..).collect(), rows });
+        }
+
+        // This names the missing columns.
+        Self::parse(&file, text.as_bytes(), columns)
+    }
+
     /// Rejects a column whose name is one typo away from an `optional` one. Ignoring it would silently change the
     /// results.
     ///

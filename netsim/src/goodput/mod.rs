@@ -1,5 +1,7 @@
 //! Goodput: the share of held chip time that ends up in a result or a kept checkpoint, while nodes restart, crash and
-//! are partitioned. `BENCHMARKS.md` has the method.
+//! are partitioned. `BENCHMARKS.md` has the method. `server_faults` measures gangs whose servers fail.
+
+mod server_faults;
 
 use crate::executor::RunPhase;
 use crate::node::Node;
@@ -14,6 +16,7 @@ use cpi::units::DurationText;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -34,12 +37,18 @@ pub(crate) struct GoodputArgs {
     /// Random seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Simulated days.
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=365))]
-    days: u64,
+    /// Simulated days [default: 30, or the whole trace of --faults].
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=365))]
+    days: Option<u64>,
     /// Sizes of the federations.
     #[arg(long, value_delimiter = ',', default_value = "1,2,3", value_parser = clap::value_parser!(u8).range(1..=30))]
     regions: Vec<u8>,
+    /// Replay these server faults on gangs in one pool: a CSV file with start_s, duration_s and server (0 to 399).
+    #[arg(long, value_name = "FILE", conflicts_with = "regions")]
+    faults: Option<PathBuf>,
+    /// With --faults, one-server jobs start over after a reboot. They then end together, and gangs wait longer for a spare.
+    #[arg(long, requires = "faults")]
+    unsaved_small_jobs: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -238,13 +247,18 @@ impl Simulation {
 impl GoodputArgs {
     /// Prints a row for each federation and policy. Fails if the current policy misses the target or a task.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
+        if let Some(path) = &self.faults {
+            return server_faults::run(path, self);
+        }
+
+        let days = self.days.unwrap_or(30);
         println!(
             "| regions | policy | goodput | tasks succeeded | failed | runs begun again |\n|---|---|---|---|---|---|"
         );
         let mut is_met = true;
         for &regions in &self.regions {
             for (policy, name) in [(Policy::Released, "db17c1c"), (Policy::Current, "current")] {
-                let outcome = Simulation::new(self.seed, regions.into(), policy).run(self.seed, self.days)?;
+                let outcome = Simulation::new(self.seed, regions.into(), policy).run(self.seed, days)?;
                 let (percent, Outcome { succeeded, failed, repeated, .. }) = (100.0 * outcome.goodput(), &outcome);
                 println!("| {regions} | {name} | {percent:.2} % | {succeeded} | {failed} | {repeated} |");
                 is_met &= policy == Policy::Released || (outcome.goodput() >= TARGET && *failed == 0);
