@@ -1,4 +1,4 @@
-//! Starts the services that carry secrets and checkpoints between runs and their tasks' custodians.
+//! Starts the services that carry secrets, images' digests and checkpoints between runs and their tasks' custodians.
 
 use super::placement::PlacementParts;
 use node_artifacts::ArtifactFetcher;
@@ -18,6 +18,8 @@ pub(super) struct RunServices {
 
 impl RunServices {
     pub fn new(parts: &PlacementParts, peers: RunPeers, plugins: &Plugins, fetcher: ArtifactFetcher) -> Self {
+        plugins.backends().pin_images_with(node_tasks::serve_image_pins(&peers));
+
         let stored = Secrets::new(parts.records.clone(), Arc::clone(plugins.vault()));
         let secrets = Arc::new(SecretDelivery::new(peers.clone(), stored, Arc::clone(&parts.signing_key)));
         Self { secrets, checkpoints: TaskCheckpoints::new(peers, fetcher) }

@@ -167,6 +167,19 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     let mut ring = Ring::start(RingOptions { nodes: 1, extra, pools, ..RingOptions::default() }).await.unwrap();
     let client = ring.client(0).unwrap();
 
+    // The tag moves during a task's first run, whose image the second run gets too.
+    let moving = format!("{}/busybox:moving", public.address);
+    shell(dir, &format!("./podman pull -q {image}; ./podman push -q {image} {moving}"));
+    let id = start(&ring, &task("pinned", &moving, "echo $A $CAUSEWAY_FENCE; sleep 600")).await;
+    let first = printed(&ring, &id).await;
+    shell(dir, &format!("tar -C fs -c . | ./podman import -q -c ENV=A=moved - {moving}; ./podman push -q {moving}"));
+    ok(&ring, 0, "host exclude @node --move-runs");
+    ok(&ring, 0, "host return @node");
+    until(WAIT_TIMEOUT, || async { printed(&ring, &id).await != first }).await.unwrap();
+    let second = printed(&ring, &id).await;
+    assert!(!second.contains("moved"), "{second}");
+    ok(&ring, 0, &format!("task cancel {id} --yes"));
+
     let mut waiting = task("stalled", &format!("{stalled}/busybox:1"), "true");
     waiting["max_runtime"] = json!("1s");
     let waiting = start(&ring, &waiting).await;

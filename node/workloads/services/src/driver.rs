@@ -5,7 +5,6 @@ use crate::service::{Entry, Key, Services};
 use crate::task;
 use consensus_store::StoreError;
 use cpi::ids::TaskId;
-use cpi::task::TaskDocument;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use node_api::services::{ReplicaState, ServiceState};
@@ -83,6 +82,9 @@ impl Services {
         let (version, replicas) = (entry.controller.state().current, entry.controller.state().replicas.clone());
         for (number, replica) in replicas {
             let Some(id) = replica.task else { continue };
+            if matches!(entry.controller.replica_state(now, number), ReplicaState::Ready) {
+                entry.pin_images(replica.version, self.tasks.pinned_images(id));
+            }
             if let Some(phase) = self.phase(id, entry.templates[&replica.version].is_spot) {
                 entry.controller.observe(now, number, phase, load.replicas.get(&id).copied().unwrap_or(0));
             }
@@ -133,7 +135,7 @@ impl Services {
     async fn submit(&self, entry: &Entry, number: u32) -> Option<Result<TaskId, String>> {
         let replica = entry.controller.state().replicas.get(&number)?;
         let (template, key) = (&entry.templates[&replica.version], entry.idempotency_key(number));
-        let document = match serde_json::from_str::<TaskDocument>(&template.document) {
+        let document = match template.pinned_document() {
             Ok(document) => task::document(document, number, entry.port(number, replica), replica),
             Err(error) => return Some(Err(format!("this release cannot read its document: {error}"))),
         };

@@ -46,6 +46,9 @@ pub(crate) struct Template {
     pub document: String,
     /// Keeps its uploaded inputs.
     pin: TaskId,
+    /// The images of its first ready replicas, as `NAME@DIGEST` by their names in the document.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: BTreeMap<String, String>,
     pub is_spot: bool,
     /// Who created the version, and submits its replicas.
     pub principal: String,
@@ -63,7 +66,34 @@ pub(crate) struct Entry {
     stored: Option<State>,
 }
 
+impl Template {
+    /// The document of a new replica.
+    pub fn pinned_document(&self) -> serde_json::Result<TaskDocument> {
+        let mut task: TaskDocument = serde_json::from_str(&self.document)?;
+        let pin = |image: &mut Option<String>| {
+            if let Some(pinned) = image.as_ref().and_then(|name| self.images.get(name)) {
+                *image = Some(pinned.clone());
+            }
+        };
+
+        pin(&mut task.image);
+        task.variants.iter_mut().for_each(|variant| pin(&mut variant.image));
+        Ok(task)
+    }
+}
+
 impl Entry {
+    /// Keeps those of a ready replica's images that its version has not pinned yet.
+    pub fn pin_images(&mut self, version: u32, mut images: BTreeMap<String, String>) {
+        let Some(template) = self.templates.get_mut(&version) else { return };
+        images.retain(|name, _| !template.images.contains_key(name));
+
+        if !images.is_empty() {
+            template.images.extend(images);
+            self.stored = None;
+        }
+    }
+
     pub fn idempotency_key(&self, number: u32) -> String {
         format!("{KEY_PREFIX}{:016x}:{number}", self.incarnation)
     }
@@ -228,7 +258,8 @@ impl Services {
         entry.controller.update(now_ms(), spec, task.max_runtime.ms, is_new);
         if let Some(pin) = pin {
             let is_spot = task.job.capacity.is_some_and(|kind| kind != cpi::task::job::CapacityKind::Guaranteed);
-            let template = Template { document, pin, is_spot, principal: owner.to_string(), created_at };
+            let template =
+                Template { document, pin, images: BTreeMap::new(), is_spot, principal: owner.to_string(), created_at };
             entry.templates.insert(entry.controller.state().current, template);
         }
         let view = self.apply(key, entry).await?;

@@ -144,7 +144,8 @@ fn discard(record: &File, tree: &Path) -> io::Result<()> {
 }
 
 fn too_large(bytes_max: u64) -> io::Error {
-    io::Error::other(format!("it is larger than this machine's `image_cache_bytes`, {bytes_max}"))
+    let why = format!("it is larger than this machine's `image_cache_bytes`, {bytes_max}");
+    io::Error::new(io::ErrorKind::FileTooLarge, why)
 }
 
 /// Unpacks an image's files into `tree`, and returns their size. `progress` gets the size so far.

@@ -1,11 +1,12 @@
-//! Drives podman or Docker through the commands that they share: `pull`, `image inspect`, `create`, `export` and `rm`.
+//! Drives podman or Docker through the commands that they share: `pull`, `image inspect`, `manifest inspect`,
+//! `create`, `export` and `rm`.
 
 use super::reference::{DOCKER_HUB, Reference, is_hash};
 use super::{Image, ImageOptions};
 use crate::local::known::lock;
+use adapter_contract::internal::{is_image_digest, is_manifest_refusal};
 use adapter_contract::vault::Secret;
 use adapter_machine::internal::Engine;
-use cpi::reason::{Reason, ReasonCode};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -20,47 +21,52 @@ use std::sync::Mutex;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-/// What the engines print if an image does not exist or a login is refused. Registries often hide which it is.
-const MISSING: [&str; 11] = [
-    "manifest unknown",
-    "name unknown",
-    "not found",
-    "unauthorized",
-    "denied",
-    "forbidden",
-    "authentication required",
-    "no basic auth credentials",
-    "invalid username",
-    "no matching manifest",
-    "no image found",
-];
 /// The registry's name is misspelt, or the name server is down.
 const NO_HOST: &str = "no such host";
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
+/// How much of the engine's error is kept.
+const ERROR_BYTES_MAX: usize = 16 << 10;
+/// The most digests of one image that the registry is asked about.
+const DIGESTS_MAX: usize = 8;
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Why an image was not pulled.
-pub(super) enum PullFailure {
-    /// The registry responded that the image does not exist, or that the login may not have it.
-    Refused(Reason),
+pub(super) struct PullFailure {
+    pub kind: FailureKind,
+    pub detail: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FailureKind {
+    /// The registry responded that it has no such manifest.
+    Missing,
+    /// It refused the manifest in another way, such as for this login.
+    Refused,
+    UnknownHost,
+    DiskFull,
     /// Any other failure.
-    Unavailable(Reason),
+    Outage,
 }
 
 impl PullFailure {
-    /// Classifies the last line that the engine printed.
-    fn of(image: &Reference, last: &str) -> Self {
-        // The cause is at the end.
-        let cause: String = last.chars().skip(last.chars().count().saturating_sub(300)).collect();
-        let (detail, last) = (format!("cannot pull {image}: {cause}"), last.to_lowercase());
-        if last.contains(NO_HOST) {
-            Self::Unavailable(Reason::new(ReasonCode::ImageMissing, detail))
-        } else if MISSING.iter().any(|text| last.contains(text)) {
-            Self::Refused(Reason::new(ReasonCode::ImageMissing, detail))
-        } else if last.contains("no space left") {
-            Self::Unavailable(Reason::new(ReasonCode::DiskFull, detail))
+    /// Classifies the engine's error. If a layer has begun, the registry has served the manifest.
+    fn of(image: &Reference, error: &str, has_layers: bool) -> Self {
+        // The registry's own error follows those of the mirrors, and its cause is at the end.
+        let own = error.rsplit_once("]): ").map_or(error, |(_, own)| own).trim();
+        let cause: String = own.chars().skip(own.chars().count().saturating_sub(300)).collect();
+
+        let kind = if !has_layers && is_manifest_refusal(own) {
+            let is_missing = own.contains("manifest unknown") || own.contains("not found");
+            if is_missing { FailureKind::Missing } else { FailureKind::Refused }
+        } else if own.contains(NO_HOST) {
+            FailureKind::UnknownHost
+        } else if own.contains("no space left") {
+            FailureKind::DiskFull
         } else {
-            Self::Unavailable(Reason::new(ReasonCode::TransferFailed, detail))
-        }
+            FailureKind::Outage
+        };
+        Self { kind, detail: format!("cannot pull {image}: {cause}") }
     }
 }
 
@@ -128,64 +134,123 @@ impl Session<'_> {
         read.map(|()| status.success())
     }
 
-    /// Pulls an image. The registry is asked even if the engine has the image, so it decides who may use it. Gives up
-    /// if no layer has begun within `timeout`.
-    pub fn pull(
+    /// Runs a command that calls the registry, and passes each line of its output to `on_line`. Returns whether it
+    /// succeeded, or `None` if it was killed because `on_line` had not reported progress within `timeout`.
+    fn call_registry(
         &self,
-        image: &Reference,
+        arguments: &[&str],
         logins: &[u8],
-        timeout: Option<Duration>,
-        progress: &dyn Fn(String),
-    ) -> io::Result<Result<(), PullFailure>> {
+        timeout: Duration,
+        mut on_line: impl FnMut(&str) -> bool,
+    ) -> io::Result<Option<bool>> {
         // The logins are the engine's standard input, a file in memory, so they are in no argument and on no disk.
         let mut input = File::from(memfd_create(c"logins", MFdFlags::MFD_CLOEXEC)?);
         input.write_all(logins)?;
         input.rewind()?;
         let config = self.folder.join("config.json");
-        std::os::unix::fs::symlink("/proc/self/fd/0", &config)?;
+        if !config.is_symlink() {
+            std::os::unix::fs::symlink("/proc/self/fd/0", &config)?;
+        }
+
         let (output, theirs) = io::pipe()?;
-        let mut command = self.command(&["pull", &image.to_string()]);
+        let mut command = self.command(arguments);
         command.env("DOCKER_CONFIG", self.folder).env("REGISTRY_AUTH_FILE", &config);
         if nix::unistd::geteuid().is_root() {
             // Prevent podman from using root's own logins. Another user's storage is found through these variables.
             command.env("HOME", self.folder).env_remove("XDG_CONFIG_HOME");
         }
         command.stdin(input).stdout(theirs.try_clone()?).stderr(theirs);
-        let (mut layers, mut last) = (Layers::default(), String::new());
-        let ((begun, beginning), cancel) = (mpsc::channel::<()>(), self.cancel);
-        let (is_pulled, is_late) = std::thread::scope(|scope| {
+
+        let (begun, beginning) = mpsc::channel::<()>();
+        let cancel = self.cancel;
+        std::thread::scope(|scope| {
             let watchdog = scope.spawn(move || {
-                // The first message marks the start of the command, and the second its first layer.
-                let is_late = beginning.recv().is_ok()
-                    && timeout.is_some_and(|time| beginning.recv_timeout(time) == Err(RecvTimeoutError::Timeout));
+                // The first message marks the start of the command, and the second its progress.
+                let is_late =
+                    beginning.recv().is_ok() && beginning.recv_timeout(timeout) == Err(RecvTimeoutError::Timeout);
                 if is_late {
                     cancel.kill_command();
                 }
                 is_late
             });
-            let is_pulled = self.stream(command, || {
+            let has_succeeded = self.stream(command, || {
                 let _ = begun.send(());
                 for line in BufReader::new(output.take(OUTPUT_BYTES_MAX)).split(b'\n') {
-                    let line = String::from_utf8_lossy(&line?).trim().to_owned();
-                    if let Some(text) = layers.note(&line) {
+                    if on_line(String::from_utf8_lossy(&line?).trim()) {
                         let _ = begun.send(());
-                        progress(format!("pulling image {image}: {text}"));
-                    } else if !line.is_empty() {
-                        last = line;
                     }
                 }
                 Ok(())
             });
             drop(begun);
-            (is_pulled, watchdog.join().unwrap_or(false))
-        });
-        if is_pulled? {
-            return Ok(Ok(()));
-        }
-        Ok(Err(PullFailure::of(image, if is_late { "the registry does not respond" } else { last.as_str() })))
+
+            let is_late = watchdog.join().unwrap_or(false);
+            has_succeeded.map(|has_succeeded| (has_succeeded || !is_late).then_some(has_succeeded))
+        })
     }
 
-    pub fn inspect(&self, image: &Reference) -> io::Result<Image> {
+    /// Pulls an image. The registry is asked even if the engine has the image, so it decides who may use it. Gives up
+    /// if no layer has begun within `timeout`.
+    pub fn pull(
+        &self,
+        image: &Reference,
+        logins: &[u8],
+        timeout: Duration,
+        progress: &dyn Fn(String),
+    ) -> io::Result<Result<(), PullFailure>> {
+        let mut layers = Layers::default();
+        let mut error = String::new();
+
+        let ended = self.call_registry(&["pull", &image.to_string()], logins, timeout, |line| {
+            if let Some(text) = layers.note(line) {
+                progress(format!("pulling image {image}: {text}"));
+                return true;
+            }
+            // An error may span lines. Without its usual first word, it is the last line.
+            let is_continued = error.starts_with("Error") && !line.starts_with("Error");
+            if !is_continued && !line.is_empty() {
+                error.clear();
+            }
+            if error.len() < ERROR_BYTES_MAX {
+                error.extend([line, " "]);
+            }
+            false
+        })?;
+
+        Ok(match ended {
+            Some(true) => Ok(()),
+            Some(false) => Err(PullFailure::of(image, &error, !layers.begun.is_empty())),
+            None => Err(PullFailure::of(image, "the registry does not respond", false)),
+        })
+    }
+
+    /// Chooses the digest by which other machines can pull an image, among those that the engine has for it.
+    ///
+    /// podman lists the digest of the index, that of this architecture's manifest, and those that the image has in
+    /// other repositories. The index is best, because it also serves other architectures.
+    pub fn choose_digest(&self, image: &Reference, digests: &BTreeSet<String>, logins: &[u8]) -> Option<String> {
+        if digests.len() <= 1 {
+            return digests.first().cloned();
+        }
+
+        let is_index = |digest: &&String| {
+            let mut has_manifests = false;
+            let name = image.at(digest).to_string();
+            let ended = self.call_registry(&["manifest", "inspect", &name], logins, DIGEST_TIMEOUT, |line| {
+                has_manifests |= line.starts_with("\"manifests\": [");
+                false
+            });
+            has_manifests && matches!(ended, Ok(Some(true)))
+        };
+        let is_served =
+            |digest: &&String| matches!(self.pull(&image.at(digest), logins, DIGEST_TIMEOUT, &|_| {}), Ok(Ok(())));
+
+        let candidates = || digests.iter().take(DIGESTS_MAX);
+        candidates().filter(is_index).chain(candidates()).find(is_served).cloned()
+    }
+
+    /// Returns the engine's copy of an image, and the digests that it has for it.
+    pub fn inspect(&self, image: &Reference) -> io::Result<(Image, BTreeSet<String>)> {
         let found: Value = serde_json::from_slice(&self.output(&["image", "inspect", &image.to_string()])?)?;
         let id = found[0]["Id"].as_str().unwrap_or_default().trim_start_matches("sha256:");
         if !is_hash(id) {
@@ -197,7 +262,10 @@ impl Session<'_> {
         };
         let pairs = texts("Env");
         let pairs = pairs.iter().filter_map(|pair| pair.split_once('='));
-        Ok(Image {
+        let names = found[0]["RepoDigests"].as_array().into_iter().flatten();
+        let digests = names.filter_map(|name| Some(name.as_str()?.split_once('@')?.1.to_owned()));
+
+        let image = Image {
             id: id.to_owned(),
             size_bytes: found[0]["Size"].as_u64().unwrap_or(0),
             entry_point: texts("Entrypoint"),
@@ -205,7 +273,8 @@ impl Session<'_> {
             workdir: found[0]["Config"]["WorkingDir"].as_str().unwrap_or_default().to_owned(),
             env: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             ..Image::default()
-        })
+        };
+        Ok((image, digests.filter(|digest| is_image_digest(digest)).collect()))
     }
 
     /// Passes the image's files to `unpack` as one tar archive. That needs a container, which is never started.
@@ -274,17 +343,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_response_of_the_registry_is_a_refusal() {
-        let image = Reference::parse("app").unwrap();
-        for (line, is_refused) in [
-            ("reading manifest 2 in registry.example/app: manifest unknown", true),
-            ("unauthorized: authentication required", true),
-            ("dial tcp: lookup registry.example: no such host", false),
-            ("dial tcp 192.0.2.1:443: connect: connection refused", false),
-            ("received unexpected HTTP status: 503 Service Unavailable", false),
-            ("toomanyrequests: You have reached your pull rate limit", false),
+    fn only_a_response_of_the_registry_is_a_refusal_and_a_session_pulls_again() {
+        let (dir, cancel) = (tempfile::tempdir().unwrap(), Cancel::default());
+        let engine = Engine::find("/bin/sh").unwrap();
+        let session = Session { engine: &engine, folder: dir.path(), cancel: &cancel };
+        let pull = |script: &str| {
+            std::fs::write(dir.path().join("pull"), script).unwrap();
+            let pulled = session.pull(&Reference::parse("app").unwrap(), b"{}", DIGEST_TIMEOUT, &|_| {}).unwrap();
+            pulled.map_err(|failure| failure.kind)
+        };
+
+        for (output, kind) in [
+            ("reading manifest 2 in registry.example/app: manifest unknown", FailureKind::Missing),
+            ("unauthorized: authentication required", FailureKind::Refused),
+            ("0f: Pulling fs layer\nunauthorized: authentication required", FailureKind::Outage),
+            ("Error: parsing image configuration: errors:\ndenied\nunauthorized\n", FailureKind::Outage),
+            ("Error: (Mirrors also failed: [m: no such host]\n[n: manifest unknown]): r: 503", FailureKind::Outage),
+            ("dial tcp: lookup registry.example: no such host", FailureKind::UnknownHost),
+            ("dial tcp 192.0.2.1:443: connect: connection refused", FailureKind::Outage),
+            ("Error: writing blob: no space left on device", FailureKind::DiskFull),
         ] {
-            assert_eq!(matches!(PullFailure::of(&image, line), PullFailure::Refused(_)), is_refused, "{line}");
+            assert_eq!(pull(&format!("echo '{output}'; exit 1")), Err(kind), "{output}");
+        }
+        assert_eq!(pull("true"), Ok(()));
+    }
+
+    #[test]
+    fn the_pinned_digest_is_one_that_the_registry_serves_and_preferably_an_index() {
+        let (dir, cancel) = (tempfile::tempdir().unwrap(), Cancel::default());
+        std::fs::write(dir.path().join("pull"), "case $1 in *@foreign) exit 1;; esac").unwrap();
+        std::fs::write(dir.path().join("manifest"), r#"case $2 in *@whole) echo '"manifests": [';; esac"#).unwrap();
+        let engine = Engine::find("/bin/sh").unwrap();
+        let session = Session { engine: &engine, folder: dir.path(), cancel: &cancel };
+
+        for (digests, chosen) in [("foreign single whole", "whole"), ("foreign single", "single")] {
+            let digests = digests.split(' ').map(str::to_owned).collect();
+            assert_eq!(session.choose_digest(&Reference::parse("app").unwrap(), &digests, b"{}").unwrap(), chosen);
         }
     }
 
@@ -295,8 +389,10 @@ mod tests {
         std::fs::write(dir.path().join("pull"), "exec sleep 600").unwrap();
         let engine = Engine::find("/bin/sh").unwrap();
         let session = Session { engine: &engine, folder: dir.path(), cancel: &cancel };
-        let pulled = session.pull(&Reference::parse("app").unwrap(), b"{}", Some(Duration::ZERO), &|_| {}).unwrap();
-        assert!(matches!(pulled, Err(PullFailure::Unavailable(reason)) if reason.detail.contains("does not respond")));
+        let pulled = session.pull(&Reference::parse("app").unwrap(), b"{}", Duration::ZERO, &|_| {}).unwrap();
+        assert!(
+            matches!(pulled, Err(PullFailure { kind: FailureKind::Outage, detail }) if detail.contains("does not respond"))
+        );
         assert!(cancel.check().is_ok());
     }
 }

@@ -21,14 +21,14 @@ use adapter_contract::contract::AdapterError;
 use adapter_contract::vault::Secret;
 use adapter_machine::internal::{Engine, ImageOptions, tool};
 use cpi::reason::{Reason, ReasonCode};
-use engine::{PullFailure, Session};
+use engine::{FailureKind, PullFailure, Session};
 use names::NameRecord;
 use reference::Reference;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -37,20 +37,33 @@ pub(crate) const IMAGES: &str = "images";
 /// In a run's folder: the name of its image's folder, and the folder for its changes to the image.
 const IMAGE_ID: &str = "image.json";
 pub(crate) const OVERLAY: &str = "overlay";
+/// In a run's folder: the digest of its image, if that is known.
+pub(crate) const IMAGE_DIGEST: &str = "image-digest.json";
 /// The pause before a failed engine is checked again; it doubles. Docker's daemon may start after the node.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// How long a registry may take to name the layers of an image that this machine has already.
-const REGISTRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause between pulls of an image that is not stored, while its registry is down.
-const REGISTRY_RETRY: Duration = Duration::from_secs(5);
-/// The longest wait for such a registry.
+/// How long a registry may take to name the layers of an image: one that this machine has by its digest, one that it
+/// has by its tag, and one that it lacks.
+const PINNED_TIMEOUT: Duration = Duration::from_secs(10);
+const STORED_TIMEOUT: Duration = Duration::from_secs(30);
+const UNSTORED_TIMEOUT: Duration = Duration::from_secs(300);
+/// The pause between pulls of an image that is not stored, while its registry is down. It grows with the outage.
+const REGISTRY_PAUSE_MIN: Duration = Duration::from_secs(5);
+const REGISTRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The longest wait of one run for such a registry. Its task then waits without holding servers.
 const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(30 * 60);
+/// The same for a registry whose name is probably misspelt.
+const UNKNOWN_HOST_WAIT_MAX: Duration = Duration::from_secs(30);
+const CANCEL_POLL: Duration = Duration::from_millis(200);
 
 /// An image that is unpacked in [`IMAGES`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Image {
     pub id: String,
+    /// The digest by which its registry serves it.
+    digest: Option<String>,
+    /// The digests from which that one was chosen.
+    known_digests: BTreeSet<String>,
     /// The size that the engine reports.
     size_bytes: u64,
     entry_point: Vec<String>,
@@ -178,7 +191,15 @@ impl Pull<'_> {
         let session = Session { engine, folder: &temporary, cancel };
         let fetched = std::fs::create_dir(&temporary).and_then(|()| self.fetch(&session, &reference));
         let _ = std::fs::remove_dir_all(&temporary);
-        fetched.map_err(|error| failed(&error.to_string()))?
+        fetched.map_err(|error| {
+            let code = match error.kind() {
+                io::ErrorKind::FileTooLarge | io::ErrorKind::InvalidData => ReasonCode::StartFailed,
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ReasonCode::DiskFull,
+                // The engine or the machine failed, and another may not.
+                _ => ReasonCode::Internal,
+            };
+            Reason::new(code, format!("image {}: {error}", self.image))
+        })?
     }
 
     fn progress(&self, text: &str) {
@@ -189,49 +210,93 @@ impl Pull<'_> {
     fn fetch(&self, session: &Session<'_>, reference: &Reference) -> io::Result<Result<Image, Reason>> {
         self.progress(&format!("pulling image {reference}"));
         let record = NameRecord::of(self.runs_dir, reference, self.login);
-        let (stored, logins) = (record.read(), engine::logins(reference, self.login, self.options)?);
-        let timeout = stored.is_some().then_some(REGISTRY_TIMEOUT);
-        let give_up = std::time::Instant::now() + (self.max_runtime / 60).min(REGISTRY_WAIT_MAX);
-        let pulled = loop {
-            match session.pull(reference, &logins, timeout, &|text: String| self.progress(&text))? {
-                Err(PullFailure::Unavailable(reason))
-                    if stored.is_none()
-                        && reason.code == ReasonCode::TransferFailed
-                        && std::time::Instant::now() + REGISTRY_RETRY < give_up =>
-                {
-                    self.progress(&format!("waiting for the registry: {}", reason.detail));
-                    std::thread::sleep(REGISTRY_RETRY);
-                    session.cancel.check()?;
-                }
-                pulled => break pulled,
-            }
-        };
-        match (pulled, stored) {
-            (Ok(()), _) => {
-                let image = session.inspect(reference)?;
-                record.write(&image, session.folder)?;
-                self.unpack(session, reference, image).map(Ok)
-            }
-            (Err(PullFailure::Refused(reason)), _) => {
+        let logins = engine::logins(reference, self.login, self.options)?;
+        let is_pinned = reference.digest().is_some();
+        let mut stored = record.read();
+        let mut first_failure = None;
+
+        loop {
+            let timeout = match stored {
+                Some(_) if is_pinned => PINNED_TIMEOUT,
+                Some(_) => STORED_TIMEOUT,
+                None => UNSTORED_TIMEOUT,
+            };
+            let Err(failure) = session.pull(reference, &logins, timeout, &|text: String| self.progress(&text))? else {
+                let image = self.record_pulled(session, reference, &logins, stored)?;
+                return self.unpack(session, reference, image).map(Ok);
+            };
+            session.cancel.check()?;
+
+            // Registries delete a manifest whose tag has moved, but that does not withdraw access to it.
+            if failure.kind == FailureKind::Refused || (failure.kind == FailureKind::Missing && !is_pinned) {
                 record.remove();
-                Ok(Err(reason))
+                if let Some(digest) = stored.take().and_then(|image| image.digest)
+                    && failure.kind == FailureKind::Refused
+                {
+                    NameRecord::of(self.runs_dir, &reference.at(&digest), self.login).remove();
+                }
             }
-            (Err(PullFailure::Unavailable(reason)), None) => Ok(Err(reason)),
-            (Err(PullFailure::Unavailable(reason)), Some(image)) => {
+            if let Some(image) = stored.take() {
+                match self.unpack(session, reference, Image { unconfirmed: Some(failure.detail.clone()), ..image }) {
+                    Ok(image) => return Ok(Ok(image)),
+                    Err(error) => eprintln!("run-supervisor: cannot use the stored copy of {reference}: {error}"),
+                }
+            }
+
+            let waited = first_failure.get_or_insert_with(Instant::now).elapsed();
+            let (wait, code) = self.wait_for(&failure, is_pinned);
+            if waited >= wait {
+                return Ok(Err(Reason::new(code, failure.detail)));
+            }
+
+            self.progress(&format!("waiting for the registry: {}", failure.detail));
+            let next_pull = Instant::now() + (waited / 4).clamp(REGISTRY_PAUSE_MIN, REGISTRY_PAUSE_MAX);
+            while Instant::now() < next_pull {
+                std::thread::sleep(CANCEL_POLL);
                 session.cancel.check()?;
-                let image = Image { unconfirmed: Some(reason.detail.clone()), ..image };
-                Ok(self.unpack(session, reference, image).map_err(|error| {
-                    eprintln!("run-supervisor: cannot use the stored copy of {reference}: {error}");
-                    reason
-                }))
             }
         }
+    }
+
+    /// How long the run waits for `failure` to pass, and the code with which it ends after that.
+    fn wait_for(&self, failure: &PullFailure, is_pinned: bool) -> (Duration, ReasonCode) {
+        let wait = (self.max_runtime / 60).min(REGISTRY_WAIT_MAX);
+        match failure.kind {
+            FailureKind::Missing | FailureKind::Refused => (Duration::ZERO, ReasonCode::ImageMissing),
+            FailureKind::DiskFull => (Duration::ZERO, ReasonCode::DiskFull),
+            // These two use an attempt, so that a short test and a misspelt name fail soon.
+            _ if wait < REGISTRY_PAUSE_MIN => (Duration::ZERO, ReasonCode::TransferFailed),
+            FailureKind::UnknownHost if !is_pinned => (wait.min(UNKNOWN_HOST_WAIT_MAX), ReasonCode::TransferFailed),
+            FailureKind::UnknownHost | FailureKind::Outage => (wait, ReasonCode::Busy),
+        }
+    }
+
+    /// Records the image that was just pulled under its name, and under the digest by which the task's next run asks.
+    fn record_pulled(
+        &self,
+        session: &Session<'_>,
+        reference: &Reference,
+        logins: &[u8],
+        stored: Option<Image>,
+    ) -> io::Result<Image> {
+        let (mut image, digests) = session.inspect(reference)?;
+        let unchanged = stored.filter(|stored| stored.known_digests == digests).and_then(|stored| stored.digest);
+        let known = reference.digest().map(str::to_owned).or(unchanged);
+        image.digest = known.or_else(|| session.choose_digest(reference, &digests, logins));
+        image.known_digests = digests;
+
+        let pinned = image.digest.as_ref().map(|digest| reference.at(digest));
+        for name in pinned.iter().chain([reference]) {
+            NameRecord::of(self.runs_dir, name, self.login).write(&image, session.folder)?;
+        }
+        Ok(image)
     }
 
     /// Unpacks the engine's copy of the image, unless the cache has it.
     fn unpack(&self, session: &Session<'_>, reference: &Reference, image: Image) -> io::Result<Image> {
         let image = Image { access: self.access, ..image };
         folder::write_json(&self.folder.0, IMAGE_ID, &image.folder())?;
+        folder::write_json(&self.folder.0, IMAGE_DIGEST, &image.digest)?;
         let cache = cache::Cache { runs_dir: self.runs_dir, bytes_max: self.options.cache_bytes };
         cache.ensure(&image.folder(), image.size_bytes, session.cancel, |tree| {
             let (mut bytes, mut reported) = (0, None);

@@ -80,6 +80,16 @@ impl Reference {
         Ok(Self { registry: registry.to_ascii_lowercase(), repository: format!("{library}{repository}"), version })
     }
 
+    /// Its digest, unless it has a tag.
+    pub fn digest(&self) -> Option<&str> {
+        self.version.strip_prefix('@')
+    }
+
+    /// The image of the same repository that has `digest`.
+    pub fn at(&self, digest: &str) -> Self {
+        Self { version: format!("@{digest}"), ..self.clone() }
+    }
+
     /// Whether the operator named this registry.
     pub fn is_listed(&self, options: &ImageOptions) -> bool {
         options.registries.iter().any(|listed| listed.eq_ignore_ascii_case(&self.registry))

@@ -74,6 +74,17 @@ impl TaskService {
         }
     }
 
+    /// Each image that a run of the task has pinned, as `NAME@DIGEST` by its name in the document.
+    #[doc(hidden)]
+    pub fn pinned_images(&self, id: TaskId) -> BTreeMap<String, String> {
+        let extensions = self.read_model().records().task_extensions(id).unwrap_or_default();
+        let mut pins = extensions.get(tags::IMAGE_PINS).unwrap_or_default();
+        for (name, pin) in &mut pins {
+            *pin = adapter_contract::internal::pinned_image(name, pin);
+        }
+        pins
+    }
+
     /// Whether the task's latest event is the notice of a preemption.
     pub fn is_preempted(&self, id: TaskId) -> bool {
         let tagged =

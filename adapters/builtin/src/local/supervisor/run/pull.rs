@@ -50,7 +50,7 @@ pub(super) fn pull(
         }
         if now >= deadline_ms {
             break Reason::new(
-                ReasonCode::StartFailed,
+                ReasonCode::TransferFailed,
                 format!("the image was not ready after {PULL_HOURS_MAX} hours"),
             );
         }
@@ -67,7 +67,7 @@ pub(super) fn pull(
             match serde_json::from_slice::<Result<Image, Reason>>(&reply) {
                 Ok(Ok(pulled)) => image = Some(pulled),
                 Ok(Err(reason)) => break reason,
-                Err(_) => break Reason::new(ReasonCode::StartFailed, "the process that pulls the image died"),
+                Err(_) => break Reason::new(ReasonCode::Internal, "the process that pulls the image died"),
             }
         }
     };

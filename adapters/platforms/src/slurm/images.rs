@@ -1,0 +1,160 @@
+//! Asks a registry which digest an image's tag stands for. Apptainer and Pyxis pull on each node and report no digest,
+//! so a job gets its image by digest from the start.
+
+use super::site::Site;
+use adapter_contract::contract::{RunKey, RunRequest};
+use adapter_contract::internal::{is_image_digest, pinned_image};
+use adapter_contract::sync::lock;
+use reqwest::header::{ACCEPT, WWW_AUTHENTICATE};
+use reqwest::redirect::Policy;
+use reqwest::{Client, Response, StatusCode, Url};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
+
+/// Leaves time for the submission within the node's call.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
+const TOKEN_BYTES_MAX: usize = 64 << 10;
+const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
+    application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
+
+/// The digests that runs were submitted with.
+#[derive(Default)]
+pub(super) struct ImageDigests {
+    client: OnceLock<Option<Client>>,
+    /// One for each rank, or none if the lookup failed.
+    runs: Mutex<BTreeMap<RunKey, Vec<String>>>,
+}
+
+impl ImageDigests {
+    /// Replaces the tag of the run's image with its digest. If the registry does not give it, the tag stays: the
+    /// cluster's nodes may have a mirror or a login.
+    pub async fn pin(&self, site: &Site, request: &mut RunRequest) {
+        let is_enabled = site.pin_images && site.images.is_some();
+        let Some(image) = request.image.clone().filter(|image| is_enabled && !image.contains('@')) else { return };
+
+        // A repeated submission finds the job of the first.
+        let is_known = lock(&self.runs).contains_key(&request.key);
+        if !is_known {
+            let digest = tokio::time::timeout(LOOKUP_TIMEOUT, self.look_up(site, &image)).await.ok().flatten();
+            let digests = digest.map(|digest| vec![digest; request.ranks as usize]).unwrap_or_default();
+            lock(&self.runs).entry(request.key).or_insert(digests);
+        }
+
+        if let Some(digest) = self.of(request.key).first() {
+            request.image = Some(pinned_image(&image, digest));
+        }
+    }
+
+    pub fn of(&self, key: RunKey) -> Vec<String> {
+        lock(&self.runs).get(&key).cloned().unwrap_or_default()
+    }
+
+    pub fn forget(&self, key: RunKey) {
+        lock(&self.runs).remove(&key);
+    }
+
+    async fn look_up(&self, site: &Site, image: &str) -> Option<String> {
+        super::script::check_image(image).ok()?;
+        // A task chooses the server, so it needs a certificate unless the operator has waived that for the jobs.
+        let needs_tls = !site.image_args.iter().any(|word| word == "--no-https");
+        let client = self.client.get_or_init(|| {
+            // Fails only if the program has installed a provider already.
+            let _ = rustls::crypto::ring::default_provider().install_default();
+            let redirects = if needs_tls { Policy::default() } else { Policy::none() };
+            Client::builder().https_only(needs_tls).redirect(redirects).build().ok()
+        });
+        let client = client.as_ref()?;
+
+        let (host, repository, tag) = split(image);
+        let url = format!("{}://{host}/v2/{repository}/manifests/{tag}", if needs_tls { "https" } else { "http" });
+        let request = || client.head(&url).header(ACCEPT, MANIFEST_TYPES);
+
+        let mut response = request().send().await.ok()?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            let token = anonymous_token(client, token_url(&response, &repository)?).await?;
+            response = request().bearer_auth(token).send().await.ok()?;
+        }
+
+        let digest = response.headers().get("docker-content-digest")?.to_str().ok()?;
+        (response.status().is_success() && is_image_digest(digest)).then(|| digest.to_owned())
+    }
+}
+
+/// The host, repository and tag of an image, by Docker's rules.
+fn split(image: &str) -> (&str, String, &str) {
+    let named = image.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost");
+    let (host, rest) = named.unwrap_or(("docker.io", image));
+    let (repository, tag) = rest.split_once(':').unwrap_or((rest, "latest"));
+    if !matches!(host, "docker.io" | "index.docker.io") {
+        return (host, repository.to_owned(), tag);
+    }
+
+    let library = if repository.contains('/') { "" } else { "library/" };
+    ("registry-1.docker.io", format!("{library}{repository}"), tag)
+}
+
+/// Where the challenge `Bearer realm="URL",service="NAME"` sends a client.
+fn token_url(refusal: &Response, repository: &str) -> Option<Url> {
+    let challenge = refusal.headers().get(WWW_AUTHENTICATE)?.to_str().ok()?.strip_prefix("Bearer ")?;
+    let parameter = |name: &str| challenge.split_once(&format!("{name}=\""))?.1.split('"').next();
+
+    let mut url = Url::parse(parameter("realm")?).ok()?;
+    url.query_pairs_mut()
+        .extend_pairs(parameter("service").map(|service| ("service", service)))
+        .append_pair("scope", &format!("repository:{repository}:pull"));
+
+    // The registry gets the token, so it must not name a service that trusts this machine's address.
+    (url.scheme() == "https" || url.origin() == refusal.url().origin()).then_some(url)
+}
+
+async fn anonymous_token(client: &Client, url: Url) -> Option<String> {
+    let mut response = client.get(url).send().await.ok()?;
+    let mut body = Vec::new();
+    while let Some(piece) = response.chunk().await.ok()?.filter(|_| body.len() < TOKEN_BYTES_MAX) {
+        body.extend_from_slice(&piece);
+    }
+
+    let reply: serde_json::Value = serde_json::from_slice(&body).ok()?;
+    reply["token"].as_str().or(reply["access_token"].as_str()).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead as _, BufReader, Write as _};
+
+    /// Serves `team/app:1` to those who fetch a token, and returns its address.
+    fn registry(digest: String) -> std::net::SocketAddr {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().map(Result::unwrap) {
+                let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+                let head: String = lines.take_while(|line| !line.is_empty()).collect();
+                let response = if head.starts_with("GET /token?service=s&scope=repository%3Ateam%2Fapp%3Apull ") {
+                    "200 OK\r\n\r\n{\"token\":\"t\"}".to_owned()
+                } else if head.starts_with("HEAD /v2/team/app/manifests/1 ") && head.contains("Bearer t") {
+                    format!("200 OK\r\nDocker-Content-Digest: {digest}\r\n\r\n")
+                } else {
+                    format!("401 No\r\nWWW-Authenticate: Bearer realm=\"http://{address}/token\",service=\"s\"\r\n\r\n")
+                };
+                stream.write_all(format!("HTTP/1.0 {response}").as_bytes()).unwrap();
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn a_public_tag_is_resolved_and_a_private_one_is_not() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        let address = registry(digest.clone());
+        let site = Site { image_args: vec!["--no-https".to_owned()], ..Site::default() };
+        let images = ImageDigests::default();
+
+        assert_eq!(images.look_up(&site, &format!("{address}/team/app:1")).await, Some(digest));
+        assert_eq!(images.look_up(&site, &format!("{address}/team/private:1")).await, None);
+        assert_eq!(split("python"), ("registry-1.docker.io", "library/python".to_owned(), "latest"));
+    }
+}

@@ -1,0 +1,33 @@
+//! Keeps the digest of a task's image from its first run, so that a tag that moves does not change the task.
+
+use crate::extension::tags;
+use crate::negotiation::message::Attempt;
+use crate::negotiation::negotiator::Negotiator;
+use crate::time::Now;
+use cpi::ids::MemberId;
+
+impl Negotiator {
+    /// Pins `image` to the digest that the run has `found`, unless it is pinned already, and returns the earlier pin.
+    /// The outer `None` means that this node does not hold the task, or that the task is not bound to this run.
+    #[doc(hidden)]
+    pub fn pin_image(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        run: Attempt,
+        image: String,
+        found: Option<String>,
+    ) -> Option<Option<String>> {
+        let task = self.origin.tasks.get_mut(&run.task).filter(|task| task.is_bound_to(from, &run))?;
+        let mut pins = task.extensions.get(tags::IMAGE_PINS).unwrap_or_default();
+        let earlier = pins.get(&image).cloned();
+
+        if let Some(digest) = found.filter(|_| earlier.is_none()) {
+            pins.insert(image, digest);
+            task.extensions.set(tags::IMAGE_PINS, &pins);
+            self.out.persist(task.take_records());
+            self.settle(now);
+        }
+        Some(earlier)
+    }
+}
