@@ -20,6 +20,8 @@ pub struct HostRequest {
     pub recheck_chips: bool,
     /// The node still needs checkpoints or results from this machine, so a shutdown should wait.
     pub is_collecting: bool,
+    /// Start the operator's own check, as soon as no run has chips. The report does not wait for it.
+    pub start_check: bool,
 }
 
 /// The results of a host's checks. Start from `default()`.
@@ -34,6 +36,10 @@ pub struct HostReport {
     pub listing_failure: Option<String>,
     /// The machine is stopping its runs in order to shut down.
     pub is_shutting_down: bool,
+    /// The operator's own check has failed, and has not passed since.
+    pub check: Option<Problem>,
+    /// That check is running.
+    pub is_checking: bool,
 }
 
 impl HostReport {

@@ -2,9 +2,11 @@
 
 use adapter_protocol::wire::MESSAGE_BYTES_MAX;
 use adapter_protocol::wire::proto::adapter_client::AdapterClient;
+use adapter_protocol::wire::proto::checks_client::ChecksClient;
 use adapter_protocol::wire::proto::failover_client::FailoverClient;
 use adapter_protocol::wire::proto::folders_client::FoldersClient;
 use adapter_protocol::wire::proto::host_client::HostClient;
+use adapter_protocol::wire::proto::images_client::ImagesClient;
 use adapter_protocol::wire::proto::jobs_client::JobsClient;
 use adapter_protocol::wire::proto::live_usage_client::LiveUsageClient;
 use adapter_protocol::wire::proto::tunnel_client::TunnelClient;
@@ -21,6 +23,8 @@ pub(super) struct Client {
     pub(super) folders: FoldersClient<Channel>,
     pub(super) usage: LiveUsageClient<Channel>,
     pub(super) host: HostClient<Channel>,
+    pub(super) checks: ChecksClient<Channel>,
+    pub(super) images: ImagesClient<Channel>,
     pub(super) jobs: JobsClient<Channel>,
     pub(super) volumes: VolumesClient<Channel>,
 }
@@ -36,6 +40,8 @@ pub(super) fn client_of(channel: Channel) -> Client {
         folders: FoldersClient::new(channel.clone()),
         usage: LiveUsageClient::new(channel.clone()),
         host: HostClient::new(channel.clone()),
+        checks: ChecksClient::new(channel.clone()),
+        images: ImagesClient::new(channel.clone()),
         volumes: VolumesClient::new(channel.clone()),
         jobs: JobsClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

@@ -7,6 +7,7 @@ mod accelerators;
 mod config;
 mod discover;
 mod images;
+mod links;
 mod network;
 mod program;
 mod schedule;
@@ -22,6 +23,7 @@ pub mod internal {
     pub use crate::config::{LocalConfig, LocalOptions, PluginMounts, UidRange};
     pub use crate::discover::{FoundPlugin, discover};
     pub use crate::images::{Engine, ImageOptions};
+    pub use crate::links::{Links, RdmaPort};
     pub use crate::network::{NFT, Network, SLIRP, program};
     pub use crate::program::{copy_and_hash, hash};
     pub use crate::schedule::Schedule;

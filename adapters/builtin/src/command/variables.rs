@@ -1,10 +1,12 @@
 //! A command's variables: the run's own, the task's with their paths expanded, and defaults that fit the run's size.
 
 use super::port::Port;
+use super::{devices, fabric};
 use adapter_contract::contract::{RunRequest, chips};
-use adapter_contract::gang::{FIRST_ADDRESS_VARIABLE, OWN_ADDRESS_VARIABLE, RANK_VARIABLE, RANKS_VARIABLE};
+use adapter_contract::gang::{FIRST_ADDRESS_VARIABLE, RANK_VARIABLE, RANKS_VARIABLE};
+use adapter_machine::internal::Links;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::path::Path;
 use std::str::FromStr;
 
 /// An environment. Values need not be UTF-8.
@@ -88,7 +90,8 @@ pub fn add_defaults(variables: &mut Variables, command: &[String], port: &Port) 
         // A pool may declare more cores than its machine has.
         let cores = std::thread::available_parallelism().map_or(cores, |present| cores.min(present.get()));
         // MKL, OpenBLAS and NumExpr fall back on OpenMP's variable, so a script needs to change only that one.
-        let threads = threads(cores, number(variables, CHIPS).unwrap_or(0.0), command);
+        let devices = devices::count(variables, Path::new("/dev")).map(|count| count as f64);
+        let threads = threads(cores, devices.or(number(variables, CHIPS)).unwrap_or(0.0), command);
         defaults.extend([("OMP_NUM_THREADS", threads), ("PYTHON_CPU_COUNT", cores), ("MAX_JOBS", cores)]);
     }
     for (name, value) in defaults {
@@ -103,16 +106,12 @@ fn add_gang_defaults(variables: &mut Variables) {
         return;
     }
     let copy = |name: &str| variables.get(name).cloned();
-    let chips = number::<f64>(variables, CHIPS).map(|chips| chips as u32).filter(|chips| *chips > 0);
-    // Gloo would use the address of the host name, which is often a loopback address.
-    let interface = number::<IpAddr>(variables, OWN_ADDRESS_VARIABLE).and_then(interface_of);
+    let devices = devices::count(variables, Path::new("/dev"));
     let defaults = [
         (&["NNODES", "PET_NNODES"][..], copy(RANKS_VARIABLE)),
         (&["NODE_RANK", "PET_NODE_RANK"][..], copy(RANK_VARIABLE)),
         (&["MASTER_ADDR", "PET_MASTER_ADDR"][..], copy("MASTER_ADDR").or(copy(FIRST_ADDRESS_VARIABLE))),
-        (&["PET_NPROC_PER_NODE"][..], chips.map(|chips| chips.to_string().into_bytes())),
-        (&["GLOO_SOCKET_IFNAME"][..], interface.clone().map(String::into_bytes)),
-        (&["NCCL_SOCKET_IFNAME"][..], interface.map(|name| format!("={name}").into_bytes())),
+        (&["PET_NPROC_PER_NODE", "CAUSEWAY_DEVICE_COUNT"][..], devices.map(|count| count.to_string().into_bytes())),
     ];
     for (names, value) in defaults {
         let Some(value) = value else { continue };
@@ -120,17 +119,7 @@ fn add_gang_defaults(variables: &mut Variables) {
             variables.entry((*name).to_owned()).or_insert_with(|| value.clone());
         }
     }
-}
-
-/// The name of the network interface that has `address`.
-fn interface_of(address: IpAddr) -> Option<String> {
-    let found = nix::ifaddrs::getifaddrs().ok()?.find(|interface| {
-        interface.address.is_some_and(|own| match address {
-            IpAddr::V4(address) => own.as_sockaddr_in().is_some_and(|own| own.ip() == address),
-            IpAddr::V6(address) => own.as_sockaddr_in6().is_some_and(|own| own.ip() == address),
-        })
-    });
-    found.map(|interface| interface.interface_name)
+    fabric::add_guesses(variables, &Links::read(), Path::new("/"));
 }
 
 /// The threads of one process, assuming a process for each chip. Without chips, torchrun's own default is kept.
@@ -139,13 +128,18 @@ fn threads(cores: usize, chips: f64, command: &[String]) -> usize {
     cores.checked_div(chips.ceil() as usize).unwrap_or_else(|| if is_torchrun() { 1 } else { cores }).max(1)
 }
 
-fn number<T: FromStr>(variables: &Variables, name: &str) -> Option<T> {
-    std::str::from_utf8(variables.get(name)?).ok()?.parse().ok()
+pub(super) fn text<'a>(variables: &'a Variables, name: &str) -> Option<&'a str> {
+    std::str::from_utf8(variables.get(name)?).ok()
+}
+
+pub(super) fn number<T: FromStr>(variables: &Variables, name: &str) -> Option<T> {
+    text(variables, name)?.parse().ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use adapter_contract::gang::OWN_ADDRESS_VARIABLE;
 
     fn with_task(env: &[(&str, &str)]) -> impl Fn(&str) -> String + use<> {
         let base = [("HOME", "/run"), ("PATH", "/bin"), (CPUS, "1")];

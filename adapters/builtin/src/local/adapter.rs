@@ -1,6 +1,7 @@
 //! The `local` adapter. All its in-memory state can be rebuilt from the run folders.
 
-use super::container::EngineState;
+use super::check::OperatorCheck;
+use super::container::{EngineState, IMAGE_DIGEST};
 use super::disk::DiskCheck;
 use super::folder::Control;
 use super::group::Controllers;
@@ -131,6 +132,7 @@ impl LocalAdapter {
             let inner = Arc::new(Runs {
                 cache,
                 disk,
+                check: OperatorCheck::new(&options.accelerators.devices, &config.runs_dir),
                 accelerators,
                 engine,
                 controllers: Controllers::detect(&config.cgroup_parent),
@@ -149,6 +151,8 @@ impl LocalAdapter {
             *lock(&inner.hello) = hello;
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(watch(Arc::clone(&inner), notice_rx)));
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(secrets::serve(Arc::clone(&inner), secrets)));
+            inner.start_due_check();
+            tokio::spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&inner).keep_checked()));
             if inner.cache.is_some() {
                 tokio::spawn(cancelled.clone().run_until_cancelled_owned(mounts::keep_swept(Arc::clone(&inner))));
             }
@@ -222,6 +226,7 @@ impl LocalAdapter {
         let mut notes: Vec<_> = hello.notes.iter().cloned().chain(warnings.iter().map(Warning::to_string)).collect();
         let declared = lock(&self.inner.pools).clone();
         notes.extend(self.inner.accelerators.notes(declared));
+        notes.extend(self.inner.check.refusal());
         notes.extend(self.inner.engine.note(&options.images, hello.namespaces));
         AdapterHealth { ready: hello.isolates, notes }
     }
@@ -311,6 +316,10 @@ impl Adapter for LocalAdapter {
         Ok(vec![sample])
     }
 
+    async fn image_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        Ok(folder::read_json::<String>(&self.folder(key).join(IMAGE_DIGEST)).into_iter().collect())
+    }
+
     async fn limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {
         Ok(self.inner.accelerators.limits(&self.offered_pools()))
     }
@@ -321,7 +330,12 @@ impl Adapter for LocalAdapter {
         let disk_checked = OptionFuture::from(request.recheck_disk.then(|| disk.schedule.refresh()));
         let chips_checked = OptionFuture::from(request.recheck_chips.then(|| accelerators.recheck()));
         let _ = tokio::time::timeout(RECHECK_TIMEOUT, futures::future::join(disk_checked, chips_checked)).await;
+        if request.start_check {
+            self.inner.check.request();
+            self.inner.start_due_check();
+        }
         let mut report = accelerators.report();
+        self.inner.check.add_to(&mut report);
         for run in lock(runs).values() {
             run.shares.keys().for_each(|id| add_run(&mut report, id, run.key));
         }
@@ -384,12 +398,13 @@ impl Adapter for LocalAdapter {
         let has_ended = self.status(key).await?.is_none_or(|status| matches!(status.state, RunState::Ended(_)));
         let mut rank = adapter_files::checkpoint::of_rank(&self.folder(key))
             .map_err(|error| AdapterError::passing(ReasonCode::Internal, format!("reading the checkpoint: {error}")))?;
-        rank.has_ended = has_ended;
+        rank.has_ended |= has_ended;
         Ok(rank)
     }
 
     async fn progress(&self, key: RunKey) -> Result<Option<String>, AdapterError> {
-        Ok(folder::read_json(&self.folder(key).join(folder::PROGRESS)).ok())
+        let path = self.folder(key);
+        Ok(folder::read_json(&path.join(folder::PROGRESS)).ok().or_else(|| super::rank_warning::read(&path)))
     }
 
     async fn hold_folder(&self, key: RunKey, folder: FolderHold) -> Result<bool, AdapterError> {
@@ -432,6 +447,9 @@ impl Adapter for LocalAdapter {
             let mut runs = lock(&self.inner.runs);
             if let Some(known) = runs.get(&name) {
                 return Ok(RunStatus { key, state: known.state.clone() });
+            }
+            if let Some(why) = self.inner.check.refusal() {
+                return Err(AdapterError::fatal(ReasonCode::PoolCordoned, why));
             }
             let active = runs.values().filter(|known| !matches!(known.state, RunState::Ended(_)));
             let taken = active.flat_map(|known| &known.shares);

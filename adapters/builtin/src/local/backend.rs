@@ -97,7 +97,7 @@ impl Backend for LocalBackend {
                     "description": "Dictionary codes for detected chips, each as NAME=CODE." },
                 "chip_tools_dir": { "type": "string", "description": "Folder of nvidia-smi and the like." },
                 "chip_devices_dir": { "type": "string", "default": "/dev" },
-                "devices": { "type": "object", "description": "Further chips, and RDMA; see docs/accelerators.md." },
+                "devices": { "type": "object", "description": "Further chips, the fabric and a check; see docs/accelerators.md." },
                 "image_engine": { "type": "string", "default": "auto",
                     "description": "auto, off, podman, docker, or the absolute path of such a program." },
                 "image_auth_file": { "type": "string", "description": "Registry logins for all tasks." },
@@ -131,6 +131,13 @@ impl Backend for LocalBackend {
         options.accelerators.tools_dir = config.chip_tools_dir;
         options.accelerators.devices_dir = config.chip_devices_dir;
         config.devices.check().map_err(|why| wrong(format!("devices: {why}")))?;
+        if let Some(name) =
+            config.devices.fabric.pools.keys().find(|name| local.pools.iter().all(|it| it.name != **name))
+        {
+            return Err(wrong(format!(
+                "devices: fabric.pools.{name}: no such pool; on a worker, put its keys in `fabric` itself"
+            )));
+        }
         options.accelerators.devices = config.devices;
         options.images.engine = config.image_engine.unwrap_or_else(|| "auto".to_owned());
         ImageOptions::check_engine(&options.images.engine).map_err(|why| wrong(format!("image_engine: {why}")))?;

@@ -53,6 +53,7 @@ pub(super) struct Runs {
     pub(super) controllers: Controllers,
     pub(super) accelerators: Accelerators,
     pub(super) disk: DiskCheck,
+    pub(super) check: super::check::OperatorCheck,
     pub(super) cache: Option<super::mounts::OwnCache>,
     pub(super) engine: EngineState,
     pub(super) launcher: Launcher,

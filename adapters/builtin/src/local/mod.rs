@@ -16,6 +16,7 @@
 mod adapter;
 mod attach;
 mod backend;
+mod check;
 mod clock;
 mod container;
 mod disk;
@@ -28,6 +29,7 @@ pub(crate) mod memory;
 mod mounts;
 pub mod pids;
 mod prepare;
+mod rank_warning;
 mod secrets;
 pub mod shutdown;
 pub mod supervisor;

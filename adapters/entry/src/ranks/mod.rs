@@ -46,7 +46,8 @@ impl Ranks {
 
         let folder = format!("{}/causeway-ranks", text("TMPDIR"));
         let chips = text("CAUSEWAY_CHIPS").parse::<u32>().ok().filter(|chips| *chips > 0);
-        let slots = chips.or(text("CAUSEWAY_CPUS").parse::<u32>().ok()).unwrap_or(1);
+        let devices = text("CAUSEWAY_DEVICE_COUNT").parse::<u32>().ok();
+        let slots = devices.or(chips).or(text("CAUSEWAY_CPUS").parse::<u32>().ok()).unwrap_or(1);
         let (mut config, mut hostfile) = (String::new(), String::new());
         for (rank, host) in hosts.iter().enumerate() {
             config += &format!("Host rank{rank}\n  HostName {host}\n  Port {}\n", port(rank));

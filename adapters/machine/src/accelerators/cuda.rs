@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 /// Where an image keeps a newer user-mode driver that works with an older kernel module.
@@ -43,7 +44,19 @@ impl CudaDriver {
             "nvidiacloudgaming" => "cloudgaming",
             brand => brand,
         };
-        Self { version: field("Driver Version"), cuda: field("CUDA Version"), brand: brand.to_owned() }
+
+        // Driver 610 has new names for both versions, and appends a deprecation note to the old ones.
+        let version = |names: [&str; 2]| {
+            names
+                .into_iter()
+                .find_map(|name| field(name).split_whitespace().next().map(str::to_owned))
+                .unwrap_or_default()
+        };
+        Self {
+            version: version(["KMD Version", "Driver Version"]),
+            cuda: version(["CUDA UMD Version", "CUDA Version"]),
+            brand: brand.to_owned(),
+        }
     }
 
     /// Returns why an image with the variables `image` cannot run on this driver. The `task`'s variables take precedence.
@@ -92,9 +105,42 @@ impl CudaDriver {
         let branch = |version: &str| version.split_once('.')?.0.parse::<u32>().ok();
         let is_consumer = self.brand.starts_with("geforce") || self.brand.starts_with("titan");
         let Some(own) = branch(&self.version).filter(|_| !is_consumer) else { return false };
-        let files = compat.read_dir().into_iter().flatten().flatten().take(COMPAT_FILES_MAX);
-        files.filter_map(|file| branch(file.file_name().to_str()?.strip_prefix("libcuda.so.")?)).any(|it| it > own)
+        let mut files = compat.read_dir().into_iter().flatten().flatten().take(COMPAT_FILES_MAX);
+        files.any(|file| {
+            let name = file.file_name();
+            let theirs = name.to_str().and_then(|name| branch(name.strip_prefix("libcuda.so.")?));
+            theirs > Some(own) && supported_branches(&file.path()).is_none_or(|branches| branches.contains(&own))
+        })
     }
+}
+
+/// The branches of the kernel module with which a forward-compatible `libcuda` works. Newer ones list them as JSON in
+/// an ELF note.
+fn supported_branches(library: &Path) -> Option<Vec<u32>> {
+    #[derive(Deserialize)]
+    struct Note {
+        #[serde(rename = "Driver")]
+        branches: Vec<u32>,
+    }
+    const SHT_NOTE: u64 = 7;
+    const SECTION_HEADER_BYTES: usize = 64;
+    const NOTE_BYTES_MAX: u64 = 4096;
+
+    let file = std::fs::File::open(library).ok()?;
+    let read = |offset: u64, length: usize| {
+        let mut bytes = vec![0; length];
+        file.read_exact_at(&mut bytes, offset).ok().map(|()| bytes)
+    };
+    let number = |bytes: &[u8]| bytes.iter().rev().fold(0, |sum, byte| (sum << 8) | u64::from(*byte));
+
+    // The offsets are those of little-endian ELF64: `e_shoff` and `e_shnum`; `sh_type`, `sh_offset` and `sh_size`.
+    let header = read(0, 64).filter(|header| header.starts_with(b"\x7fELF\x02\x01"))?;
+    let sections = read(number(&header[40..48]), number(&header[60..62]) as usize * SECTION_HEADER_BYTES)?;
+    sections.chunks(SECTION_HEADER_BYTES).filter(|section| number(&section[4..8]) == SHT_NOTE).find_map(|section| {
+        let note = read(number(&section[24..32]), number(&section[32..40]).min(NOTE_BYTES_MAX) as usize)?;
+        let json = std::str::from_utf8(note.get(12..)?.strip_prefix(b"NVIDIA Corporation")?).ok()?;
+        Some(serde_json::from_str::<Note>(json.trim_matches('\0')).ok()?.branches)
+    })
 }
 
 /// Compares versions by their numbers. Zeros at the end do not count.
@@ -135,6 +181,29 @@ mod tests {
         }
         let disabled = BTreeMap::from([(DISABLE.to_owned(), "1".to_owned())]);
         assert_eq!(driver("418.1", "10.1", "Tesla").admit(&image, &disabled), Ok(()));
+    }
+
+    #[test]
+    fn versions_are_read_under_their_new_names_and_without_notes() {
+        let expected = driver("610.47", "13.3", "");
+        assert_eq!(driver("610.47 [Deprecated]", "13.3 [Deprecated; will be removed in CUDA 14.0]", ""), expected);
+        assert_eq!(CudaDriver::parse("KMD Version : 610.47\nCUDA UMD Version : 13.3"), expected);
+    }
+
+    #[test]
+    fn an_images_driver_is_not_used_with_a_branch_that_it_does_not_list() {
+        let note = b"NVIDIA Corporation\0\0{\"Format\":1,\"Driver\":[535,570]}\0";
+        let mut library = vec![0; 140];
+        library[..6].copy_from_slice(b"\x7fELF\x02\x01");
+        for (offset, value) in [(40, 64), (60, 1), (64 + 4, 7), (64 + 24, 128), (64 + 32, 12 + note.len() as u8)] {
+            library[offset] = value;
+        }
+        library.extend(note);
+        let compat = tempfile::tempdir().unwrap();
+        std::fs::write(compat.path().join("libcuda.so.580.65.06"), library).unwrap();
+
+        let is_used = |version| driver(version, "12.2", "NVIDIA").is_superseded_by(compat.path());
+        assert_eq!(["535.216.01", "545.23.08"].map(is_used), [true, false]);
     }
 
     #[test]

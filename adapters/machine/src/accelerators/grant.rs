@@ -49,6 +49,9 @@ pub struct Grant {
     pub variables: BTreeMap<String, Option<String>>,
     /// NVIDIA's driver, if the run has its devices.
     pub cuda: Option<CudaDriver>,
+    /// The variables that carry the pool's `fabric`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fabric: Vec<(String, String)>,
 }
 
 impl Grant {

@@ -42,9 +42,14 @@ pub(super) fn nvidia(text: &str) -> Vec<Listed> {
         let value = value.trim();
         if is_nvidia_fault(section, key.trim(), value) {
             let key = if key.trim() == "Pending" { "Remapped Rows Pending" } else { key.trim() };
+            device.problem.take_if(|problem| problem.severity == Severity::Transient);
             device
                 .problem
                 .get_or_insert_with(|| Severity::Broken.because(format!("nvidia-smi reports {key}: {value}")));
+        }
+        if section == "Fabric" && is_fabric_unready(key.trim(), value) {
+            let why = format!("its NVLink fabric is not ready ({}: {value}); check nvidia-fabricmanager", key.trim());
+            device.problem.get_or_insert(Severity::Transient.because(why));
         }
         match (section, key.trim()) {
             (_, "Product Name") => value.clone_into(&mut device.name),
@@ -59,6 +64,16 @@ pub(super) fn nvidia(text: &str) -> Vec<Listed> {
         }
     }
     devices
+}
+
+/// Until Fabric Manager has registered a GPU behind an NVSwitch, CUDA fails with error 802. Other GPUs show `N/A`.
+fn is_fabric_unready(key: &str, value: &str) -> bool {
+    let value = value.to_ascii_lowercase().replace('_', " ");
+    match key {
+        "State" => value == "not started" || value == "in progress",
+        "Status" => !value.is_empty() && !["success", "n/a", "not supported"].iter().any(|fine| value.contains(fine)),
+        _ => false,
+    }
 }
 
 /// Counts of ECC errors are no fault: the driver contains most, and asks for a reset if it cannot.
@@ -202,6 +217,22 @@ mod tests {
         let health = |status: &str| ascend_health(&format!("\tHealth Status : {status}\n\tError Code : 80C98001\n"));
         assert_eq!((health("OK"), health("Warning")), (None, None));
         assert_eq!(health("Alarm").unwrap().detail, "npu-smi reports Alarm, error code 80C98001");
+    }
+
+    #[test]
+    fn a_gpu_is_unavailable_until_its_fabric_is_registered() {
+        for (state, status, expected) in [
+            ("Completed", "Success", None),
+            ("N/A", "N/A", None),
+            ("Not Supported", "Success", None),
+            ("Not Started", "N/A", Some(Severity::Transient)),
+            ("In Progress", "N/A", Some(Severity::Transient)),
+            ("Completed", "Insufficient Resources", Some(Severity::Transient)),
+            ("In Progress", "N/A\n GPU Recovery Action : Reset", Some(Severity::Broken)),
+        ] {
+            let listed = nvidia(&format!("GPU 00000000:07:00.0\n Fabric\n  State : {state}\n  Status : {status}"));
+            assert_eq!(listed[0].problem.as_ref().map(|problem| problem.severity), expected, "{state} {status}");
+        }
     }
 
     #[test]

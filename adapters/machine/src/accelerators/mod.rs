@@ -9,6 +9,7 @@ pub mod cgroup;
 mod cuda;
 mod described;
 mod detect;
+mod fabric;
 mod grant;
 mod health;
 mod listing;
@@ -27,6 +28,7 @@ use crate::network::Network;
 use crate::schedule::Schedule;
 use crate::warning::Warning;
 use adapter_contract::contract::{AdapterError, RunRequest, chips};
+use adapter_contract::gang::RANKS_VARIABLE;
 use adapter_contract::host::{ChipReport, HostReport};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::sync::lock;
@@ -50,8 +52,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval while a device has a problem, or a tool has not worked yet. In the second case it doubles.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// The parts of `/sys` that drivers' libraries read.
-const SYSFS: [&str; 5] = ["/sys/bus", "/sys/class", "/sys/dev", "/sys/devices", "/sys/module"];
+/// The parts of `/sys` that drivers' libraries read. Before 2.23, NCCL finds GPUDirect RDMA only by the last.
+const SYSFS: [&str; 6] =
+    ["/sys/bus", "/sys/class", "/sys/dev", "/sys/devices", "/sys/module", "/sys/kernel/mm/memory_peers"];
 /// Lists a run's device nodes, separated by commas.
 const NODES_VARIABLE: &str = "CAUSEWAY_DEVICES";
 
@@ -106,7 +109,10 @@ async fn watch(source: Source, tools: Vec<Tool>, options: AcceleratorOptions, so
     let mut failures = 0_u32;
     loop {
         let began = Instant::now();
-        let found = source.detect(&tools, &options).await;
+        let mut found = source.detect(&tools, &options).await;
+        if let Ok(found) = &mut found {
+            fabric::check(found, &options).await;
+        }
         let is_healthy = lock(&sources).get_mut(&source).and_then(|known| {
             health::update(known, found);
             Some(known.as_ref().ok()?.devices.iter().all(|device| device.problem.is_none()))
@@ -315,8 +321,12 @@ impl Accelerators {
         has_own_dev: bool,
         network: Network,
     ) -> Result<Grant, AdapterError> {
+        let mut grant = if request.need.chip_milli > 0 || request.env.contains_key(RANKS_VARIABLE) {
+            fabric::grant(&self.options.devices.fabric.of_pool(&request.pool), network)
+        } else {
+            Grant::default()
+        };
         let sources = lock(&self.sources);
-        let mut grant = Grant::default();
         let mut in_pool = pools.iter().filter(|pool| pool.name == request.pool).flat_map(|pool| &pool.classes);
         let chip = in_pool.find(|class| class.name == request.class).and_then(|class| class.chip.as_ref());
         // Unset the other vendors' variables instead of emptying them: HIP also obeys CUDA's.
@@ -375,7 +385,7 @@ impl Accelerators {
             let ids: Vec<&str> =
                 shares.keys().flat_map(|index| &devices[*index].runtime_ids).map(String::as_str).collect();
             grant.shares = shares.iter().map(|(index, milli)| (devices[*index].id.clone(), *milli)).collect();
-            grant.readable = SYSFS.map(PathBuf::from).into();
+            grant.readable.extend(SYSFS.map(PathBuf::from));
             grant.add(&found.shared, &ids);
             for index in shares.keys() {
                 grant.add(&devices[*index].own, &ids);

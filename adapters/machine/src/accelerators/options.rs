@@ -1,6 +1,7 @@
 //! Settings of accelerator detection.
 
 use adapter_contract::chips::model_code;
+use adapter_contract::internal::Fabric;
 use cpi::dictionary::Dictionary;
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,13 @@ pub struct DeviceOptions {
     cdi_dirs: Vec<PathBuf>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     chips: Vec<ChipSet>,
+    /// The operator's own check of the machine: a program and its arguments. Default none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub check_command: Vec<String>,
+    /// The time after which that check has failed, in ms. Default 15 minutes.
+    pub check_timeout_ms: u64,
+    #[doc(hidden)]
+    pub fabric: Fabric,
 }
 
 impl Default for DeviceOptions {
@@ -56,6 +64,9 @@ impl Default for DeviceOptions {
             rdma: true,
             cdi_dirs: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
             chips: Vec::new(),
+            check_command: Vec::new(),
+            check_timeout_ms: 900_000,
+            fabric: Fabric::default(),
         }
     }
 }
@@ -86,8 +97,16 @@ pub(super) struct ChipSet {
 }
 
 impl DeviceOptions {
-    /// Fails, with a message for the operator, if an entry of `chips` is invalid. Reads no file.
+    /// Fails, with a message for the operator, if a value is invalid. Reads no file.
     pub fn check(&self) -> Result<(), String> {
+        self.fabric.check().map_err(|why| format!("fabric.{why}"))?;
+        if self.check_command.first().is_some_and(|name| name.is_empty() || name.contains(char::is_whitespace)) {
+            return Err(r#"check_command: expected separate words, as in ["dcgmi", "diag", "-r", "1"]"#.to_owned());
+        }
+        if !(1000..=3_600_000).contains(&self.check_timeout_ms) {
+            return Err("check_timeout_ms: expected 1000 to 3600000".to_owned());
+        }
+
         let mut models = BTreeSet::new();
         for set in &self.chips {
             let chip = set.check().map_err(|why| format!("chips {:?}: {why}", set.model))?;
@@ -145,6 +164,22 @@ impl ChipSet {
 mod tests {
     use super::DeviceOptions;
     use serde_json::{Value, json};
+
+    #[test]
+    fn an_invalid_fabric_or_check_is_refused_with_its_key() {
+        for (text, cause) in [
+            ("fabric.interfaces = ['ib0,ib1']", "fabric.interfaces"),
+            ("fabric.rdma_devices = ['=mlx5_0']", "fabric.rdma_devices"),
+            ("fabric.pools.a.files = ['/a:/b']", "fabric.pools.a.files"),
+            ("fabric.files = ['/']", "fabric.files"),
+            ("fabric.env.CUDA_VISIBLE_DEVICES = 0", "set for each run"),
+            ("check_command = ['dcgmi diag']", "separate words"),
+            ("check_timeout_ms = 60", "check_timeout_ms"),
+        ] {
+            let error = toml::from_str::<DeviceOptions>(text).unwrap().check().unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
 
     #[test]
     fn invalid_chips_are_refused_with_the_cause() {

@@ -68,3 +68,34 @@ pub async fn output(program: &Path, arguments: &[&str]) -> Result<String, String
     let cause = stderr.lines().chain(stdout.lines()).map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     Err(format!("failed ({status}): {}", cause.chars().take(200).collect::<String>()))
 }
+
+/// Runs an operator's command with its output in the file `log`, and then kills what it has left behind. The error is as
+/// that of [`output`].
+pub async fn run_logged(words: &[String], log: &Path, timeout: Duration) -> Result<(), String> {
+    let (program, arguments) = words.split_first().ok_or("is empty")?;
+    let spawn = || {
+        let file = std::fs::File::create(log)?;
+        let mut command = Command::new(find(program, Path::new("")).unwrap_or_else(|| program.into()));
+        command.args(arguments).process_group(0).stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
+        command.spawn()
+    };
+    let mut child = spawn().map_err(|error| format!("cannot be started: {program}: {error}"))?;
+
+    let group = Group(child.id().map(|pid| Pid::from_raw(pid.cast_signed())));
+    let ended = tokio::time::timeout(timeout, child.wait()).await;
+    drop(group);
+
+    let status = ended
+        .map_err(|_| format!("did not end within {} s", timeout.as_secs()))?
+        .map_err(|error| format!("cannot be awaited: {error}"))?;
+    if status.success() {
+        return Ok(());
+    }
+
+    // Diagnostic tools print a table, in which the last line is seldom the one that failed.
+    let text = read(tokio::fs::File::open(log).await.ok()).await.unwrap_or_default();
+    let failed = text.lines().find(|line| line.to_ascii_lowercase().contains("fail"));
+    let line = failed.or_else(|| text.lines().rfind(|line| line.contains(char::is_alphanumeric)));
+    let cause = line.unwrap_or("it printed nothing").split_whitespace().collect::<Vec<_>>().join(" ");
+    Err(format!("failed ({status}): {:.200}", cause.replace(char::is_control, "")))
+}

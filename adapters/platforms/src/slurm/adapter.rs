@@ -9,21 +9,23 @@ use super::convert::Converter;
 use super::gatherer::Gatherer;
 use super::gres;
 use super::health;
+use super::images::ImageDigests;
 use super::jobs::Jobs;
 use super::limits::JobLimits;
 use super::nodes::Nodes;
 use super::rest::Rest;
 use super::script::Script;
 use super::site::Site;
-use super::submission::{JobSpec, JobTime, chip_of};
+use super::submission::{JobSpec, chip_of};
 use super::table::is_live;
+use super::timing::{JobTime, grace_ms, has_checkpoint};
 use super::token::Tokens;
 use super::volumes;
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
-use adapter_contract::job::ORIGIN_VARIABLE;
+use adapter_contract::job::{AVOID_HOSTS_VARIABLE, ORIGIN_VARIABLE};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{Capabilities, InventoryEvent, Reservation, ReserveRequest};
 use adapter_contract::run_key::name_of;
@@ -48,6 +50,10 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(7);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The interval between reads of the QOS and association limits.
 const ACCOUNTING_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval between reads of the reservations.
+const RESERVATIONS_INTERVAL: Duration = Duration::from_secs(15);
+/// In the `env` of a run that starts from a checkpoint.
+const RESTORED_VARIABLE: &str = "CAUSEWAY_CHECKPOINT_RESTORED";
 /// The time limit of a job that deletes a volume, in ms. The next job continues its work.
 const DELETION_MS: u64 = 3_600_000;
 /// The `PATH` of a job.
@@ -68,6 +74,7 @@ pub struct SlurmAdapter {
     nodes: Arc<Nodes>,
     gatherer: Arc<Gatherer>,
     console: Console,
+    images: ImageDigests,
     /// Current problems with the rule files.
     rule_notes: Arc<Mutex<Vec<String>>>,
 }
@@ -106,6 +113,7 @@ impl SlurmAdapter {
             nodes: Arc::new(Nodes::new(Arc::clone(&rest), layout)),
             gatherer: Arc::new(Gatherer::new(Arc::clone(&rest), Arc::clone(&converter), config.array_max)),
             console: Console::new(&config, &user),
+            images: ImageDigests::default(),
             rule_notes: Arc::new(Mutex::new(rule_notes.collect())),
             config,
             site,
@@ -121,10 +129,11 @@ impl SlurmAdapter {
     async fn start(self: &Arc<Self>) {
         let this = Arc::clone(self);
         let first = tokio::spawn(async move {
-            // Errors are reported in the health. Negotiate first, so that the three requests do not each do it.
+            // Errors are reported in the health. Negotiate first, so that the requests do not each do it.
             let _ = this.rest.version().await;
             let (jobs, nodes) = (this.jobs.poll(Duration::ZERO), this.nodes.cluster(Duration::ZERO));
-            let _ = tokio::join!(jobs, nodes, this.nodes.refresh_accounting(&this.user));
+            let reservations = this.nodes.refresh_reservations(Duration::ZERO);
+            let _ = tokio::join!(jobs, nodes, reservations, this.nodes.refresh_accounting(&this.user));
         });
         let _ = tokio::time::timeout(OPEN_TIMEOUT, first).await;
         self.repeat(|this| async move {
@@ -142,6 +151,10 @@ impl SlurmAdapter {
             // Many sites do not let users read these limits. Slurm then reports them as pending reasons.
             let _ = this.nodes.refresh_accounting(&this.user).await;
             ACCOUNTING_INTERVAL
+        });
+        self.repeat(|this| async move {
+            this.nodes.refresh_reservations(RESERVATIONS_INTERVAL / 2).await;
+            RESERVATIONS_INTERVAL
         });
         if self.config.rules_dir.is_some() {
             self.repeat(|this| async move {
@@ -176,16 +189,26 @@ impl SlurmAdapter {
         }
         let cluster = self.nodes.newest(self.poll() * 5).await?;
         let api = self.rest.version().await?;
-        let options = self.site.options(&request.pool, request.env.get(ORIGIN_VARIABLE).map(String::as_str));
-        let limits = self.nodes.job_limits(&cluster, &request.pool, &options);
-        let time = JobTime::of_run(request, ticket.linger_ms, limits)?;
+        let mut options = self.site.options(&request.pool, request.env.get(ORIGIN_VARIABLE).map(String::as_str));
+        if request.env.contains_key(RESTORED_VARIABLE) && options.resume_qos.is_some() {
+            options.qos = options.resume_qos.take();
+        }
+
+        self.nodes.refresh_reservations(self.poll() * 2).await;
+        let (limits, minutes_left) = self.nodes.run_limits(&cluster, request, &options);
+        let time = if has_checkpoint(request) {
+            JobTime::of_part(request, ticket.linger_ms, limits, minutes_left)
+        } else {
+            JobTime::of_run(request, ticket.linger_ms, limits)?
+        };
+
         let script = Script {
             config: &self.config,
             site: &self.site,
             request,
             preamble: options.preamble.as_deref(),
             chip: chip_of(&cluster, &request.pool, &request.class, &request.need).map(|chip| chip.model.as_str()),
-            needs_step: time.signal_seconds > 0,
+            needs_step: has_checkpoint(request) || grace_ms(request).is_some() || request.need.chip_milli > 0,
         };
         let variables = [
             (DIR_VARIABLE, Some(self.config.run_dir.as_str())),
@@ -196,14 +219,17 @@ impl SlurmAdapter {
             (PROXY_VARIABLE, self.site.proxy.as_deref()),
         ];
         let variables = variables.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
+        let fabric = self.site.fabric.of_pool(&request.pool).job_variables();
         let job = JobSpec {
             tag: &name_of(&request.key),
             pool: &request.pool,
             class: &request.class,
             need: &request.need,
             program: script.program()?,
-            env: ticket.variables_for(request).into_iter().chain(variables).collect(),
+            env: fabric.into_iter().chain(ticket.variables_for(request)).chain(variables).collect(),
             time,
+            limit_signal: self.site.limit_signal(&self.config),
+            avoid: request.env.get(AVOID_HOSTS_VARIABLE).map_or("", String::as_str),
             ranks: request.ranks,
             options: &options,
             limits,
@@ -232,6 +258,8 @@ impl SlurmAdapter {
             program: volumes::deletion(parent, request.id),
             env: BTreeMap::from([("PATH".to_owned(), PATH.to_owned())]),
             time: JobTime::within(DELETION_MS, 0, limits),
+            limit_signal: self.site.limit_signal(&self.config),
+            avoid: "",
             ranks: 1,
             options: &options,
             limits,
@@ -347,7 +375,13 @@ impl Adapter for SlurmAdapter {
         Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why))
     }
 
-    async fn submit_by_runner(&self, request: RunRequest, ticket: RunnerTicket) -> Result<RunStatus, AdapterError> {
+    async fn image_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        Ok(self.images.of(key))
+    }
+
+    async fn submit_by_runner(&self, mut request: RunRequest, ticket: RunnerTicket) -> Result<RunStatus, AdapterError> {
+        self.images.pin(&self.site, &mut request).await;
+
         let name = name_of(&request.key);
         let source = self.source(&request, &ticket).await?;
         let signal_seconds = source["signal_seconds"].as_u64().unwrap_or(0);
@@ -407,6 +441,7 @@ impl Adapter for SlurmAdapter {
     }
 
     async fn remove(&self, key: RunKey) -> Result<(), AdapterError> {
+        self.images.forget(key);
         // Slurm purges finished jobs itself.
         self.jobs.forget(&name_of(&key)).await
     }
@@ -456,6 +491,8 @@ impl Adapter for SlurmAdapter {
             program: vec!["/bin/sleep".to_owned(), seconds],
             env: BTreeMap::from([("PATH".to_owned(), PATH.to_owned())]),
             time: JobTime::within(request.ttl_ms, 0, limits),
+            limit_signal: self.site.limit_signal(&self.config),
+            avoid: "",
             ranks: 1,
             options: &options,
             limits,

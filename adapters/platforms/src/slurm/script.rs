@@ -6,6 +6,7 @@ use super::config::{DOWNLOAD, SlurmConfig};
 use super::site::{ImageRuntime, Site};
 use adapter_contract::bootstrap::fetch_runner_function;
 use adapter_contract::contract::{AdapterError, RunRequest};
+use adapter_contract::internal::{FABRIC_FILES, pinned_image};
 use cpi::reason::ReasonCode;
 
 /// Where the runner is mounted in a container.
@@ -30,7 +31,7 @@ pub(super) struct Script<'a> {
     pub preamble: Option<&'a str>,
     /// The dictionary code of the run's chips, if it has any.
     pub chip: Option<&'a str>,
-    /// Whether a single runner must be a job step, because only steps get the signal before the time limit.
+    /// Whether a single runner should be a job step, because only steps are warned of preemption and the time limit.
     pub needs_step: bool,
 }
 
@@ -39,7 +40,7 @@ pub(super) fn quote(word: &str) -> String {
 }
 
 /// Accepts only a registry reference, so that a task cannot name a file on the node or another transport.
-fn check_image(image: &str) -> Result<(), AdapterError> {
+pub(super) fn check_image(image: &str) -> Result<(), AdapterError> {
     let is_plain = image.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:/@".contains(&byte));
     let has_plain_parts = image.split('/').all(|part| part.starts_with(|c: char| c.is_ascii_alphanumeric()));
     // Pyxis would take the text before `@` for a user name.
@@ -51,6 +52,10 @@ fn check_image(image: &str) -> Result<(), AdapterError> {
 
 /// Enroot's form of a reference, in which `#` follows the registry.
 fn enroot_name(image: &str) -> String {
+    // Enroot 3 takes a digest only in the place of the tag.
+    let pinned = image.split_once('@').map(|(name, digest)| pinned_image(name, digest).replace('@', ":"));
+    let image = pinned.as_deref().unwrap_or(image);
+
     match image.split_once('/') {
         // Enroot reaches Docker Hub only through its default registry.
         Some(("docker.io", name)) => name.to_owned(),
@@ -70,6 +75,10 @@ impl Script<'_> {
         });
         script.push_str(&super::volumes::create(&self.volumes()));
         script.push_str(&super::npus::export(self.chip, &quote(&self.config.srun)));
+        if self.needs_step && self.request.ranks <= 1 {
+            // A node without `srun` can still run the task, without the warnings.
+            script.push_str(&format!("set -- {}\ncommand -v \"$1\" >/dev/null || set --\n", self.srun()));
+        }
         if self.config.runner == DOWNLOAD {
             script.push_str(&self.with_download()?);
         } else {
@@ -103,19 +112,34 @@ exit $causeway_code
         ))
     }
 
-    /// Starts one process on each node. Newer versions of `srun` do not inherit the job's core count, and some end a step
-    /// soon after its first rank exits.
+    /// Starts one process on each node. Newer versions of `srun` do not inherit the job's core count. The step outlives a
+    /// lost node: the run's coordinator stops the other ranks, which may still have to save.
     fn srun(&self) -> String {
         let (ranks, cores) = (self.request.ranks, self.request.need.cpu_milli.div_ceil(1000).max(1));
+        // A failed rank's runner waits for the others, so it exits early only if it is killed or cannot start. Only `srun`
+        // notices the latter, unless the download has ruled it out.
+        let kills = u8::from(self.config.runner != DOWNLOAD || self.request.image.is_some());
         format!(
-            "{} --nodes={ranks} --ntasks={ranks} --cpus-per-task={cores} --kill-on-bad-exit=1 --wait=0 --export=ALL",
+            "{} --nodes={ranks} --ntasks={ranks} --cpus-per-task={cores} --kill-on-bad-exit={kills} --no-kill --wait=0 --export=ALL",
             quote(&self.config.srun)
         )
     }
 
+    /// Continues a list of mounts with those of the fabric's files that the job's node has.
+    fn fabric_mounts(&self) -> String {
+        let fabric = self.site.fabric.of_pool(&self.request.pool);
+        let stated = fabric.files.iter().map(|path| quote(&path.to_string_lossy()));
+        let paths = FABRIC_FILES.into_iter().map(quote).chain(stated).collect::<Vec<_>>().join(" ");
+        format!(r#"$(for path in {paths}; do [ ! -e "$path" ] || printf ,%s:%s:ro "$path" "$path"; done)"#)
+    }
+
     /// The command line that starts `runner`, which is a shell word.
     fn launch(&self, runner: &str) -> Result<String, AdapterError> {
-        let step = if self.request.ranks > 1 || self.needs_step { self.srun() } else { String::new() };
+        let step = match self.request.ranks {
+            2.. => self.srun(),
+            _ if self.needs_step => r#""$@""#.to_owned(),
+            _ => String::new(),
+        };
         let Some(image) = &self.request.image else { return Ok(format!("{step} {runner}")) };
         let runtime = self.site.images.ok_or_else(|| {
             let why = "this cluster runs no images; its operator can set images to \"apptainer\" or \"pyxis\"";
@@ -125,7 +149,7 @@ exit $causeway_code
         let folder = quote(&self.config.run_dir);
         let is_chip = |prefix: &str| self.chip.is_some_and(|model| model.starts_with(prefix));
         let ascend = if is_chip("HWA") || is_chip("GENNPU") { ASCEND_MOUNTS } else { "" };
-        let mounts = format!("{folder}:{folder},{runner}:{MOUNTED_RUNNER}:ro{ascend}");
+        let mounts = format!("{folder}:{folder},{runner}:{MOUNTED_RUNNER}:ro{ascend}{}", self.fabric_mounts());
         let mounts = self.volumes().iter().fold(mounts, |all, volume| format!("{all},{volume}:{volume}"));
         let more = self.site.image_args.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" ");
         Ok(match runtime {
@@ -184,8 +208,37 @@ mod tests {
         let pyxis = arguments(json!({ "images": "pyxis" }), "nvcr.io/nvidia/pytorch:24.01-py3").unwrap();
         let container = format!("--container-image=nvcr.io#nvidia/pytorch:24.01-py3 --container-mounts={mounts}");
         assert!(pyxis.ends_with(&format!("{container} --no-container-mount-home /.causeway-runner")), "{pyxis}");
+        assert_eq!(enroot_name("nvcr.io/a:1@sha256:0f"), "nvcr.io#a:sha256:0f");
         assert_eq!(["pytorch/pytorch", "docker.io/library/a"].map(enroot_name), ["pytorch/pytorch", "library/a"]);
         assert_eq!(arguments(json!({}), "python:3").unwrap_err().reason.code, ReasonCode::BackendUnsupported);
+    }
+
+    #[test]
+    fn a_single_runner_is_a_step_if_its_node_has_srun() {
+        let printed = |srun: &str| {
+            let (config, site) = Site::read(json!({ "url": "unix:/s", "runner": "/bin/pwd", "srun": srun })).unwrap();
+            let request = request();
+            let script = Script {
+                config: &config,
+                site: &site,
+                request: &request,
+                preamble: None,
+                chip: None,
+                needs_step: true,
+            };
+            let program = script.program().unwrap();
+            let output = std::process::Command::new(&program[0]).args(&program[1..]).current_dir("/").output().unwrap();
+            String::from_utf8(output.stdout).unwrap()
+        };
+        assert!(printed("/bin/echo").ends_with("--export=ALL /bin/pwd\n"));
+        assert_eq!(printed("/no/srun"), "/\n");
+    }
+
+    #[test]
+    fn the_fabrics_files_are_mounted_in_the_container() {
+        let table = json!({ "images": "apptainer", "fabric": { "files": ["/bin/sh", "/no/topology.xml"] } });
+        let printed = arguments(table, "python:3").unwrap();
+        assert!(printed.contains(",/bin/sh:/bin/sh:ro --nv"), "{printed}");
     }
 
     #[test]

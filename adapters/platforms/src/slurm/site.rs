@@ -3,9 +3,10 @@
 //! They are keys of the same `config` table as those of [`SlurmConfig`], which cannot gain fields because outside
 //! programs construct it.
 
-use super::config::SlurmConfig;
+use super::config::{DOWNLOAD, SlurmConfig};
 use adapter_contract::chips::ChipNames;
 use adapter_contract::contract::AdapterError;
+use adapter_contract::internal::Fabric;
 use cpi::reason::ReasonCode;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -20,12 +21,23 @@ pub(super) enum ImageRuntime {
     Pyxis,
 }
 
+/// The signal that Slurm sends to every process of a job before its time limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(super) enum LimitSignal {
+    /// Also ends the launchers and data loaders that a program needs in order to save.
+    Term,
+    /// Only the runner reacts, and stops the processes in order. Runners before 0.4.0 ignore it.
+    Urg,
+}
+
 /// Job options that a pool or an origin region can override. See [`JobOptions::schema`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct JobOptions {
     pub account: Option<String>,
     pub qos: Option<String>,
+    pub resume_qos: Option<String>,
     pub wckey: Option<String>,
     pub constraint: Option<String>,
     pub licenses: Option<String>,
@@ -46,7 +58,10 @@ pub(super) struct Site {
     pub images: Option<ImageRuntime>,
     pub apptainer: String,
     pub image_args: Vec<String>,
+    pub pin_images: bool,
     pub volumes_dir: Option<String>,
+    pub fabric: Fabric,
+    pub limit_signal: Option<LimitSignal>,
     pub list_timeout_ms: u64,
     pub pools: BTreeMap<String, JobOptions>,
     pub origins: BTreeMap<String, JobOptions>,
@@ -81,6 +96,7 @@ impl JobOptions {
         json!({
             "account": text("Account of each job."),
             "qos": text("Quality of service of each job."),
+            "resume_qos": text("Quality of service of a job that resumes a task from its checkpoint. One of higher priority keeps the task from queueing behind later jobs."),
             "wckey": text("Workload characterization key of each job."),
             "constraint": text("Node features that each job requires, as for sbatch --constraint."),
             "licenses": text("Licences that each job requires, as for sbatch --licenses."),
@@ -96,6 +112,7 @@ impl JobOptions {
         Self {
             account: self.account.or(fallback.account),
             qos: self.qos.or(fallback.qos),
+            resume_qos: self.resume_qos.or(fallback.resume_qos),
             wckey: self.wckey.or(fallback.wckey),
             constraint: self.constraint.or(fallback.constraint),
             licenses: self.licenses.or(fallback.licenses),
@@ -117,7 +134,10 @@ impl Default for Site {
             images: None,
             apptainer: "apptainer".to_owned(),
             image_args: Vec::new(),
+            pin_images: true,
             volumes_dir: None,
+            fabric: Fabric::default(),
+            limit_signal: None,
             list_timeout_ms: 120_000,
             pools: BTreeMap::new(),
             origins: BTreeMap::new(),
@@ -148,7 +168,12 @@ impl Site {
                 "description": "How jobs run images. Without it, tasks with an image are declined." },
             "apptainer": text("The apptainer or singularity program on the cluster's nodes. Default apptainer, looked up in PATH."),
             "image_args": words("More options for apptainer exec, or for srun with Pyxis."),
+            "pin_images": { "type": "boolean", "default": true,
+                "description": "Whether the plugin asks an image's registry for its digest, so that all ranks and runs of a task get the same image." },
             "volumes_dir": text("An existing folder of the jobs' user on a file system that all nodes share. It holds projects' lasting volumes; without it, the cluster keeps none."),
+            "fabric": { "type": "object", "description": "The interfaces, variables and files for NCCL and HCCL: see docs/fabric.md." },
+            "limit_signal": { "type": "string", "enum": ["URG", "TERM"],
+                "description": "The signal before a job's time limit. URG spares launchers and data loaders, and needs a runner of 0.4.0. Default URG if jobs download the runner." },
             "list_timeout_ms": { "type": "integer", "minimum": 1000, "maximum": 3_600_000, "default": 120_000,
                 "description": "Timeout for listing all jobs of a large cluster, in the background." },
             "pools": overrides("Job options by pool. They override those at the top level."),
@@ -166,6 +191,7 @@ impl Site {
     }
 
     fn validate(&self, config: &SlurmConfig) -> Result<(), AdapterError> {
+        self.fabric.check().map_err(invalid)?;
         let sources = [config.credential.is_some(), self.token_file.is_some(), self.token_command.is_some()];
         if sources.into_iter().filter(|is_set| *is_set).count() > 1 {
             return Err(invalid("set only one of credential, token_file and token_command"));
@@ -197,6 +223,11 @@ impl Site {
             }
         }
         Ok(())
+    }
+
+    /// A downloaded runner is of the node's release, but an installed one may be older.
+    pub fn limit_signal(&self, config: &SlurmConfig) -> LimitSignal {
+        self.limit_signal.unwrap_or(if config.runner == DOWNLOAD { LimitSignal::Urg } else { LimitSignal::Term })
     }
 
     /// The options of a job in `pool`, for a task that was submitted in the region `origin`.

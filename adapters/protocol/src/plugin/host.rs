@@ -1,9 +1,17 @@
-//! The gRPC service `Host`, which forwards to the adapter.
+//! The gRPC services `Host` and `Checks`, which forward to the adapter.
 
 use super::service::{Answer, Service, key};
 use crate::wire::{proto, status_of};
 use adapter_contract::gang::RankCheckpoint;
 use tonic::{Request, Response};
+
+#[tonic::async_trait]
+impl proto::checks_server::Checks for Service {
+    async fn get_checks(&self, request: Request<proto::ChecksRequest>) -> Answer<proto::ChecksReport> {
+        let report = self.adapter()?.check_host(request.into_inner().into()).await;
+        Ok(Response::new(report.map_err(|error| status_of(&error))?.into()))
+    }
+}
 
 #[tonic::async_trait]
 impl proto::host_server::Host for Service {

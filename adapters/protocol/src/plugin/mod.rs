@@ -8,6 +8,7 @@ mod dial;
 mod files;
 mod folders;
 mod host;
+mod images;
 mod jobs;
 mod nodes;
 mod routes;

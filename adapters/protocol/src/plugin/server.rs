@@ -66,6 +66,8 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let folders = FoldersServer::from_arc(Arc::clone(&service));
     let host = HostServer::from_arc(Arc::clone(&service));
+    let checks = crate::wire::proto::checks_server::ChecksServer::from_arc(Arc::clone(&service));
+    let images = crate::wire::proto::images_server::ImagesServer::from_arc(Arc::clone(&service));
     let volumes = VolumesServer::from_arc(Arc::clone(&service));
     let tunnel = TunnelServer::from_arc(Arc::clone(&service));
     builder
@@ -76,6 +78,8 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
         .add_service(volumes)
         .add_service(tunnel)
         .add_service(host)
+        .add_service(checks)
+        .add_service(images)
 }
 
 pub(super) fn builder() -> Server {

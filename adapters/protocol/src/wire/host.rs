@@ -29,6 +29,37 @@ impl From<proto::HostRequest> for HostRequest {
     }
 }
 
+impl From<HostRequest> for proto::ChecksRequest {
+    fn from(request: HostRequest) -> Self {
+        Self { start_check: request.start_check, host: Some(request.into()) }
+    }
+}
+
+impl From<proto::ChecksRequest> for HostRequest {
+    fn from(wire: proto::ChecksRequest) -> Self {
+        let mut request = Self::from(wire.host.unwrap_or_default());
+        request.start_check = wire.start_check;
+        request
+    }
+}
+
+impl From<HostReport> for proto::ChecksReport {
+    fn from(mut report: HostReport) -> Self {
+        Self { check: report.check.take().map(Into::into), checking: report.is_checking, host: Some(report.into()) }
+    }
+}
+
+impl TryFrom<proto::ChecksReport> for HostReport {
+    type Error = WireError;
+
+    fn try_from(wire: proto::ChecksReport) -> Result<Self, WireError> {
+        let mut report = Self::try_from(wire.host.unwrap_or_default())?;
+        report.check = wire.check.map(Into::into);
+        report.is_checking = wire.checking;
+        Ok(report)
+    }
+}
+
 impl From<Problem> for proto::HostProblem {
     fn from(problem: Problem) -> Self {
         let severity = match problem.severity {

@@ -16,6 +16,7 @@ async fn untyped_and_detected_gpus_are_offered_and_jobs_get_the_right_ones() {
     let lab = lab(&cluster, "gres", false).await;
     let notes = lab.adapter.health().await.notes.concat();
     assert!(notes.contains(r#"chip_names = { "gpu" = "MODEL" }"#) && notes.contains("run as root"), "{notes}");
+    assert!(notes.contains("TmpDisk"), "{notes}");
     let offered: Vec<_> = servers(&lab, "gpu").await.into_iter().map(|one| (one.class, one.total.cpu_milli)).collect();
     // Four cores of the first node are reserved for the system.
     assert_eq!(offered, [("nvl40s-8".to_owned(), 60_000), ("gengpu-4".to_owned(), 64_000)]);
@@ -25,8 +26,8 @@ async fn untyped_and_detected_gpus_are_offered_and_jobs_get_the_right_ones() {
         let output = output_of(&lab, &asked).await;
         assert_eq!((output.split(' ').next(), output.matches(',').count()), (Some(node), 1), "{output}");
     }
-    let named =
-        json!({ "allow_root": true, "chip_names": { "gpu": { "gpu": "T4" }, "parts": { "a100": "NVA100S80" } } });
+    let named = json!({ "allow_root": true, "scratch_bytes": 1_u64 << 40,
+        "chip_names": { "gpu": { "gpu": "T4" }, "parts": { "a100": "NVA100S80" } } });
     let lab = lab_with(&cluster, "named", false, named).await;
     assert_eq!(servers(&lab, "gpu").await[1].class, "nvt4-4");
     assert_eq!(lab.adapter.health().await.notes, Vec::<String>::new());
@@ -93,7 +94,8 @@ async fn an_image_runs_through_apptainer() {
                   runner=${4#*,}; IMAGE=$5 exec \"${runner%%:*}\"\n";
     std::fs::write(&stand_in, script).expect("written");
     std::fs::set_permissions(&stand_in, std::fs::Permissions::from_mode(0o755)).expect("executable");
-    let lab = lab_with(&cluster, "image", true, json!({ "images": "apptainer", "apptainer": stand_in })).await;
+    let site = json!({ "images": "apptainer", "apptainer": stand_in, "pin_images": false });
+    let lab = lab_with(&cluster, "image", true, site).await;
     assert!(lab.adapter.describe().runs_images);
     let asked = RunRequest { image: Some("python:3".to_owned()), ..request(&["sh", "-c", "echo $IMAGE"]) };
     assert_eq!(output_of(&lab, &asked).await, "docker://python:3");

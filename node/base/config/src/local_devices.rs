@@ -18,6 +18,17 @@ pub(crate) const REFERENCE: SectionDoc = SectionDoc {
             name: "chips",
             doc: &[r#" Chips that are not detected, as in `[{ model = "MLU370", cdi = ["cambricon.com/mlu"] }]`."#],
         },
+        KeyDoc {
+            name: "check_command",
+            doc: &[
+                r#" Checks this machine after a boot and after a suspect failure, as in `["dcgmi", "diag", "-r", "1"]`."#,
+            ],
+        },
+        KeyDoc { name: "check_timeout_ms", doc: &[" Milliseconds after which that check has failed."] },
+        KeyDoc {
+            name: "fabric",
+            doc: &[" The interfaces, adapters, variables and files for NCCL and HCCL. See docs/fabric.md."],
+        },
     ],
 };
 

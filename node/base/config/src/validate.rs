@@ -225,6 +225,15 @@ impl Check {
         if let Err(message) = adapters.local.devices.check() {
             self.refuse("adapters.local.devices", message, None);
         }
+        for name in adapters.local.devices.fabric.pools.keys() {
+            if !config.pools.iter().any(|pool| pool.name == *name && pool.backend == "local") {
+                self.refuse(
+                    "adapters.local.devices.fabric",
+                    format!("pools.{name}: no `local` pool has this name"),
+                    None,
+                );
+            }
+        }
         if let Some(entry) = adapters.local.chip_models.iter().find(|entry| !entry.contains('=')) {
             self.refuse("adapters.local.chip_models", format!("{entry:?}: expected \"NAME=CODE\""), None);
         }

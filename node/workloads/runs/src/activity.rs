@@ -98,7 +98,8 @@ impl RunExecutor {
         for (key, job) in &mut self.jobs {
             let transfers = !job.spec.job.downloads.is_empty() || !job.spec.job.uploads.is_empty();
             let (activity, is_starting) = (&mut job.activity, job.phase == Phase::Starting);
-            let may_be_busy = is_starting || (job.phase == Phase::Running && (transfers || job.saver.is_some()));
+            let may_warn = job.saver.is_some() || job.spec.ranks > 1;
+            let may_be_busy = is_starting || (job.phase == Phase::Running && (transfers || may_warn));
             if !may_be_busy
                 || activity.is_polling
                 || *activity.next_at.get_or_insert(now + ACTIVITY_POLL_INTERVAL) > now

@@ -6,6 +6,7 @@
 mod admission;
 pub mod checkpoints;
 mod deferred;
+mod image_pins;
 pub mod metrics;
 pub mod negotiation;
 pub mod observer;
@@ -20,5 +21,7 @@ pub mod secrets;
 pub mod service;
 pub mod tickets;
 
+#[doc(hidden)] // for the program
+pub use image_pins::serve_image_pins;
 #[doc(hidden)] // for the fuzz targets
 pub use service::deferred::gather::copy_entries;

@@ -2,14 +2,17 @@
 
 use super::sandbox::Inside;
 use super::{uplink, view};
+use crate::command::fabric;
 use crate::command::port::Port;
 use crate::command::variables::{Variables, add_defaults, add_task, reserved};
 use crate::local::Network;
 use crate::local::container::Image;
 use crate::local::folder::RunRecord;
+use adapter_contract::gang::OWN_ADDRESS_VARIABLE;
 use adapter_contract::job::{ARGS_VARIABLE, RunSecrets, USER_VARIABLE};
 use adapter_contract::volume::HOME_VARIABLE;
 use nix::unistd::{Gid, Uid};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 /// The name of every run's user and group.
@@ -29,8 +32,8 @@ fn search_path(readable: &[PathBuf]) -> String {
     folders.chain([PATH]).collect::<Vec<_>>().join(":")
 }
 
-/// The variables of the command. Later ones replace earlier ones: defaults, the image's, the task's, its secrets,
-/// `CAUSEWAY_*` and those that select accelerators.
+/// The variables of the command. Later ones replace earlier ones: defaults, the image's, the pool's, the task's, its
+/// secrets, `CAUSEWAY_*` and those that select accelerators.
 pub(super) fn variables(
     record: &RunRecord,
     image: Option<&Image>,
@@ -59,6 +62,8 @@ pub(super) fn variables(
     .map(|(name, value)| (name.to_owned(), value.to_owned()));
     let bytes = |(name, value): (String, String)| (name, value.into_bytes());
     let mut variables: Variables = defaults.into_iter().chain(of_image).map(bytes).collect();
+    variables.extend(record.grant.fabric.iter().cloned().map(bytes));
+    fabric::add_pool(&mut variables);
     let mut env = request.env.clone();
     env.remove(ARGS_VARIABLE);
     env.extend(reserved(request));
@@ -71,13 +76,19 @@ pub(super) fn variables(
 }
 
 /// The contents of [`OWN_FILES`] for a run with these ids, derived from the machine's files.
-pub(super) fn own_files((uid, gid): (Uid, Gid), network: Network) -> [String; 5] {
+pub(super) fn own_files(record: &RunRecord, (uid, gid): (Uid, Gid), network: Network) -> [String; 5] {
+    let address = record.request.env.get(OWN_ADDRESS_VARIABLE).filter(|_| record.is_rank());
     let read = |path: &str| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
     let hostname = read("/proc/sys/kernel/hostname");
+    let mut machine = read("/etc/hosts");
+    if let Some(address) = address.and_then(|address| address.parse().ok()) {
+        machine = with_address(&machine, hostname.trim(), address);
+    }
+
     [
         with_entry(&read("/etc/passwd"), uid.as_raw(), &format!("{gid}:Causeway run:{}:{}", view::WORK, shell())),
         with_entry(&read("/etc/group"), gid.as_raw(), ""),
-        hosts(&read("/etc/hosts"), hostname.trim(), network),
+        hosts(&machine, hostname.trim(), network),
         hostname,
         if network == Network::Outbound { uplink::resolv_conf() } else { read(view::RESOLV_CONF) },
     ]
@@ -89,6 +100,32 @@ pub(super) fn with_entry(table: &str, id: u32, rest: &str) -> String {
     let others =
         table.lines().filter(|line| line.split(':').next() != Some(USER) && line.split(':').nth(2) != Some(&id));
     others.fold(String::new(), |text, line| text + line + "\n") + &format!("{USER}:x:{id}:{rest}\n")
+}
+
+/// Makes the machine's name resolve to the address at which the other ranks reach it. torchrun's c10d rendezvous finds
+/// its host by that, and Debian lists the name under 127.0.1.1.
+fn with_address(machine: &str, hostname: &str, address: IpAddr) -> String {
+    let is_own = |name: &&str| name.split('.').next() == hostname.split('.').next() && *name != "localhost";
+    let mut own = Vec::new();
+    let mut rest = String::new();
+
+    for line in machine.lines() {
+        let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
+        let Some(listed) = words.next() else { continue };
+        let names: Vec<&str> = words.collect();
+        let is_machines = names.contains(&hostname);
+
+        let (moved, kept): (Vec<&str>, Vec<&str>) = names.into_iter().partition(|name| is_machines && is_own(name));
+        own.extend(moved);
+        if !kept.is_empty() {
+            rest += &format!("{listed} {}\n", kept.join(" "));
+        }
+    }
+
+    if own.is_empty() {
+        own.push(hostname);
+    }
+    format!("{rest}{address} {}\n", own.join(" "))
 }
 
 /// Makes `localhost` and the machine's name resolve to addresses that the run can bind.
@@ -117,6 +154,17 @@ mod tests {
     fn the_runs_entry_replaces_those_with_its_name_or_id() {
         let table = "root:x:0:\ncauseway:x:998:\nalice:x:1000:";
         assert_eq!(with_entry(table, 1000, ""), "root:x:0:\ncauseway:x:1000:\n");
+    }
+
+    #[test]
+    fn a_ranks_host_name_resolves_to_its_address() {
+        for (machine, expected) in [
+            ("127.0.0.1 localhost\n", "127.0.0.1 localhost\n192.0.2.7 gpu1\n"),
+            ("127.0.0.1\tlocalhost gpu1 # own\n", "127.0.0.1 localhost\n192.0.2.7 gpu1\n"),
+            ("127.0.1.1 gpu1.example gpu1\n10.0.0.1 gpu1.bmc", "10.0.0.1 gpu1.bmc\n192.0.2.7 gpu1.example gpu1\n"),
+        ] {
+            assert_eq!(with_address(machine, "gpu1", [192, 0, 2, 7].into()), expected);
+        }
     }
 
     #[test]

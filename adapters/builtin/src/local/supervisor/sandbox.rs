@@ -226,7 +226,7 @@ impl Sandbox {
             var_tmp: if var_tmp.exists() { var_tmp } else { tmp.clone() },
             tmp,
             shm_bytes: child.record.request.need.memory_bytes.max(SHM_BYTES_MIN),
-            files: environment::own_files(ids, child.network),
+            files: environment::own_files(child.record, ids, child.network),
             renamed: vec![(self.etc.copy.clone(), ETC.into())],
             mounts: child.record.options.mounts.clone(),
             links: Vec::new(),

@@ -1,9 +1,12 @@
 //! Starts the command in its environment.
 
 use crate::program::Setting;
+use crate::program::platform::describes_wrapper;
 use crate::program::spool::Spool;
+use crate::program::transfers::Progress;
 use crate::proto;
 use adapter_builtin::command::devices::{drop_redundant, is_among, selects_devices};
+use adapter_builtin::command::fabric;
 use adapter_builtin::command::port::Port;
 use adapter_builtin::command::variables::{Variables, add_defaults, add_task};
 use adapter_contract::job::RunOptions;
@@ -70,6 +73,7 @@ pub(super) fn launch(
     let ranks = Ranks::prepare(&mut variables);
     command.env_clear().envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
     raise_soft_limits();
+    let warnings = fabric::warnings(&variables);
     let started = Instant::now();
     let mut child = command
         .args(&order.command[1..])
@@ -88,14 +92,31 @@ pub(super) fn launch(
         Ok(None) => {}
         Err(error) => logs.note(&format!("causeway-ssh and causeway-mpirun are not available: {error}")),
     }
+    if let Some(first) = warnings.first() {
+        tokio::spawn(show_warning(Arc::clone(&setting.progress), first.clone()));
+    }
+    for warning in warnings {
+        logs.note(&format!("warning: {warning}"));
+    }
     for name in ignored {
         logs.note(&format!("the task's {name} is ignored, because the platform assigns the devices"));
     }
     Ok(Launched { child, logs, pump, started, port })
 }
 
-/// Later variables replace earlier ones: defaults, the platform's, the run's folders, the task's, and its secrets.
-/// Also returns the names of those that the task may not set.
+/// Makes a warning the rank's progress for a while, unless something replaces it.
+async fn show_warning(progress: Progress, warning: String) {
+    progress.send_replace(warning.clone());
+    tokio::time::sleep(fabric::WARNING_SHOWN_FOR).await;
+
+    let is_shown = *progress.borrow() == warning;
+    if is_shown {
+        progress.send_replace(String::new());
+    }
+}
+
+/// Later variables replace earlier ones: defaults, the platform's, the run's folders, the pool's, the task's, and its
+/// secrets. Also returns the names of those that the task may not set.
 fn environment<'a>(
     setting: &Setting,
     order: &'a proto::Order,
@@ -108,7 +129,7 @@ fn environment<'a>(
         DEFAULTS.into_iter().chain(user).map(|(name, value)| (name.to_owned(), value.into())).collect();
     variables
         .extend(std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_vec()))));
-    variables.retain(|name, _| !PRIVATE.contains(&name.as_str()));
+    variables.retain(|name, _| !PRIVATE.contains(&name.as_str()) && !describes_wrapper(name));
     drop_redundant(&mut variables, Path::new("/dev"));
     super::npus::select(&mut variables, Path::new("/dev"));
     let (work, tmp) = (setting.folder.join("work"), crate::program::folder::create_tmp(setting)?);
@@ -118,6 +139,7 @@ fn environment<'a>(
     let (plain, refused): (Vec<_>, Vec<_>) = order.env.iter().partition(|(name, wanted)| {
         !selects_devices(name) || variables.get(*name).is_some_and(|assigned| is_among(wanted.as_bytes(), assigned))
     });
+    fabric::add_pool(&mut variables);
     add_task(&mut variables, plain);
     let secrets = options.secrets.env.iter().filter(|(name, _)| !selects_devices(name));
     variables.extend(secrets.map(|(name, value)| (name.clone(), value.expose().to_vec())));

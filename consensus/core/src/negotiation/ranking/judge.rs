@@ -314,7 +314,10 @@ pub(crate) fn fit(
     }
     if way.lacks_gangs(class.gangs()) {
         return Err(refuse(request, Clause::Payload, ReasonCode::BackendUnsupported, || {
-            format!("{place}/{} does not support multi-server tasks", pool.name)
+            format!(
+                "{place}/{} does not support multi-server tasks (workers need `network = \"host\"` for them)",
+                pool.name
+            )
         }));
     }
     if request.need.lacks_stop(class.stops_on_lapse()) {

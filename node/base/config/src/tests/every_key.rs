@@ -40,6 +40,7 @@ fn other_value(key: &str, default: &Value) -> Value {
         ("pools", _) => POOLS,
         ("adapters.plugin", _) => "[{ name = 'a', remote = true }]",
         ("adapters.local.devices.chips", _) => "[{ model = 'MLU370', cdi = ['cambricon.com/mlu'] }]",
+        ("adapters.local.devices.fabric", _) => "{ interfaces = ['ib0'], env = { NCCL_IB_TC = 106 } }",
         ("adapters.local.isolation", _) => "'required'",
         ("adapters.host.pending_ms_by_plugin", _) => "{ a = 1000 }",
         ("negotiation.classifications", _) => "{ a = ['b'] }",

@@ -83,10 +83,11 @@ impl Hosts {
         Ok(self.view_of(machine))
     }
 
-    /// Checks a host's disk and chips now.
+    /// Checks a host's disk and chips now, and starts its operator's check.
     pub(crate) async fn check(&self, name: &str) -> Result<HostView, ApiError> {
         let (machine, mut request) = (self.machine(name)?, HostRequest::default());
         (request.recheck_disk, request.recheck_chips) = (true, true);
+        request.start_check = true;
         self.recheck(&machine, request).await?;
         self.publish(&machine).await
     }

@@ -41,6 +41,10 @@ pub(super) struct Host {
     pub chips: BTreeSet<String>,
     pub faults: Vec<HostFault>,
     pub report: HostReport,
+    /// Why its connected worker is not ready.
+    unready: Option<String>,
+    /// Until then, a failed run does not start the operator's check.
+    pub next_check_at: Option<std::time::Instant>,
     /// What is on disk.
     pub stored: Row,
 }
@@ -102,6 +106,23 @@ impl Host {
             self.apply_problem(part_for(Some(&id)), chip.map_or(Some(&absence), |chip| chip.problem.as_ref()));
         }
         self.report = report;
+        self.update_availability();
+    }
+
+    pub fn set_unready(&mut self, why: Option<String>) {
+        self.unready = why;
+        self.update_availability();
+    }
+
+    /// Why the operator's check keeps runs away.
+    fn check_reason(&self) -> Option<&str> {
+        let failure = self.report.check.as_ref().map(|problem| problem.detail.as_str());
+        failure.or(self.report.is_checking.then_some("the operator's check is running"))
+    }
+
+    fn update_availability(&mut self) {
+        let reason = self.check_reason().or(self.unready.as_deref()).map(str::to_owned);
+        self.set(MACHINE, HostState::Unavailable, reason.as_deref());
     }
 
     fn chip(&self, id: &str) -> Option<&ChipReport> {
@@ -128,6 +149,7 @@ impl Host {
     /// Whether it gets no runs at all. The workers' monitor answers for connections.
     pub fn is_closed(&self) -> bool {
         self.faults.iter().any(|fault| match fault.part {
+            HostPart::Machine if fault.state == HostState::Unavailable => self.check_reason().is_some(),
             HostPart::Machine => is_lasting(fault) || fault.state == HostState::ShuttingDown,
             part => part == HostPart::Disk,
         })
@@ -169,6 +191,9 @@ impl Host {
     /// A shutdown, or a problem of at least `severity` that the latest check found in a part that the run uses.
     pub fn cause_for(&self, run: RunKey, severity: Severity) -> Option<&HostFault> {
         self.faults_of(run).find(|fault| match fault.part {
+            HostPart::Machine if fault.state == HostState::Unavailable => {
+                self.report.check.as_ref().is_some_and(|problem| problem.severity >= severity)
+            }
             HostPart::Machine => fault.state == HostState::ShuttingDown,
             _ => self.problem(fault.chip.as_deref()).is_some_and(|problem| problem.severity >= severity),
         })
@@ -189,6 +214,7 @@ impl Host {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 
     fn report(chips: &[(&str, Option<Severity>)]) -> HostReport {
         let mut report = HostReport::default();
@@ -216,6 +242,25 @@ mod tests {
         host.put_back(Some("a")).and(host.put_back(Some("c"))).unwrap();
         host.apply(rebooted);
         assert_eq!((host.faults.len(), host.chips.len()), (0, 2));
+    }
+
+    #[test]
+    fn a_running_check_closes_the_host_but_only_a_failed_one_explains_a_failure() {
+        let epoch = Epoch { counter: 1, member: MemberId(1) };
+        let run = RunKey { task: TaskId([1; 16]), fence: Fence { epoch, attempt: 1 } };
+        let mut host = Host::default();
+
+        for (is_checking, has_failed) in [(true, false), (false, true), (true, true), (false, false)] {
+            let mut report = HostReport::default();
+            report.is_checking = is_checking;
+            report.check = has_failed.then(|| Severity::Transient.because("bad"));
+            host.apply(report);
+            host.set_unready(None);
+
+            assert_eq!(host.is_closed(), is_checking || has_failed);
+            assert_eq!(host.cause_for(run, Severity::Transient).is_some(), has_failed);
+            assert!(host.cause_for(run, Severity::Lost).is_none(), "its other runs continue");
+        }
     }
 
     #[test]

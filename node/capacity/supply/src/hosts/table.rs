@@ -2,7 +2,7 @@
 
 use super::host::{Host, Row};
 use adapter_contract::contract::{Adapter, AdapterError};
-use adapter_contract::host::HostRequest;
+use adapter_contract::host::{HostReport, HostRequest};
 use adapter_contract::sync::lock;
 use consensus_store::{RecordBatch, Records, StoreError};
 use node_api::hosts::{HostFault, NODE_HOST};
@@ -60,12 +60,22 @@ impl HostTable {
         &self,
         name: &str,
         adapter: &dyn Adapter,
-        mut request: HostRequest,
+        request: HostRequest,
     ) -> Result<(), AdapterError> {
+        self.report(name, adapter, request).await.map(drop)
+    }
+
+    /// Like [`Self::check`], and returns the report.
+    pub(super) async fn report(
+        &self,
+        name: &str,
+        adapter: &dyn Adapter,
+        mut request: HostRequest,
+    ) -> Result<HostReport, AdapterError> {
         request.excluded_chips = self.with(name, |host| host.excluded_chips());
         let report = adapter.check_host(request).await?;
-        self.with(name, |host| host.apply(report));
-        Ok(())
+        self.with(name, |host| host.apply(report.clone()));
+        Ok(report)
     }
 
     pub(crate) fn is_closed(&self, name: &str) -> bool {

@@ -28,7 +28,7 @@ fn unit(program: &Path, folder: &Path) -> String {
     format!(
         "[Unit]
 Description=Causeway worker
-After=network-online.target remote-fs.target nss-lookup.target
+After=network-online.target remote-fs.target nss-lookup.target nvidia-fabricmanager.service
 Wants=network-online.target
 # A node on the same machine must stop later, to receive the checkpoints.
 After=causeway.service
