@@ -19,6 +19,14 @@ pub const GRACE_VARIABLE: &str = "CAUSEWAY_GRACE_MS";
 /// GiB, unless that is 0. They come on top of the run's storage, and the time to receive them is part of its limit.
 pub const INPUT_GIB_VARIABLE: &str = "CAUSEWAY_INPUT_GIB";
 
+/// The variable of a run's `env` whose presence shows a backend that starts the runner that the run saves checkpoints.
+#[doc(hidden)]
+pub const SAVES_CHECKPOINTS_VARIABLE: &str = "CAUSEWAY_SAVES_CHECKPOINTS";
+
+/// The variable of a run's `env` that names the machines which ended the task's earlier runs, separated by commas.
+#[doc(hidden)]
+pub const AVOID_HOSTS_VARIABLE: &str = "CAUSEWAY_AVOID_HOSTS";
+
 /// The bytes that [`INPUT_GIB_VARIABLE`] stands for.
 pub fn runner_input_bytes(request: &crate::contract::RunRequest) -> u64 {
     request.env.get(INPUT_GIB_VARIABLE).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0).saturating_mul(1 << 30)

@@ -126,6 +126,10 @@ impl Adapter for KubernetesAdapter {
         self.inner.waiting(key).await
     }
 
+    async fn image_digests(&self, key: RunKey) -> Result<Vec<String>, AdapterError> {
+        Ok(lock(&self.inner.cache).image_digests(&key))
+    }
+
     async fn list(&self) -> Result<Vec<RunStatus>, AdapterError> {
         self.refresh();
         if let Some(error) = self.inner.stale() {
@@ -157,9 +161,7 @@ impl Adapter for KubernetesAdapter {
 
     async fn cancel(&self, key: RunKey, grace_ms: u64) -> Result<(), AdapterError> {
         self.refresh();
-        if let Some(run) = lock(&self.inner.cache).run(&key)
-            && matches!(run.status.state, RunState::Ended(_))
-        {
+        if lock(&self.inner.cache).is_over(&key) {
             return Ok(());
         }
         self.inner.stop(key, ReasonCode::Cancelled, "by its owner", Some(grace_ms)).await

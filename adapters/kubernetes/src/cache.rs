@@ -1,19 +1,23 @@
 //! Cache of cluster objects, kept current by watches so that most calls need no request to the API server.
 
+use crate::causes;
 use crate::dra::{AllocationFacts, SliceFacts};
 use crate::facts::{ClaimFacts, JobFacts, NodeFacts, PodFacts, QuotaFacts, source};
 use crate::state_rules::StateRuleCache;
-use adapter_contract::contract::{RunEnd, RunEvent, RunKey, RunState, RunStatus, Usage};
+use adapter_contract::contract::{RunEnd, RunEvent, RunKey, RunState, RunStatus, Usage, without_program};
 use adapter_rules::{ConvertError, Rules};
+use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use serde_json::Value;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::{broadcast, watch};
 
 /// Number of events by which a slow subscriber may lag.
 const EVENTS_CAPACITY: usize = 65_536;
+/// Number of failed starts whose nodes are remembered.
+const REFUSALS_MAX: usize = 256;
 
 /// Cached objects of one kind, with the progress of a relist.
 #[derive(Debug)]
@@ -108,6 +112,8 @@ pub(super) struct ClusterCache {
     claimed: BTreeSet<String>,
     /// UIDs of Jobs that have had a pod while they were not suspended.
     admitted: BTreeSet<String>,
+    /// Tasks, and the nodes that could not start one of their pods; the newest first.
+    refusals: VecDeque<(TaskId, String)>,
     reported: BTreeMap<RunKey, RunState>,
     pub rules: Arc<Rules>,
     state_rules: RefCell<StateRuleCache>,
@@ -137,6 +143,7 @@ impl ClusterCache {
             ended: BTreeMap::new(),
             created: BTreeMap::new(),
             claimed: BTreeSet::new(),
+            refusals: VecDeque::new(),
             reported: BTreeMap::new(),
             rules,
             state_rules: RefCell::default(),
@@ -155,9 +162,16 @@ impl ClusterCache {
     }
 
     pub fn node(&mut self, change: Change<NodeFacts>) {
-        if !self.nodes.apply(change).is_empty() {
-            self.nodes_revision += 1;
-            self.notify_changed();
+        if self.nodes.apply(change).is_empty() {
+            return;
+        }
+        self.nodes_revision += 1;
+        self.notify_changed();
+
+        let stranded = self.jobs.all.iter().filter(|(_, job)| self.stranded_pod(job).is_some());
+        let stranded: Vec<_> = stranded.map(|(name, job)| (job.uid.clone(), name.clone())).collect();
+        for (uid, name) in stranded {
+            self.broadcast_if_changed(&uid, &name);
         }
     }
 
@@ -277,7 +291,13 @@ impl ClusterCache {
         }
     }
 
-    pub fn pod(&mut self, change: Change<PodFacts>) {
+    pub fn pod(&mut self, mut change: Change<PodFacts>) {
+        if let Change::Is(name, Some(pod)) = &mut change
+            && let Some(before) = self.pods.all.get(name)
+        {
+            pod.container.keep_pull_error(&before.container);
+        }
+
         // Note the Job of a deleted pod first, so that its state is recomputed too.
         let before = match &change {
             Change::Gone(name) | Change::Is(name, None) => self.pods.all.get(name).and_then(|pod| pod.job.clone()),
@@ -335,6 +355,20 @@ impl ClusterCache {
         }
         let Some(run) = self.run_named(name) else { return };
         let RunStatus { key, state } = run.status;
+
+        // No runner has reported from such a node, so the Causeway node cannot ask to avoid it.
+        let reason = if let RunState::Ended(end) = &state { &end.reason } else { &run.pending };
+        if reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::HoldLost)
+            && job.stop.is_none()
+            && !self.ended.contains_key(uid)
+            && let Some(node) = self.pod_of(job).and_then(|pod| pod.node.clone())
+        {
+            let refusal = (key.task, node);
+            self.refusals.retain(|known| *known != refusal);
+            self.refusals.push_front(refusal);
+            self.refusals.truncate(REFUSALS_MAX);
+        }
+
         if let RunState::Ended(end) = &state {
             self.ended.entry(uid.to_owned()).or_insert_with(|| end.clone());
         }
@@ -344,14 +378,77 @@ impl ClusterCache {
         }
     }
 
-    /// The pod that represents a Job: the newest, preferring pods that have not finished. For a gang, an unscheduled
-    /// pod comes first, because the others wait for it.
+    fn all_pods<'a>(&'a self, job: &JobFacts) -> impl Iterator<Item = &'a PodFacts> + use<'a> {
+        self.pods_of.get(&job.uid).into_iter().flatten().filter_map(|name| self.pods.all.get(name))
+    }
+
+    /// The pod that represents a Job: the newest, preferring pods that have not finished. For a gang, it is one that
+    /// the cluster ended, or else the one that the others wait for, or else the first that failed.
     pub fn pod_of(&self, job: &JobFacts) -> Option<&PodFacts> {
-        let names = self.pods_of.get(&job.uid)?;
-        names
-            .iter()
-            .filter_map(|name| self.pods.all.get(name))
-            .max_by_key(|pod| (!pod.finished(), job.ranks > 1 && pod.node.is_none(), pod.created_ms))
+        if job.ranks <= 1 {
+            return self.all_pods(job).max_by_key(|pod| (!pod.finished(), pod.created_ms));
+        }
+
+        let ended_by_cluster = self.all_pods(job).filter(|pod| pod.was_ended_by_cluster());
+        if let Some(first) = ended_by_cluster.min_by_key(|pod| pod.container.finished_ms) {
+            return Some(first);
+        }
+
+        // An exit code may be a symptom, whose cause shows only when the last pod has ended.
+        let first_failed = self.first_failed_pod(job).filter(|_| !self.all_pods(job).any(PodFacts::live));
+
+        // One rank's success says nothing about the others, whose pods may be gone.
+        let have_all_succeeded = self.all_pods(job).filter(|pod| pod.phase == "Succeeded").count() >= job.ranks;
+        let others = self.all_pods(job).filter(|pod| have_all_succeeded || pod.phase != "Succeeded");
+        first_failed.or(others.max_by_key(|pod| {
+            let has_error = pod.container.waiting.as_ref().is_some_and(|(_, message)| !message.is_empty());
+            (pod.live(), has_error, pod.node.is_none(), pod.phase == "Pending", pod.container.running)
+        }))
+    }
+
+    fn first_failed_pod(&self, job: &JobFacts) -> Option<&PodFacts> {
+        let failed = self.all_pods(job).filter(|pod| pod.phase == "Failed" && !pod.deleting);
+        failed.min_by_key(|pod| pod.container.finished_ms)
+    }
+
+    /// A pod that is being deleted before it has succeeded, preferably one that the cluster has evicted.
+    pub fn deleted_pod(&self, job: &JobFacts) -> Option<&PodFacts> {
+        let deleted = self.all_pods(job).filter(|pod| pod.deleting && pod.phase != "Succeeded");
+        let pod = deleted.max_by_key(|pod| pod.disruption.is_some())?;
+
+        // After one pod has failed, the Job controller deletes the others.
+        (pod.disruption.is_some() || self.first_failed_pod(job).is_none()).then_some(pod)
+    }
+
+    /// A pod that waits for a dead kubelet to start or to end it. A running pod may outlive its kubelet, so it counts
+    /// only once it is being deleted.
+    fn stranded_pod(&self, job: &JobFacts) -> Option<&PodFacts> {
+        self.all_pods(job).find(|pod| {
+            let needs_kubelet = pod.phase == "Pending" || (pod.deleting && !pod.finished());
+            let node = pod.node.as_ref().and_then(|name| self.nodes.all.get(name));
+            needs_kubelet && node.is_some_and(|node| !node.ready)
+        })
+    }
+
+    fn job_of(&self, key: &RunKey) -> Option<&JobFacts> {
+        self.jobs.all.get(self.named.get(key)?)
+    }
+
+    /// Whether the run has ended, and so have all its pods.
+    pub fn is_over(&self, key: &RunKey) -> bool {
+        self.job_of(key).is_some_and(|job| self.ended.contains_key(&job.uid) && !self.all_pods(job).any(PodFacts::live))
+    }
+
+    /// The digests of the images that a run's pods have pulled, by rank.
+    pub fn image_digests(&self, key: &RunKey) -> Vec<String> {
+        let pods = self.job_of(key).into_iter().flat_map(|job| self.all_pods(job));
+        let by_rank: BTreeMap<_, _> = pods.filter_map(|pod| Some((pod.rank, pod.image_digest.clone()?))).collect();
+        by_rank.into_values().collect()
+    }
+
+    /// The nodes that could not start a pod of this task, the latest first.
+    pub fn refusing_nodes(&self, task: TaskId) -> Vec<String> {
+        self.refusals.iter().filter(|(of, _)| *of == task).map(|(_, node)| node.clone()).collect()
     }
 
     pub fn has_all_pods(&self, job: &JobFacts) -> bool {
@@ -379,18 +476,31 @@ impl ClusterCache {
 
     pub fn run_named(&self, name: &str) -> Option<Run> {
         let job = self.jobs.all.get(name)?;
-        if let Some(end) = self.ended.get(&job.uid) {
-            let status = RunStatus { key: job.key, state: RunState::Ended(end.clone()) };
+        let pod = self.pod_of(job);
+        if let Some(end) = self.ended.get(&job.uid).cloned().or_else(|| self.end_without_exit_status(job, pod)) {
+            let status = RunStatus { key: job.key, state: RunState::Ended(end) };
             return Some(Run { status, pending: None });
         }
-        let pod = self.pod_of(job);
         let converted = self.state_rules.borrow_mut().state(&self.rules, &source(job, pod, self.created.get(&job.uid)));
-        Some(run_of(job.key, pod, converted))
+        Some(run_of(job, pod, converted))
+    }
+
+    /// The end of a run that has exceeded its storage, or whose node is dead.
+    fn end_without_exit_status(&self, job: &JobFacts, pod: Option<&PodFacts>) -> Option<RunEnd> {
+        if let Some(reason) = self.all_pods(job).find_map(causes::exceeded_storage) {
+            return Some(RunEnd { usage: usage(pod), ..without_program(reason) });
+        }
+
+        let detail = format!("{} is lost: the node is not ready", self.stranded_pod(job)?.place());
+        let is_cancelled = job.stop.as_ref().is_some_and(|(code, _)| code == ReasonCode::Cancelled.code());
+        let code = if is_cancelled { ReasonCode::Cancelled } else { ReasonCode::RunLost };
+        Some(without_program(Reason::new(code, detail)))
     }
 }
 
 /// Builds a run from the output of the `state` rule.
-fn run_of(key: RunKey, pod: Option<&PodFacts>, converted: Result<Value, ConvertError>) -> Run {
+fn run_of(job: &JobFacts, pod: Option<&PodFacts>, converted: Result<Value, ConvertError>) -> Run {
+    let key = job.key;
     let converted = match converted {
         Ok(converted) => converted,
         Err(error) => {
@@ -401,10 +511,14 @@ fn run_of(key: RunKey, pod: Option<&PodFacts>, converted: Result<Value, ConvertE
     };
     let reason = |of: &Value| {
         let code: ReasonCode = serde_json::from_value(of.get("code")?.clone()).unwrap_or(ReasonCode::Internal);
-        // `start_failed` would blame the task, and keep it from being placed elsewhere.
-        let is_providers = code == ReasonCode::StartFailed && pod.is_some_and(|pod| pod.container.init);
-        let code = if is_providers { ReasonCode::BackendUnsupported } else { code };
-        Some(Reason::new(code, of["detail"].as_str().unwrap_or_default()))
+        let reason = Reason::new(code, of["detail"].as_str().unwrap_or_default());
+
+        // The reason of a stop was corrected before it was recorded.
+        let is_recorded = job.stop.as_ref().is_some_and(|(stop, _)| stop == code.code());
+        Some(match pod {
+            Some(pod) if !is_recorded => causes::correct(reason, pod),
+            _ => reason,
+        })
     };
     let number = |of: &Value| of.as_i64().and_then(|number| i32::try_from(number).ok());
     let state = match converted["state"].as_str() {

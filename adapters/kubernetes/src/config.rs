@@ -5,6 +5,7 @@ use crate::credentials::CredentialSource;
 use crate::overlay;
 use adapter_contract::chips::ChipNames;
 use adapter_contract::contract::AdapterError;
+use adapter_contract::internal::Fabric;
 use cpi::reason::ReasonCode;
 use cpi::resource::PoolSpec;
 use serde::Deserialize;
@@ -34,6 +35,7 @@ pub(super) struct Config {
     pub open_wait_ms: u64,
     pub time_allowance_ms: u64,
     pub storage_allowance_bytes: u64,
+    pub memory_allowance_bytes: u64,
     pub finished_ttl_ms: u64,
     pub rules_dir: Option<PathBuf>,
     pub runner: Option<String>,
@@ -48,6 +50,7 @@ pub(super) struct Config {
     node_selector: BTreeMap<String, String>,
     queue: Option<String>,
     run_as: RunAs,
+    fabric: Fabric,
     pools: BTreeMap<String, PoolConfig>,
 }
 
@@ -72,6 +75,7 @@ impl Default for Config {
             open_wait_ms: 5_000,
             time_allowance_ms: 2 * 3_600_000,
             storage_allowance_bytes: 10 << 30,
+            memory_allowance_bytes: 1 << 30,
             finished_ttl_ms: 7 * 86_400_000,
             rules_dir: None,
             runner: None,
@@ -86,6 +90,7 @@ impl Default for Config {
             node_selector: BTreeMap::new(),
             queue: None,
             run_as: RunAs::default(),
+            fabric: Fabric::default(),
             pools: BTreeMap::new(),
         }
     }
@@ -125,6 +130,7 @@ pub(super) struct PoolSettings {
     pub tolerations: Vec<Value>,
     pub queue: Option<String>,
     pub run_as: RunAs,
+    pub fabric: Fabric,
     pub autoscale: bool,
     pub chip_resource: Option<String>,
 }
@@ -155,6 +161,10 @@ impl Config {
             if let Some(template) = &pool.pod_template {
                 overlay::check(template).map_err(|why| config_error(format!("pools.{name}.pod_template: {why}")))?;
             }
+        }
+        config.fabric.check().map_err(config_error)?;
+        if config.fabric != Fabric::default() && config.runner.is_none() {
+            return Err(config_error("fabric: also set runner, which applies these settings"));
         }
         if config.runner_image.is_some() && config.runner.is_none() {
             return Err(config_error("runner_image: also set runner, to \"download\" or to its path in that image"));
@@ -213,6 +223,7 @@ impl Config {
             has_own_selector,
             queue: pool.queue.or_else(|| self.queue.clone()).filter(|queue| !queue.is_empty()),
             run_as: pool.run_as.unwrap_or(self.run_as),
+            fabric: self.fabric.of_pool(name),
             autoscale: pool.autoscale,
             chip_resource: pool.chip_resource,
         }

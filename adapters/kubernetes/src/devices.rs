@@ -124,7 +124,7 @@ pub(super) fn usual_resource(chip: &ChipModel) -> Option<&'static str> {
 }
 
 /// The kind of accelerator that an extended resource counts, judging by its name.
-fn kind_of(resource: &str) -> Option<ChipKind> {
+pub(super) fn kind_of(resource: &str) -> Option<ChipKind> {
     let (domain, name) = resource.split_once('/')?;
     if domain == "nvidia.com" {
         // The network operator publishes network cards in this domain too.
@@ -143,7 +143,7 @@ fn kind_of(resource: &str) -> Option<ChipKind> {
 
 /// Whether a node has accelerators, even if none is allocatable.
 pub(super) fn has_accelerators(node: &NodeFacts) -> bool {
-    node.capacity.iter().any(|resource| kind_of(resource).is_some())
+    node.capacity.keys().any(|resource| kind_of(resource).is_some())
         || model_labels().any(|label| node.labels.contains_key(label))
 }
 
@@ -211,11 +211,12 @@ impl Recogniser<'_> {
     pub fn devices(
         &self,
         node: &NodeFacts,
+        installed: &Amounts,
         used: &Amounts,
         claimable: Option<&BTreeMap<dra::Selection, dra::Count>>,
     ) -> Devices {
         let mut found = Devices::default();
-        let mut resources: Vec<_> = node.allocatable.iter().filter(|(name, n)| name.contains('/') && **n > 0).collect();
+        let mut resources: Vec<_> = installed.iter().collect();
         let domain = |resource: &str| resource.split('/').next().unwrap_or_default().to_owned();
         // Schedulers for shared GPUs count the same chips again in a domain of their own.
         resources.sort_by_key(|(resource, _)| !MODEL_LABELS.iter().any(|(vendor, _)| *vendor == domain(resource)));
@@ -228,7 +229,11 @@ impl Recogniser<'_> {
                 }
                 Some(Err(why)) => found.problems.push(format!("{resource}: {why}")),
                 Some(Ok((chip, note, unit))) => {
-                    let free = total.saturating_sub(used.get(resource).copied().unwrap_or(0));
+                    let healthy = node.allocatable.get(resource).copied().unwrap_or(0);
+                    if healthy < *total {
+                        found.problems.push(format!("{resource}: its device plugin offers only {healthy} of {total}"));
+                    }
+                    let free = healthy.saturating_sub(used.get(resource).copied().unwrap_or(0));
                     found.add(resource, chip, note, (unit, *total, free));
                 }
             }

@@ -3,12 +3,16 @@
 use crate::overlay::RUN_CONTAINER;
 use crate::{quantity, tag};
 use adapter_contract::contract::RunKey;
+use adapter_contract::ticket::RUN_VARIABLE;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Container, Node, PersistentVolumeClaim, Pod, PodStatus, ResourceQuota};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+
+/// The annotation that holds a pod's index in an Indexed Job.
+const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 
 /// Amounts by resource: `cpu` in thousandths, everything else in units.
 pub(super) type Amounts = BTreeMap<String, u64>;
@@ -54,6 +58,14 @@ pub(super) struct PodFacts {
     pub created_ms: i64,
     pub unschedulable: Option<String>,
     pub container: ContainerFacts,
+    /// `None` for a run on one server.
+    pub rank: Option<u32>,
+    /// The message of the `DisruptionTarget` condition: why the cluster ends the pod.
+    pub disruption: Option<String>,
+    pub has_runner: bool,
+    pub is_image_pinned: bool,
+    /// The digest of the run's image, once it is pulled.
+    pub image_digest: Option<String>,
 }
 
 /// The container of a run.
@@ -65,6 +77,8 @@ pub(super) struct ContainerFacts {
     pub running: bool,
     /// Exit code, reason, message.
     pub terminated: Option<(i32, String, String)>,
+    /// Whether the kubelet found it gone, as after a reboot. Its exit code is then invented.
+    pub has_vanished: bool,
     pub started_ms: Option<i64>,
     pub finished_ms: Option<i64>,
 }
@@ -74,9 +88,26 @@ impl PodFacts {
         matches!(self.phase.as_str(), "Succeeded" | "Failed")
     }
 
+    /// Whether the pod has failed for another reason than its program's exit or its deletion.
+    pub fn was_ended_by_cluster(&self) -> bool {
+        let is_abnormal = match self.container.terminated.as_ref().map(|(_, reason, _)| reason.as_str()) {
+            Some("OOMKilled") => true,
+            Some("Error") => false,
+            _ => !self.deleting,
+        };
+        self.phase == "Failed" && (self.reason.is_some() || is_abnormal)
+    }
+
+    /// Names the pod for a user, by its rank and its node.
+    pub fn place(&self) -> String {
+        let rank = self.rank.map(|rank| format!(" of rank {rank}")).unwrap_or_default();
+        let node = self.node.as_ref().map(|node| format!(" on node {node}")).unwrap_or_default();
+        format!("the pod{rank}{node}")
+    }
+
     /// Whether the pod is running or may still run. A pod deleted before it was scheduled never will, although it may
     /// exist until the garbage collector removes it.
-    fn live(&self) -> bool {
+    pub fn live(&self) -> bool {
         let never = self.deleting && self.node.is_none();
         !(never || self.finished())
     }
@@ -88,7 +119,7 @@ pub(super) struct NodeFacts {
     pub labels: BTreeMap<String, String>,
     pub allocatable: Amounts,
     /// The extended resources that it has, even if none is allocatable.
-    pub capacity: Vec<String>,
+    pub capacity: Amounts,
     pub ready: bool,
     pub cordoned: bool,
     pub taints: Vec<String>,
@@ -199,6 +230,12 @@ impl PodFacts {
         let unschedulable = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten().find(|one| {
             one.type_ == "PodScheduled" && one.status == "False" && one.reason.as_deref() != Some("SchedulerError")
         });
+
+        let mut conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
+        let disruption = conditions.find(|one| one.type_ == "DisruptionTarget" && one.status == "True");
+        let run = spec.containers.iter().find(|one| ours && one.name == RUN_CONTAINER);
+        let image = run.and_then(|run| run.image.as_deref());
+
         Some(Self {
             name: meta.name.clone()?,
             uid: meta.uid.clone()?,
@@ -214,11 +251,47 @@ impl PodFacts {
             created_ms: ms(&meta.creation_timestamp).unwrap_or(0),
             unschedulable: unschedulable.map(|one| one.message.clone().unwrap_or_default()),
             container: status.filter(|_| ours).map(ContainerFacts::of_pod).unwrap_or_default(),
+            rank: meta.annotations.as_ref().and_then(|all| all.get(INDEX)?.parse().ok()),
+            disruption: disruption.and_then(|one| one.message.clone()),
+            has_runner: run.is_some_and(|run| run.env.iter().flatten().any(|one| one.name == RUN_VARIABLE)),
+            is_image_pinned: image.is_some_and(|image| image.contains('@')),
+            image_digest: image.zip(status).and_then(|(image, status)| image_digest(image, status)),
         })
     }
 }
 
+/// `None` if the node got the image from a file or under another name, so that its digest may not be in the registry.
+fn image_digest(image: &str, status: &PodStatus) -> Option<String> {
+    let run = status.container_statuses.iter().flatten().find(|one| one.name == RUN_CONTAINER)?;
+    let (source, digest) = run.image_id.trim_start_matches("docker-pullable://").split_once('@')?;
+    (repository(source) == repository(image)).then(|| digest.to_owned())
+}
+
+/// An image's name without its tag, its digest and Docker Hub's defaults.
+fn repository(image: &str) -> &str {
+    let name = image.split_once('@').map_or(image, |(name, _)| name);
+    let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
+    name.trim_start_matches("docker.io/").trim_start_matches("library/")
+}
+
 impl ContainerFacts {
+    /// Why its image could not be pulled.
+    pub fn pull_error(&self) -> Option<&str> {
+        let (reason, message) = self.waiting.as_ref()?;
+        matches!(reason.as_str(), "ErrImagePull" | "ImagePullBackOff").then_some(message.as_str())
+    }
+
+    /// Keeps the cause of a failed pull during the back-off, for which older kubelets report none.
+    pub fn keep_pull_error(&mut self, before: &Self) {
+        if let Some((reason, message)) = &mut self.waiting
+            && reason == "ImagePullBackOff"
+            && !message.contains("ErrImagePull")
+            && let Some(cause) = before.pull_error()
+        {
+            cause.clone_into(message);
+        }
+    }
+
     /// The state of the run's container, or of an init container that keeps it from starting.
     fn of_pod(status: &PodStatus) -> Self {
         // Webhooks may add containers, and statuses are sorted by name.
@@ -236,6 +309,7 @@ impl ContainerFacts {
                 return Self {
                     terminated: Some((exit, "StartError".to_owned(), message)),
                     init: true,
+                    has_vanished: state.has_vanished,
                     ..Self::default()
                 };
             }
@@ -257,6 +331,8 @@ impl ContainerFacts {
             waiting: state.waiting.as_ref().map(|waiting| (text(&waiting.reason), text(&waiting.message))),
             running: state.running.is_some(),
             terminated: ended.map(|ended| (ended.exit_code, text(&ended.reason), text(&ended.message))),
+            has_vanished: ended
+                .is_some_and(|ended| matches!(ended.reason.as_deref(), Some("Unknown" | "ContainerStatusUnknown"))),
             started_ms: began,
             finished_ms: ended.and_then(|ended| ms(&ended.finished_at)),
         }
@@ -272,11 +348,7 @@ impl NodeFacts {
         Self {
             labels: node.metadata.labels.clone().unwrap_or_default(),
             allocatable: amounts(status.and_then(|status| status.allocatable.as_ref())),
-            capacity: capacity
-                .into_iter()
-                .filter(|(name, count)| name.contains('/') && *count > 0)
-                .map(|(name, _)| name)
-                .collect(),
+            capacity: capacity.into_iter().filter(|(name, count)| name.contains('/') && *count > 0).collect(),
             ready: conditions.into_iter().flatten().any(|one| one.type_ == "Ready" && one.status == "True"),
             cordoned: spec.and_then(|spec| spec.unschedulable).unwrap_or(false),
             taints: taints

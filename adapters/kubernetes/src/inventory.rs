@@ -5,10 +5,12 @@ use crate::config::{Config, PoolSettings, config_error};
 use crate::devices::{self, Unit};
 use crate::dra;
 use crate::facts::{Amounts, NodeFacts};
+use crate::installed::Installed;
 use crate::placement::{LabelValues, POOL_LABEL, Placement};
 use crate::servers::{MappedNode, Mapper};
 use adapter_contract::chips::ChipCatalog;
-use adapter_contract::contract::AdapterError;
+use adapter_contract::contract::{AdapterError, RunRequest};
+use adapter_contract::job::AVOID_HOSTS_VARIABLE;
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{InventoryEvent, Server, Volume};
 use adapter_rules::Direction;
@@ -106,6 +108,7 @@ impl Layout {
             catalog: &self.catalog,
             discovered: self.declared.is_empty(),
             pools,
+            installed: Installed::among(cache.nodes.all.values()),
             claimable: dra::by_node(cache, &config.device_classes),
         };
         let mut found = Inventory { labels: LabelValues::of(cache.nodes.all.values()), ..Inventory::default() };
@@ -280,6 +283,22 @@ impl Inventory {
             placement.avoided.clone_from(&self.unlabelled_accelerators);
         }
         placement
+    }
+
+    /// The nodes that ended the task's earlier runs or are `refusing` its pods, as far as its class can spare them.
+    pub fn nodes_to_avoid(&self, request: &RunRequest, refusing: &[String]) -> Vec<String> {
+        let is_usable =
+            |server: &&Server| server.schedulable && server.pool == request.pool && server.class == request.class;
+        let mut usable: BTreeSet<&str> = self.servers.values().filter(is_usable).map(|one| one.id.as_str()).collect();
+        let named = request.env.get(AVOID_HOSTS_VARIABLE).into_iter().flat_map(|names| names.split(','));
+
+        let mut avoided = Vec::new();
+        for node in refusing.iter().map(String::as_str).chain(named) {
+            if usable.len() > request.ranks as usize && usable.remove(node) {
+                avoided.push(node.to_owned());
+            }
+        }
+        avoided
     }
 
     /// The events that turn `before` into this inventory.

@@ -6,7 +6,6 @@ use crate::inventory::Class;
 use crate::placement::Placement;
 use crate::{pod, tag, volumes};
 use adapter_contract::contract::{AdapterError, RunRequest, chips, has_servers, on_one_server};
-use adapter_contract::job::GRACE_VARIABLE;
 use adapter_contract::resources::ReserveRequest;
 use adapter_contract::ticket::{GATHER_MS, RANK_VARIABLE, RunnerTicket, VOLUMES_VARIABLE};
 use adapter_rules::{Direction, Rules};
@@ -19,10 +18,8 @@ use std::sync::Arc;
 const GANGS_MINOR: u32 = 22;
 /// The variable that holds a pod's index in an Indexed Job.
 const INDEX: &str = "JOB_COMPLETION_INDEX";
-/// Added to a task's grace period, for the runner to send the last checkpoint and its report.
-const REPORT_SECONDS: u64 = 30;
 /// The largest number of seconds that the API accepts.
-const SECONDS_MAX: u64 = i32::MAX as u64;
+pub(super) const SECONDS_MAX: u64 = i32::MAX as u64;
 
 /// Everything besides the request that is needed to build a Job.
 pub(super) struct JobContext<'a> {
@@ -152,6 +149,7 @@ fn environment(request: &RunRequest, context: &JobContext<'_>) -> Result<BTreeMa
         let why = format!("env: {name} would change which devices the container gets; request chips instead");
         return Err(AdapterError::fatal(ReasonCode::InvalidTask, why));
     }
+    env.extend(context.pool.fabric.job_variables());
     env.insert("CAUSEWAY_TASK".to_owned(), request.key.task.to_string());
     env.insert("CAUSEWAY_FENCE".to_owned(), request.key.fence.to_string());
     env.insert("CAUSEWAY_CHIPS".to_owned(), chips(request.need.chip_milli));
@@ -209,13 +207,7 @@ pub(super) fn job(request: &RunRequest, context: &JobContext<'_>) -> Result<RunO
     let mut job = convert(context, "submit", source, device)?;
     let template = &mut job["spec"]["template"];
     crate::lasting::mount(&mut template["spec"], request);
-    let mut need = request.need;
-    need.storage_bytes = need.storage_bytes.saturating_add(adapter_contract::job::runner_input_bytes(request));
-    let claim_template = pod::complete_run(template, context, &need, device)?;
-    if let Some(grace_ms) = request.env.get(GRACE_VARIABLE).and_then(|text| text.parse::<u64>().ok()) {
-        let seconds = grace_ms.div_ceil(1000) + if context.runner.is_some() { REPORT_SECONDS } else { 0 };
-        template["spec"]["terminationGracePeriodSeconds"] = json!(seconds.clamp(1, SECONDS_MAX));
-    }
+    let claim_template = pod::complete_run(template, context, request, device)?;
     if config.finished_ttl_ms > 0 && job["spec"]["ttlSecondsAfterFinished"].is_null() {
         job["spec"]["ttlSecondsAfterFinished"] = json!(config.finished_ttl_ms.div_ceil(1000).min(SECONDS_MAX));
     }

@@ -12,8 +12,10 @@
 
 mod adapter;
 mod admission;
+mod allowances;
 mod backend;
 mod cache;
+mod causes;
 mod client;
 mod config;
 mod credentials;
@@ -23,6 +25,7 @@ mod facts;
 mod health;
 mod hold;
 mod inner;
+mod installed;
 mod inventory;
 mod job;
 mod lasting;

@@ -1,16 +1,18 @@
 //! Completes the pod that the rules produce: devices, the runner's init container, the operator's overlay, node
 //! constraints and security defaults. This is done here so that it also applies to an operator's own rule file.
 
+use crate::allowances;
+use crate::causes::EXIT_NO_GATEWAY;
 use crate::config::RunAs;
 use crate::devices::{Source, Unit};
 use crate::job::JobContext;
 use crate::overlay::{RUN_CONTAINER, fill, merge, push};
 use adapter_contract::bootstrap::fetch_runner_function;
-use adapter_contract::contract::AdapterError;
-use adapter_contract::ticket::OTHER_URLS_VARIABLE;
+use adapter_contract::contract::{AdapterError, RunRequest};
+use adapter_contract::ticket::{HOST_VARIABLE, OTHER_URLS_VARIABLE};
 use cpi::reason::ReasonCode;
-use cpi::resource::Quantity;
 use serde_json::{Value, json};
+use std::path::PathBuf;
 
 /// The value of `runner` with which pods download it from the gateway.
 const DOWNLOAD: &str = "download";
@@ -53,28 +55,35 @@ pub(super) fn runner_path<'a>(context: &JobContext<'a>) -> Option<&'a str> {
 pub(super) fn complete_run(
     pod: &mut Value,
     context: &JobContext<'_>,
-    need: &Quantity,
+    request: &RunRequest,
     device: Option<(&Unit, u64)>,
 ) -> Result<Option<Value>, AdapterError> {
     let claim_template = request_devices(&mut pod["spec"], device)?;
-    let allowance = context.config.storage_allowance_bytes;
-    if allowance > 0 {
-        let limit = need.storage_bytes.saturating_add(allowance).to_string();
-        fill(&mut pod["spec"]["containers"][0]["resources"]["limits"], json!({ "ephemeral-storage": limit }));
-    }
+    allowances::set_limits(&mut pod["spec"]["containers"][0]["resources"]["limits"], request, context);
+    add_host_files(&mut pod["spec"], &context.pool.fabric.files);
     add_runner(&mut pod["spec"], context);
     // A run cannot move, so autoscalers must not remove its node.
     let pinned =
         json!({ "cluster-autoscaler.kubernetes.io/safe-to-evict": "false", "karpenter.sh/do-not-disrupt": "true" });
     fill(&mut pod["metadata"]["annotations"], pinned);
     merge(pod, &context.pool.template);
-    add_shared_memory(&mut pod["spec"], need.memory_bytes);
+    allowances::set_grace_period(&mut pod["spec"], request, context);
+    add_shared_memory(&mut pod["spec"], request.need.memory_bytes);
     context.placement.apply(&mut pod["spec"]);
     restrict(&mut pod["spec"], context.pool.run_as);
     if let Some((unit, _)) = device {
         add_device_groups(&mut pod["spec"], &unit.source);
     }
     Ok(claim_template)
+}
+
+/// Mounts files of the node read-only, at the same paths.
+fn add_host_files(spec: &mut Value, files: &[PathBuf]) {
+    for (number, path) in files.iter().enumerate() {
+        let name = format!("causeway-fabric-{number}");
+        push(&mut spec["volumes"], json!({ "name": name, "hostPath": { "path": path } }));
+        push(&mut spec["containers"][0]["volumeMounts"], json!({ "name": name, "mountPath": path, "readOnly": true }));
+    }
 }
 
 /// Lets the run's user open its devices, unless the rules or the overlay name the groups.
@@ -144,6 +153,9 @@ fn request_devices(spec: &mut Value, device: Option<(&Unit, u64)>) -> Result<Opt
 /// Adds an init container that downloads or copies the runner into a volume, unless the pod has the runner already.
 fn add_runner(spec: &mut Value, context: &JobContext<'_>) {
     let Some((ticket, runner)) = context.runner else { return };
+    let host = json!({ "name": HOST_VARIABLE, "valueFrom": { "fieldRef": { "fieldPath": "spec.nodeName" } } });
+    push(&mut spec["containers"][0]["env"], host);
+
     // Kubernetes expands `$(NAME)` and `$$` in commands and variables.
     let literal = |text: &str| text.replace('$', "$$");
     let mut env = Vec::new();
@@ -152,7 +164,7 @@ fn add_runner(spec: &mut Value, context: &JobContext<'_>) {
             env.extend(ticket.variables().iter().map(|(name, value)| json!({ "name": name, "value": literal(value) })));
             let of_job = spec["containers"][0]["env"].as_array().into_iter().flatten();
             env.extend(of_job.filter(|variable| variable["name"] == OTHER_URLS_VARIABLE).cloned());
-            let script = format!("{}causeway_fetch_runner \"$1\"", fetch_runner_function());
+            let script = format!("{}causeway_fetch_runner \"$1\" || exit {EXIT_NO_GATEWAY}", fetch_runner_function());
             (image.unwrap_or(DOWNLOAD_IMAGE), json!(["sh", "-c", literal(&script), "sh", RUNNER_FILE]))
         }
         Some(image) => (image, json!(["cp", literal(runner), RUNNER_FILE])),

@@ -75,10 +75,7 @@ impl Inner {
     ) -> Result<(), AdapterError> {
         let name = tag::tag(&key);
         let Some(facts) = self.fetch_job(key).await? else { return Ok(()) };
-        if facts.complete || facts.failed.is_some() {
-            return Ok(());
-        }
-        if facts.stop.is_none() {
+        if facts.stop.is_none() && !facts.complete && facts.failed.is_none() {
             let patch = json!({
                 "metadata": { "uid": facts.uid, "annotations": { tag::STOP: code.code(), tag::STOP_DETAIL: detail } },
                 "spec": { "parallelism": 0 },
@@ -165,7 +162,11 @@ impl Inner {
     fn job_of(&self, request: &RunRequest, ticket: Option<&RunnerTicket>) -> Result<job::RunObjects, AdapterError> {
         self.check_pool(&request.pool)?;
         let inventory = self.classes();
-        let mut objects = job::job(request, &self.context(&inventory, &request.pool, &request.class, ticket))?;
+        let mut context = self.context(&inventory, &request.pool, &request.class, ticket);
+        let refusing = lock(&self.cache).refusing_nodes(request.key.task);
+        context.placement.avoided.extend(inventory.nodes_to_avoid(request, &refusing));
+
+        let mut objects = job::job(request, &context)?;
         if let Some(owner) = &lock(&self.cache).owner {
             tag::mark(&mut objects.job, owner);
         }

@@ -5,6 +5,7 @@ use crate::config::{Config, PoolSettings};
 use crate::devices::{self, Devices, Recogniser, Source, Unit};
 use crate::dra;
 use crate::facts::{Amounts, NodeFacts};
+use crate::installed::Installed;
 use crate::placement::{ARCH_LABEL, POOL_LABEL};
 use adapter_contract::chips::ChipCatalog;
 use adapter_contract::resources::{Partition, Server};
@@ -29,6 +30,7 @@ pub(super) struct Mapper<'a> {
     /// Whether the pools were discovered, not declared.
     pub discovered: bool,
     pub pools: Vec<(PoolSpec, PoolSettings)>,
+    pub installed: Installed,
     pub claimable: BTreeMap<String, BTreeMap<dra::Selection, dra::Count>>,
 }
 
@@ -81,7 +83,7 @@ impl Mapper<'_> {
                 overrides: &self.config.chip_names,
                 pool: &pool.name,
             };
-            let devices = recogniser.devices(node, used, self.claimable.get(name));
+            let devices = recogniser.devices(node, &self.installed.on(node), used, self.claimable.get(name));
             if devices.chip.is_none() && (devices::has_accelerators(node) || self.claimable.contains_key(name)) {
                 let causes: String = devices.problems.iter().map(|why| format!("; {why}")).collect();
                 return Err(format!("has accelerators, but none is allocatable: check its device plugin{causes}"));

@@ -1,7 +1,7 @@
 //! Ends runs that do not start in time or that the cluster has evicted, with the reason reported by Kubernetes.
 
-use crate::admission;
 use crate::inner::Inner;
+use crate::{admission, causes};
 use adapter_contract::contract::{RunKey, RunState};
 use adapter_contract::sync::lock;
 use adapter_rules::Direction;
@@ -30,8 +30,8 @@ enum Situation {
         reason: Reason,
         has_all_pods: bool,
     },
-    /// Someone else is deleting the run's pod.
-    PodDeleted,
+    /// Someone else is deleting one of the run's pods. Stopping the Job signals the others.
+    PodDeleted(Reason),
     /// The Job was suspended after it had started.
     Evicted,
 }
@@ -54,9 +54,7 @@ pub(super) async fn enforce_timeouts(inner: Arc<Inner>) {
         for run in candidates {
             // An evicted pod keeps its grace period, in which the task can save a checkpoint.
             let (end, grace_ms) = match &run.situation {
-                Situation::PodDeleted => {
-                    (Reason::new(ReasonCode::RunLost, "the run's pod was deleted externally"), None)
-                }
+                Situation::PodDeleted(reason) => (reason.clone(), None),
                 Situation::Evicted => {
                     let why = inner.kueue_message(&run.uid).await.unwrap_or_else(|| "it was suspended".to_owned());
                     (Reason::new(ReasonCode::RunLost, format!("the Job was evicted: {why}")), None)
@@ -101,8 +99,8 @@ fn candidates(inner: &Inner) -> Vec<Candidate> {
             Situation::Evicted
         } else if matches!(run.status.state, RunState::Ended(_)) {
             return None;
-        } else if cache.pod_of(job).is_some_and(|pod| pod.deleting && !pod.finished()) {
-            Situation::PodDeleted
+        } else if let Some(pod) = cache.deleted_pod(job) {
+            Situation::PodDeleted(causes::deletion(pod))
         } else if run.status.state == RunState::Starting && !job.suspended && cache.is_own(job) {
             let reason = run.pending.unwrap_or_else(|| ReasonCode::WaitingForInputs.into());
             Situation::Pending { reason, has_all_pods: cache.has_all_pods(job) }

@@ -294,7 +294,10 @@ impl Runner {
         let image = container.image.clone().unwrap_or_default();
         if image.split([':', '@']).next() != Some(HOST_IMAGE) {
             for (reason, message) in [
-                ("ErrImagePull", format!("there is no registry here: only {HOST_IMAGE} is available, not {image}")),
+                (
+                    "ErrImagePull",
+                    format!("only {HOST_IMAGE} is available: failed to resolve reference {image}: not found"),
+                ),
                 ("ImagePullBackOff", format!("Back-off pulling image \"{image}\"")),
             ] {
                 let waiting = json!({ "waiting": { "reason": reason, "message": message } });

@@ -91,6 +91,23 @@ fn a_gpu_node_whose_device_plugin_is_down_is_not_a_cpu_server() {
 }
 
 #[test]
+fn a_node_with_faulty_gpus_stays_in_its_class_and_offers_the_rest() {
+    let labels = json!({ "nvidia.com/gpu.product": "NVIDIA-H800" });
+    let mut cache = cache();
+    add_node(&mut cache, "healthy", labels.clone(), json!({ "nvidia.com/gpu": "8" }));
+
+    for (capacity, allocatable, installed) in [(8, 7, 8), (8, 2, 8), (8, 0, 8), (7, 7, 8), (0, 0, 8), (4, 4, 4)] {
+        add_node(&mut cache, "n", labels.clone(), json!({ "nvidia.com/gpu": capacity.to_string() }));
+        cache.nodes.all.get_mut("n").unwrap().allocatable.insert("nvidia.com/gpu".to_owned(), allocatable);
+
+        let server = &inventory_of(&cache, json!({}), vec![pool("p")]).servers["n"];
+        assert_eq!(server.class, format!("nvh800s80-{installed}-64c-256g"));
+        assert_eq!((server.total.chip_milli, server.free.chip_milli), (installed * 1000, allocatable * 1000));
+        assert_eq!(server.note.contains("offers only"), allocatable < installed);
+    }
+}
+
+#[test]
 fn nodes_with_any_huge_page_size_are_servers() {
     let mut cache = cache();
     let pages = json!({ "hugepages-512Mi": "0", "hugepages-16Gi": "0", "attachable-volumes-aws-ebs": "25" });

@@ -1,5 +1,6 @@
 //! Tests that need no cluster, and the objects that they share.
 
+mod disruptions;
 mod inventory;
 mod pods;
 mod runs;

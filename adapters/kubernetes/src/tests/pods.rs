@@ -5,7 +5,7 @@ use crate::cache::ClusterCache;
 use crate::config::Config;
 use crate::job::{self, JobContext};
 use adapter_contract::contract::{AdapterError, RunRequest};
-use adapter_contract::job::GRACE_VARIABLE;
+use adapter_contract::job::{AVOID_HOSTS_VARIABLE, GRACE_VARIABLE, SAVES_CHECKPOINTS_VARIABLE};
 use adapter_contract::ticket::RunnerTicket;
 use adapter_rules::Rules;
 use cpi::reason::ReasonCode;
@@ -137,6 +137,49 @@ fn a_runner_gets_time_for_transfers_and_needs_a_command() {
     assert_eq!(spec(&cache, json!({}), request(0)).unwrap()["activeDeadlineSeconds"], 600);
     let refused = spec(&cache, config, RunRequest { command: Vec::new(), ..request(0) }).unwrap_err();
     assert_eq!(refused.reason.code, ReasonCode::BackendUnsupported);
+}
+
+#[test]
+fn a_pod_has_the_time_and_the_room_to_save() {
+    let cache = with_node(json!({}), json!({}));
+    let mut saving = request(0);
+    saving.env.insert(SAVES_CHECKPOINTS_VARIABLE.to_owned(), "1".to_owned());
+
+    let pod = spec(&cache, json!({ "runner": "/r" }), saving.clone()).unwrap();
+    let limits = &pod["containers"][0]["resources"]["limits"];
+    assert_eq!(pod["terminationGracePeriodSeconds"], 330);
+    assert_eq!(limits["ephemeral-storage"], (15_u64 << 30).to_string());
+    assert_eq!(limits["memory"], (2_u64 << 30).to_string());
+
+    saving.need.memory_bytes = 200 << 30;
+    let config = json!({ "runner": "/r", "pod_template": { "spec": { "terminationGracePeriodSeconds": 45 } } });
+    let pod = spec(&cache, config, saving).unwrap();
+    let resources = &pod["containers"][0]["resources"];
+    assert_eq!(pod["terminationGracePeriodSeconds"], 45);
+    assert_eq!(resources["limits"]["memory"], resources["requests"]["memory"]);
+}
+
+#[test]
+fn bad_nodes_are_avoided_while_the_class_has_enough_others() {
+    let mut cache = cache();
+    for name in ["a", "b", "c"] {
+        add_node(&mut cache, name, json!({}), json!({}));
+    }
+    let inventory = inventory_of(&cache, json!({}), vec![pool("p")]);
+
+    for (ranks, expected) in [(1, vec!["a", "b"]), (2, vec!["a"]), (3, vec![])] {
+        let env = [(AVOID_HOSTS_VARIABLE.to_owned(), "unknown,b".to_owned())].into();
+        let gang = RunRequest { class: "cpu-64c-256g".to_owned(), ranks, env, ..request(0) };
+        assert_eq!(inventory.nodes_to_avoid(&gang, &["a".to_owned()]), expected);
+    }
+}
+
+#[test]
+fn a_pod_gets_the_files_of_its_pools_fabric() {
+    let config = json!({ "runner": "/r", "fabric": { "pools": { "p": { "files": ["/etc/nccl.conf"] } } } });
+    let pod = spec(&with_node(json!({}), json!({})), config, request(0)).unwrap();
+    assert_eq!(pod["volumes"][0]["hostPath"]["path"], "/etc/nccl.conf");
+    assert_eq!(pod["containers"][0]["volumeMounts"][0]["readOnly"], true);
 }
 
 #[test]

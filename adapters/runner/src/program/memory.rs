@@ -2,11 +2,15 @@
 
 use adapter_builtin::local::pids::{RunPids, resident_bytes};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Bounds of the interval between process scans. It doubles while the set of processes is unchanged.
 const WALK_MIN: Duration = Duration::from_millis(500);
 const WALK_MAX: Duration = Duration::from_secs(8);
+
+/// How often the OOM guard has killed the command in the kernel's place.
+static GUARD_KILLS: AtomicU64 = AtomicU64::new(0);
 
 /// Monitors the memory of a command's processes.
 ///
@@ -61,10 +65,15 @@ fn mapped_bytes(pid: i32) -> Option<u64> {
     Some(kib.parse::<u64>().ok()? << 10)
 }
 
-/// OOM kills since the cgroup was created; 0 if unavailable.
+pub(super) fn count_guard_kill() {
+    GUARD_KILLS.fetch_add(1, Ordering::SeqCst);
+}
+
+/// OOM kills since the cgroup was created, including the guard's; 0 if unavailable.
 pub(super) fn oom_kills() -> u64 {
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    files(&groups).iter().find_map(|file| kills(&std::fs::read_to_string(file).ok()?)).unwrap_or(0)
+    let by_kernel = files(&groups).iter().find_map(|file| kills(&std::fs::read_to_string(file).ok()?));
+    by_kernel.unwrap_or(0) + GUARD_KILLS.load(Ordering::SeqCst)
 }
 
 /// Candidate files for the count, best first, from the `NUMBER:CONTROLLERS:PATH` lines of `/proc/self/cgroup`.
