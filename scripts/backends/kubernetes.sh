@@ -3,16 +3,15 @@
 #   scripts/backends/kubernetes.sh install|up|test|down
 # The programs come from conda-forge if micromamba, mamba or conda is installed, and otherwise from dl.k8s.io.
 # The namespace `tasks` enforces the Pod Security level `restricted`. Pods are executed by causeway-pod-runner, the test kit's
-# stand-in for kubelets. KUBELET=1 adds the node `kubelet-0` with a real kubelet and containerd, for the class `kubelet`; it needs root.
+# stand-in for kubelets. kubelet.sh has real ones, and takes its programs from here.
 . "$(dirname "$0")/common.sh"
 
 VERSION=1.34.3
-KUBE=$STATE/$VERSION PARTS="kube-apiserver kube-controller-manager kube-scheduler kubelet"
+KUBE=$STATE/$VERSION PARTS="kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy"
 RUN=$STATE/run # data, certificates and logs of the running control plane
 API_PORT=${API_PORT:-36443} ETCD_PORT=${ETCD_PORT:-32379} ETCD_PEER_PORT=${ETCD_PEER_PORT:-32380}
 MANAGER_PORT=${MANAGER_PORT:-36257} SCHEDULER_PORT=${SCHEDULER_PORT:-36259}
-KUBELET_PORT=${KUBELET_PORT:-36250} REAL_KUBELET_PORT=${REAL_KUBELET_PORT:-36251}
-KUBELET=${KUBELET:-0}
+KUBELET_PORT=${KUBELET_PORT:-36250}
 
 by_conda() { # by_conda DIR: the programs into DIR/bin
   local tool
@@ -47,17 +46,15 @@ do_install() {
   command -v openssl >/dev/null && command -v curl >/dev/null || apt_get openssl curl
   # for the download, which fails without them
   [ -d "$KUBE" ] || [ -s /etc/ssl/certs/ca-certificates.crt ] || [ ! -e /etc/debian_version ] || apt_get ca-certificates
-  if [ "$KUBELET" != 0 ]; then
-    [ "$(id -u)" -eq 0 ] || skip "a kubelet needs root"
-    apt_get containerd runc busybox-static
-  fi
-  if [ ! -d "$KUBE" ]; then
+  if [ ! -x "$KUBE/kube-proxy" ]; then
     local new=$STATE/new
     rm -rf "$new"; mkdir "$new"
     by_conda "$new" || by_release "$new" || skip "Kubernetes $VERSION cannot be downloaded from conda-forge (with micromamba, mamba or conda) or from dl.k8s.io"
+    rm -rf "$KUBE"
     mv "$new/bin" "$KUBE"
     rm -rf "$new"
   fi
+  ln -sfn "$VERSION" "$STATE/current"
   say "$("$KUBE/kube-apiserver" --version)"
 }
 
@@ -125,25 +122,6 @@ up_dra() {
     "pool":{"name":"dra-0","generation":1,"resourceSliceCount":1},"devices":['"$devices"']}}' >/dev/null
 }
 
-# The node is created before its kubelet starts, so that it has our address. Its pods use the host's network, which Pod Security
-# forbids, so they get a namespace of their own.
-up_kubelet() {
-  static_runner
-  namespace kubelet privileged
-  local policies=/apis/admissionregistration.k8s.io/v1beta1/mutatingadmissionpolic
-  api POST ${policies}ies "$(cat "$here/kubernetes/policy.json")" >/dev/null
-  api POST ${policies}ybindings '{"metadata":{"name":"kubelet"},"spec":{"policyName":"kubelet"}}' >/dev/null
-  api POST /api/v1/nodes '{"metadata":{"name":"kubelet-0","labels":{"kubernetes.io/hostname":"kubelet-0","causeway.network/class":"kubelet"}}}' >/dev/null
-  api PATCH /api/v1/nodes/kubelet-0/status '{"status":{"addresses":[{"type":"InternalIP","address":"127.0.0.1"}]}}' >/dev/null
-  start kubelet unshare --mount --pid --fork --kill-child --mount-proc "$here/kubernetes/kubelet.sh" \
-    "$RUN/kubelet" "$KUBE/kubelet" "$RUN/admin.kubeconfig" "$RUN/certs" "$REAL_KUBELET_PORT" "$CAUSEWAY_RUNNER"
-  until_true 60 kubelet_ready || die "the kubelet does not become ready (see $RUN/log/kubelet.log)"
-  # new nodes are tainted until the node controller, which does not run here, finds them ready
-  api PATCH /api/v1/nodes/kubelet-0 '{"spec":{"taints":[{"key":"causeway.network/kubelet","effect":"NoSchedule"}]}}' >/dev/null
-}
-
-kubelet_ready() { api GET /api/v1/nodes/kubelet-0 | tr -d ' \n' | grep -q '"type":"Ready","status":"True"'; }
-
 do_up() {
   do_down
   mkdir -p "$RUN"/{etcd,certs,log,pids,pods}; chmod 700 "$RUN"
@@ -173,8 +151,7 @@ do_up() {
     --kubelet-certificate-authority="$RUN/certs/ca.crt" --kubelet-client-certificate="$RUN/certs/kubelet-client.crt" \
     --kubelet-client-key="$RUN/certs/kubelet-client.key" --kubelet-preferred-address-types=InternalIP \
     --service-account-issuer=https://kubernetes.default.svc --service-account-key-file="$RUN/certs/sa.key" \
-    --service-account-signing-key-file="$RUN/certs/sa.key" --feature-gates=MutatingAdmissionPolicy=true \
-    --runtime-config=admissionregistration.k8s.io/v1beta1=true
+    --service-account-signing-key-file="$RUN/certs/sa.key"
   until_true 120 api GET /readyz || die "the apiserver does not answer (see $RUN/log/apiserver.log)"
   # Debian's etcd is too old for lists by watches
   start manager "$KUBE/kube-controller-manager" --kubeconfig="$RUN/manager.kubeconfig" --feature-gates=WatchListClient=false \
@@ -209,24 +186,18 @@ X
   start pod-runner "$BIN/causeway-pod-runner" "$RUN/pod-runner.json"
   until_true 30 sh -c "grep -q 'the pod runner is up' '$RUN/log/pod-runner.log'" || die "the pod runner does not start (see $RUN/log/pod-runner.log)"
   up_dra
-  [ "$KUBELET" = 0 ] || up_kubelet
   say "up: https://127.0.0.1:$API_PORT, KUBECONFIG=$RUN/admin.kubeconfig; pods run by causeway-pod-runner, the stand-in for kubelets"
 }
 
 do_test() {
   static_runner
   CAUSEWAY_KUBERNETES="$RUN" $CARGO test --workspace --test adapters -- kubernetes_real:: --ignored --nocapture --test-threads 1 --skip measure \
-    $([ -s "$RUN/pids/kubelet" ] || echo --skip a_kubelet)
+    --skip a_kubelet
 }
 
 do_down() {
   local part
-  if [ -s "$RUN/pids/kubelet" ]; then # its processes end with its PID namespace
-    kill -KILL "$(cat "$RUN/pids/kubelet")" 2>/dev/null || true
-    until_true 10 find /sys/fs/cgroup -depth -type d -path '*/causeway-kubelet*' -exec rmdir {} + || say "some of the kubelet's control groups stay"
-    rmdir /var/lib/kubelet 2>/dev/null || true
-  fi
-  for part in kubelet pod-runner scheduler manager apiserver etcd; do stop_pid "$RUN/pids/$part"; done
+  for part in pod-runner scheduler manager apiserver etcd; do stop_pid "$RUN/pids/$part"; done
   rm -rf "$RUN"
 }
 

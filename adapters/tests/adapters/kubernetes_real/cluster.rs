@@ -16,6 +16,16 @@ use std::time::Duration;
 
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Where pods reach the gateway, if they run on the real kubelets in the guest.
+fn guest_gateway() -> Option<std::net::SocketAddr> {
+    std::env::var("CAUSEWAY_GUEST_GATEWAY").ok().map(|address| address.parse().expect("IP:PORT"))
+}
+
+/// The timeout for anything that needs a pod. An emulated kubelet takes up to 100 s to start one.
+pub fn pod_timeout() -> Duration {
+    if guest_gateway().is_some() { 10 * TIMEOUT } else { TIMEOUT }
+}
+
 pub struct Cluster {
     pub folder: PathBuf,
     _dir: tempfile::TempDir,
@@ -82,6 +92,10 @@ pub async fn open_with(more: Value) -> Cluster {
     .expect("a host");
     let mut gateway = GatewayConfig::new(&dir.path().join("desk"));
     gateway.lost_ms = 20_000;
+    if let Some(address) = guest_gateway() {
+        gateway.listen.set_port(address.port());
+        gateway.advertise = Some(format!("http://{address}"));
+    }
     let gateway = RunnerGateway::open(gateway).await.expect("the gateway opens");
     let download = dir.path().join(format!("causeway-runner-{}", std::env::consts::ARCH));
     std::os::unix::fs::symlink(runner(), download).expect("a link");
@@ -139,7 +153,7 @@ pub fn request(command: &[&str]) -> RunRequest {
 }
 
 pub async fn until<T>(adapter: &dyn Adapter, key: RunKey, what: &str, wanted: impl Fn(&RunState) -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    let deadline = tokio::time::Instant::now() + pod_timeout();
     loop {
         let state = adapter.status(key).await.expect("a status").expect("the run is known").state;
         if let Some(found) = wanted(&state) {
@@ -173,7 +187,7 @@ pub fn code(end: &RunEnd) -> Option<ReasonCode> {
 
 /// Polls until `check` returns a value.
 pub async fn eventually<T>(what: &str, check: impl AsyncFn() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    let deadline = tokio::time::Instant::now() + pod_timeout();
     loop {
         if let Some(found) = check().await {
             return found;

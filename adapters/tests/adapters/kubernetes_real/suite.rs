@@ -1,6 +1,6 @@
 //! The conformance suite, with pods executed by the kubelet stand-in and by a real kubelet.
 
-use super::cluster::{Cluster, TIMEOUT, administrator, open, open_with, request, run};
+use super::cluster::{Cluster, TIMEOUT, administrator, open, open_with, pod_timeout, request, run};
 use crate::common;
 use adapters::conformance::results::BackendResults;
 use adapters::conformance::{self, Behaviour, Options};
@@ -64,7 +64,7 @@ async fn suite(
                 shell(format!("mkdir -p \"$(dirname '{path}')\"; printf %s '{content}' > '{path}'"))
             }
         }),
-        patience: TIMEOUT,
+        patience: pod_timeout(),
     };
     let client = administrator(&cluster.folder).await;
     let same = client.clone();
@@ -97,49 +97,46 @@ async fn the_suite() {
     assert_eq!(cluster.host.show("cluster").expect("it is there").starts, 2, "one kill, one new process");
 }
 
-/// A cluster whose pods run on the real kubelet and get the runner from an init container.
-async fn on_kubelet(runner: &str) -> Cluster {
-    let tolerations = serde_json::json!([{ "key": "causeway.network/kubelet", "operator": "Exists" }]);
-    open_with(serde_json::json!({
-        "namespace": "kubelet", "runner": runner, "runner_image": "causeway.test/host", "tolerations": tolerations,
-    }))
-    .await
+/// The class of the guest's nodes.
+const KUBELETS: &str = "nvh800s80-8-1c-3g";
+
+/// A cluster whose pods run on the real kubelets and get the runner from an init container.
+async fn on_kubelets() -> Cluster {
+    open_with(serde_json::json!({ "image": "base", "runner": "download", "start_patience_ms": null })).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane with a kubelet: scripts/backends/kubernetes.sh"]
+#[ignore = "needs real kubelets: scripts/backends/kubelet.sh"]
 async fn a_kubelet_runs_an_unprivileged_task_with_shared_memory_and_a_downloaded_runner() {
-    let cluster = on_kubelet("download").await;
+    let cluster = on_kubelets().await;
     let script = "[ $(id -u) = 65534 ] || exit 11; grep -q 'CapBnd:.0*$' /proc/self/status || exit 12; \
         dd if=/dev/zero of=/dev/shm/x bs=1M count=100 || exit 13; [ $NVIDIA_VISIBLE_DEVICES = void ] || exit 14";
     let mut task = request(&["sh", "-c", script]);
-    (task.class, task.need.memory_bytes) = ("kubelet".to_owned(), 256 << 20);
+    (task.class, task.need.memory_bytes) = (KUBELETS.to_owned(), 256 << 20);
     let ended = run(&cluster.adapter, task).await;
     assert_eq!(ended.exit_code, Some(0), "{ended:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane with a kubelet: scripts/backends/kubernetes.sh"]
+#[ignore = "needs real kubelets: scripts/backends/kubelet.sh"]
 async fn a_kubelet_explains_a_volume_that_cannot_be_mounted() {
     let template = serde_json::json!({ "spec": {
-        "tolerations": [{ "key": "causeway.network/kubelet", "operator": "Exists" }],
         "volumes": [{ "name": "keys", "secret": { "secretName": "absent" } }],
         "containers": [{ "name": "run", "volumeMounts": [{ "name": "keys", "mountPath": "/keys" }] }],
     } });
-    let cluster =
-        open_with(serde_json::json!({ "namespace": "kubelet", "runner": null, "pod_template": template })).await;
+    let cluster = open_with(serde_json::json!({ "image": "base", "runner": null, "pod_template": template })).await;
     let mut task = request(&["true"]);
-    task.class = "kubelet".to_owned();
+    task.class = KUBELETS.to_owned();
     let key = cluster.adapter.submit(task).await.expect("submitted").key;
     assert_eq!(cluster.waits_for(key, "secret \"absent\" not found").await, cpi::reason::ReasonCode::NoCapacityNow);
     cluster.discard(key).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane with a kubelet: scripts/backends/kubernetes.sh"]
+#[ignore = "needs real kubelets: scripts/backends/kubelet.sh"]
 async fn a_kubelet_passes_the_suite() {
-    let cluster = on_kubelet(&super::cluster::runner()).await;
-    let results = suite(&cluster, "kubelet", "kubelet", Vec::new(), "a kubelet with containerd").await;
+    let cluster = on_kubelets().await;
+    let results = suite(&cluster, "tasks", KUBELETS, Vec::new(), "a kubelet with containerd").await;
     common::nothing_to_complain(&results);
     assert_eq!(cluster.host.show("cluster").expect("it is there").starts, 2, "one kill, one new process");
 }
