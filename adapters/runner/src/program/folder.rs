@@ -3,12 +3,15 @@
 use super::Setting;
 use adapter_contract::ticket::DIR_VARIABLE;
 use cpi::reason::{Reason, ReasonCode};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, symlink};
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 /// Where the short link may be created. A container with a read-only root still has `/dev/shm`.
 const LINK_PARENTS: [&str; 3] = ["/tmp", "/dev/shm", "/var/tmp"];
+/// A file in the folder that names its machine, and that its runner keeps locked.
+const LOCK_FILE: &str = "runner.lock";
 
 /// Creates the folder and its subfolder `work`, and returns the latter. A failure is the provider's.
 pub(super) fn create(setting: &Setting) -> Result<PathBuf, Reason> {
@@ -17,7 +20,45 @@ pub(super) fn create(setting: &Setting) -> Result<PathBuf, Reason> {
         let parent = setting.folder.parent().unwrap_or(&setting.folder).display();
         Reason::new(ReasonCode::DiskFull, format!("the job cannot write in {parent} ({DIR_VARIABLE}): {error}"))
     })?;
+
+    setting.folder_lock.get_or_init(|| {
+        let lock = claim(&setting.folder, &setting.host).ok()?;
+        let (own, host) = (setting.folder.clone(), setting.host.clone());
+        tokio::task::spawn_blocking(move || remove_abandoned(&own, &host));
+        Some(lock)
+    });
     Ok(work)
+}
+
+/// Marks `folder` as in use until the returned file is closed.
+fn claim(folder: &Path, host: &str) -> io::Result<File> {
+    let mut file = File::create(folder.join(LOCK_FILE))?;
+    file.try_lock()?;
+    // Other runners test the lock only after they have read this line.
+    writeln!(file, "{host}")?;
+    Ok(file)
+}
+
+/// Removes the folders next to `own` whose runners were killed.
+fn remove_abandoned(own: &Path, host: &str) {
+    let Some(entries) = own.parent().and_then(|parent| parent.read_dir().ok()) else { return };
+    for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with("causeway-")) {
+        let folder = entry.path();
+        if folder != own && is_abandoned(&folder, host).unwrap_or(false) {
+            let _ = adapter_builtin::local::remove_tree(&folder);
+        }
+    }
+}
+
+fn is_abandoned(folder: &Path, host: &str) -> io::Result<bool> {
+    let metadata = folder.symlink_metadata()?;
+    if !metadata.is_dir() || metadata.uid() != nix::unistd::geteuid().as_raw() {
+        return Ok(false);
+    }
+
+    // A shared file system may not show the locks of other machines.
+    let file = File::options().read(true).write(true).open(folder.join(LOCK_FILE))?;
+    Ok(io::read_to_string(&file)?.strip_suffix('\n') == Some(host) && file.try_lock().is_ok())
 }
 
 /// Creates the subfolder `tmp` and returns a path to it, through a short link if one can be created. Programs bind Unix
@@ -29,8 +70,11 @@ pub(super) fn create_tmp(setting: &Setting) -> io::Result<PathBuf> {
 }
 
 /// Removes the folder and its link.
-pub(super) fn remove(setting: &Setting) {
-    for link in links(setting).filter(|link| link.read_link().is_ok_and(|target| target == setting.folder)) {
+pub(super) fn remove(mut setting: Setting) {
+    // NFS cannot remove a folder with an open file.
+    setting.folder_lock.take();
+
+    for link in links(&setting).filter(|link| link.read_link().is_ok_and(|target| target == setting.folder)) {
         let _ = std::fs::remove_file(link);
     }
     let _ = adapter_builtin::local::remove_tree(&setting.folder);
@@ -40,4 +84,26 @@ fn links(setting: &Setting) -> impl Iterator<Item = PathBuf> {
     // The folder's name shows other digits of the instance, so other users cannot take this name first.
     let name = format!("cw-{}", &setting.instance[8..16]);
     LINK_PARENTS.into_iter().map(move |parent| Path::new(parent).join(&name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_folders_of_this_machines_dead_runners_are_removed() {
+        let parent = tempfile::tempdir().unwrap();
+        let folders = ["own", "live", "dead", "remote", "unmarked"].map(|name| {
+            let folder = parent.path().join(format!("causeway-{name}"));
+            std::fs::create_dir(&folder).unwrap();
+            folder
+        });
+        let [own, live, dead, remote, _] = &folders;
+        let _lock = claim(live, "n1").unwrap();
+        claim(dead, "n1").unwrap().unlock().unwrap();
+        claim(remote, "n2").unwrap().unlock().unwrap();
+
+        remove_abandoned(own, "n1");
+        assert_eq!(folders.map(|folder| folder.exists()), [true, true, false, true, true]);
+    }
 }

@@ -4,6 +4,7 @@ use super::Setting;
 use super::checkpoints::Outgoing;
 use super::dial::{self, CONNECT_WITHIN};
 use super::job::{Job, JobControl, JobState};
+use super::phase::{self, Phase};
 use super::rank_report::RankReports;
 use super::spool::{Spool, read_piece};
 use super::transfers::{Progress, Transfer, input_path};
@@ -14,6 +15,7 @@ use adapter_contract::job::RunOptions;
 use adapter_files::log::Part;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
+use futures::future::OptionFuture;
 use proto::desk_says::Says as FromGateway;
 use proto::runner_says::Says as ToGateway;
 use sha2::Digest as _;
@@ -40,7 +42,7 @@ pub(super) enum SessionEnd {
     Reported,
     /// Another runner owns the run, or the run has ended.
     NotWanted(String),
-    /// The platform terminated the job and reports the reason itself.
+    /// The platform terminated the job, and a gateway without a coordinator takes the reason from there.
     ByPlatform,
 }
 
@@ -55,7 +57,8 @@ pub(super) struct Lost {
 pub(super) struct Preparation {
     order: proto::Order,
     options: RunOptions,
-    transfer: Transfer,
+    /// `None` once the folder is filled.
+    transfer: Option<Transfer>,
     began: Instant,
 }
 
@@ -226,6 +229,9 @@ impl Session<'_> {
         preparation: &mut Option<Preparation>,
         job: &mut Option<Job>,
     ) -> Result<SessionEnd, String> {
+        let mut reported_phase = job.as_ref().map_or(Phase::Working, |job| job.phase.borrow().clone());
+        let has_coordinator = phase::report(self.setting, &reported_phase).await?.is_some();
+
         let lease = (welcome.lease_ttl_ms > 0).then(|| Duration::from_millis(welcome.lease_ttl_ms));
         let job = match job {
             Some(job) => {
@@ -245,18 +251,23 @@ impl Session<'_> {
             job.changed.mark_unchanged();
             self.send_logs(job).await?;
             let ended = job.end();
+            let current_phase = job.phase.borrow().clone();
+            if current_phase != reported_phase {
+                phase::report(self.setting, &current_phase).await?;
+                reported_phase = current_phase;
+            }
             // Read after the result, which follows the last checkpoint.
             let rank = *job.rank_checkpoint.borrow();
             let is_saved = self.start_checkpoint(job)?;
             if let Some(mut state) = rank {
-                state.has_ended = ended.is_some();
+                state.has_ended |= ended.is_some();
                 self.rank_reports.update(self.setting, state, self.checkpoint_kept).await?;
             }
             if let Some(ended) = &ended
                 && is_saved
                 && job.logs.iter().flat_map(Spool::lengths).zip(self.sent).all(|(length, sent)| length <= sent)
             {
-                if ended.by_platform {
+                if ended.notice.is_some() && !has_coordinator {
                     self.close().await;
                     return Ok(SessionEnd::ByPlatform);
                 }
@@ -295,7 +306,8 @@ impl Session<'_> {
         }
     }
 
-    /// Fetches the inputs, fills the folder and starts the command. The inner error is the gateway's rejection.
+    /// Fetches the inputs, fills the folder, waits for the other ranks and starts the command. The inner error is the
+    /// gateway's rejection.
     async fn begin(
         &mut self,
         order: Option<proto::Order>,
@@ -312,17 +324,30 @@ impl Session<'_> {
                 Fetched::NotWanted(why) => return Ok(Err(why)),
             }
             let transfer = Transfer::prepare(folder, &order, &options, Arc::clone(reports));
-            *preparation = Some(Preparation { order, options, transfer, began: Instant::now() });
+            *preparation = Some(Preparation { order, options, transfer: Some(transfer), began: Instant::now() });
         }
         let transfer = &mut preparation.as_mut().ok_or("the run is not being prepared")?.transfer;
         let mut progress = reports.subscribe();
+        let mut barrier = std::pin::pin!(phase::until_all_ready(self.setting));
         let prepared = loop {
+            let is_filled = transfer.is_none();
             tokio::select! {
-                prepared = transfer.finished() => break prepared,
+                Some(filled) = OptionFuture::from(transfer.as_mut().map(Transfer::finished)) => match filled {
+                    Ok(()) => *transfer = None,
+                    Err(reason) => break Err(reason),
+                },
+                passed = &mut barrier, if is_filled => {
+                    passed?;
+                    break Ok(());
+                }
                 Ok(()) = progress.changed() => self.send_progress().await?,
                 received = receive(&mut self.inbound) => match received? {
                     FromGateway::Renew(renew) => lease = Some(Duration::from_millis(renew.ttl_ms)),
-                    FromGateway::Cancel(_) => transfer.stop(Reason::new(ReasonCode::Cancelled, "before it began")),
+                    FromGateway::Cancel(_) => {
+                        let cancelled = Reason::new(ReasonCode::Cancelled, "before it began");
+                        let Some(transfer) = transfer.as_mut() else { break Err(cancelled) };
+                        transfer.stop(cancelled);
+                    }
                     FromGateway::NotWanted(refusal) => return Ok(Err(refusal.why)),
                     _ => {}
                 },
@@ -438,7 +463,7 @@ impl Session<'_> {
             let index = u32::try_from(index).map_err(|_| "too many inputs".to_owned())?;
             let mode = if input.executable { 0o700 } else { 0o600 };
             let mut tries = 0;
-            while digest_of(&path).ok().as_deref() != Some(input.digest.as_slice()) {
+            while digest_of(&path).await.ok().as_deref() != Some(input.digest.as_slice()) {
                 tries += 1;
                 if tries > INPUT_TRIES_MAX {
                     let why = format!("{}: content does not match its digest", input.path);
@@ -497,9 +522,12 @@ fn unwritable(input: &proto::Input, error: &std::io::Error) -> Fetched {
     Fetched::Never(Reason::new(code, format!("input {}: {error}", input.path)))
 }
 
-fn digest_of(path: &Path) -> std::io::Result<Vec<u8>> {
+/// Hashes on another thread, because a rank that stops serving its connection is taken for lost.
+async fn digest_of(path: &Path) -> std::io::Result<Vec<u8>> {
     let mut file = std::fs::File::open(path)?;
-    let mut hash = sha2::Sha256::new();
-    std::io::copy(&mut file, &mut hash)?;
-    Ok(hash.finalize().to_vec())
+    let hashing = tokio::task::spawn_blocking(move || {
+        let mut hash = sha2::Sha256::new();
+        std::io::copy(&mut file, &mut hash).map(|_| hash.finalize().to_vec())
+    });
+    hashing.await?
 }

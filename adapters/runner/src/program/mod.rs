@@ -8,6 +8,8 @@ mod job;
 mod link;
 mod memory;
 mod outputs;
+mod phase;
+mod platform;
 mod processes;
 mod proxy;
 mod rank_report;
@@ -27,11 +29,10 @@ use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use tokio::signal::unix::{SignalKind, signal};
 
-/// Bounds of the reconnect backoff.
+/// Bounds of the reconnect backoff. A rank must be back well before the coordinator takes it for lost.
 const RETRY_MIN: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(20);
+const RETRY_MAX: Duration = Duration::from_secs(8);
 /// How long a runner that has never reached the gateway keeps trying. Its job holds chips meanwhile.
 const CONTACT_WITHIN: Duration = Duration::from_secs(60);
 /// How long a runner that has reached the gateway keeps trying to obtain its order and inputs. It covers a planned stop
@@ -45,8 +46,6 @@ const EXIT_UNREPORTED: u8 = 75;
 const EXIT_USAGE: u8 = 64;
 /// The gateway rejected this runner with `NotWanted`.
 const EXIT_NOT_WANTED: u8 = 0;
-/// SIGTERM arrived before the command started.
-const EXIT_TERMINATED: u8 = 143;
 
 struct Setting {
     /// The gateway in the ticket.
@@ -57,7 +56,11 @@ struct Setting {
     proxy: Option<proxy::Proxy>,
     run: String,
     instance: String,
+    /// This machine, as its platform names it.
+    host: String,
     folder: PathBuf,
+    /// Locked while this runner uses its folder.
+    folder_lock: std::cell::OnceCell<Option<std::fs::File>>,
     /// Where the platform put the run's volumes.
     volumes: Option<PathBuf>,
     /// This runner's rank, in a job on several servers.
@@ -97,7 +100,7 @@ pub fn main() -> ExitCode {
     let code = runtime.block_on(async {
         tokio::select! {
             biased;
-            () = terminated_before_start(&setting) => EXIT_TERMINATED,
+            notice = terminated_before_start(&setting) => notice.exit_code(),
             code = run(&setting) => code,
             code = async {
                 job::usage::report(&setting).await;
@@ -106,7 +109,7 @@ pub fn main() -> ExitCode {
         }
     });
     runtime.shutdown_background();
-    folder::remove(&setting);
+    folder::remove(setting);
     ExitCode::from(code)
 }
 
@@ -144,19 +147,19 @@ fn setting() -> Result<Setting, String> {
         has_chips: Cell::new(false),
         channel: Default::default(),
         entry: std::sync::Arc::default(),
+        host: platform::host_name(),
+        folder_lock: Default::default(),
         folder: base.join(format!("causeway-{run}-{}", &instance[..8])),
         run,
         instance,
     })
 }
 
-/// Completes if SIGTERM arrives before the command starts. Without a handler, process 1 of a container would ignore it.
-async fn terminated_before_start(setting: &Setting) {
-    let Ok(mut terminate) = signal(SignalKind::terminate()) else { return std::future::pending().await };
-    terminate.recv().await;
-    if setting.has_started.get() {
-        std::future::pending().await
-    }
+/// Completes if the platform ends the job before the command starts. Without a handler, process 1 of a container would
+/// ignore SIGTERM.
+async fn terminated_before_start(setting: &Setting) -> platform::Notice {
+    let notice = platform::Notices::listen().recv().await;
+    if setting.has_started.get() { std::future::pending().await } else { notice }
 }
 
 async fn run(setting: &Setting) -> u8 {

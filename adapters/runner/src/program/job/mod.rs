@@ -3,17 +3,21 @@
 mod lasting;
 mod launch;
 mod npus;
+mod oom_guard;
 mod result;
 pub(super) mod usage;
 mod watcher;
 
 use super::Setting;
 use super::checkpoints::Saver;
+use super::phase::Phase;
+use super::platform::Notice;
 use super::spool::Spool;
 use crate::proto;
 use adapter_contract::gang::{RANKS_VARIABLE, RankCheckpoint};
 use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
+use adapter_files::ranks::Rank;
 use cpi::reason::{Reason, ReasonCode};
 use launch::launch;
 use result::Ended;
@@ -49,6 +53,7 @@ pub(super) struct Job {
     pub checkpoint: watch::Receiver<Option<CheckpointFound>>,
     /// The state of its checkpoints, if it is a rank that has any.
     pub rank_checkpoint: watch::Receiver<Option<RankCheckpoint>>,
+    pub phase: watch::Receiver<Phase>,
     /// Incremented whenever there is something new to report to the gateway.
     pub changed: watch::Receiver<u64>,
     state_rx: watch::Receiver<JobState>,
@@ -66,6 +71,7 @@ impl Job {
         let (mut job, channels) = Self::new(order);
         let (order, folder) = (&job.order, &setting.folder);
         let rank = setting.rank.filter(|_| order.env.get(RANKS_VARIABLE).is_some_and(|ranks| ranks != "1"));
+        let rank = rank.map(Rank::begin);
         let saver = Saver::new(folder, &options, order.output_bytes_max, rank);
         match launch(setting, order, &options, &channels.changes) {
             Ok(launched) => {
@@ -75,7 +81,8 @@ impl Job {
                 job.logs = Some(launched.logs.clone());
                 let lease = lease.unwrap_or(Duration::from_millis(order.lease_ttl_ms));
                 job.lease.set(lease);
-                let watcher = Watcher::new(setting, order.clone(), options, launched, saver, lease, channels);
+                let mut watcher = Watcher::new(setting, order.clone(), options, launched, saver, lease, channels);
+                watcher.rank = rank;
                 job.watching = Some(tokio::spawn(watcher.watch()));
             }
             Err(error) => {
@@ -100,11 +107,13 @@ impl Job {
         let (state_tx, state_rx) = watch::channel(JobState::Running);
         let (checkpoint_tx, checkpoint) = watch::channel(None);
         let (rank_tx, rank_checkpoint) = watch::channel(None);
+        let (phase_tx, phase) = watch::channel(Phase::Working);
         let end = Arc::new(Mutex::new(None));
         let channels = Channels {
             control_rx,
             checkpoint_tx,
             rank_tx,
+            phase_tx,
             changes: Arc::new(changes),
             state_tx,
             end: Arc::clone(&end),
@@ -117,6 +126,7 @@ impl Job {
                 logs: None,
                 checkpoint,
                 rank_checkpoint,
+                phase,
                 changed,
                 state_rx,
                 end,
@@ -165,8 +175,13 @@ impl Job {
 
     /// The exit code for the runner process.
     pub fn exit_code(&self) -> u8 {
+        if let Some(notice) = self.end().and_then(|ended| ended.notice) {
+            return notice.exit_code();
+        }
+
         match self.end().map(|ended| ended.end) {
             Some(proto::End { exit_code: Some(0), reason_code, .. }) if !reason_code.is_empty() => 1,
+            Some(proto::End { exit_code: Some(code), .. }) if code == i32::from(Notice::Warning.exit_code()) => 1,
             Some(proto::End { exit_code: Some(code), .. }) => u8::try_from(code).unwrap_or(1),
             Some(proto::End { signal: Some(signal), .. }) => u8::try_from(128 + signal).unwrap_or(1),
             _ => 1,
@@ -179,6 +194,7 @@ struct Channels {
     control_rx: mpsc::UnboundedReceiver<JobControl>,
     checkpoint_tx: watch::Sender<Option<CheckpointFound>>,
     rank_tx: watch::Sender<Option<RankCheckpoint>>,
+    phase_tx: watch::Sender<Phase>,
     changes: Arc<watch::Sender<u64>>,
     state_tx: watch::Sender<JobState>,
     end: Arc<Mutex<Option<Ended>>>,
@@ -188,6 +204,14 @@ impl Channels {
     fn set_state(&self, state: JobState) {
         self.state_tx.send_replace(state);
         self.changes.send_modify(|count| *count += 1);
+    }
+
+    /// Reports that the command is ending, ahead of its checkpoint and outputs. Only the first call counts.
+    fn set_ending(&self, reason: Option<Reason>) {
+        if *self.phase_tx.borrow() == Phase::Working {
+            self.phase_tx.send_replace(Phase::Ending(reason));
+            self.changes.send_modify(|count| *count += 1);
+        }
     }
 
     fn finish(&self, ended: Ended) {

@@ -1,5 +1,6 @@
 //! The result of the command: its exit status, reason and resource usage.
 
+use crate::program::platform::Notice;
 use crate::proto;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::resource::{UsageWho, getrusage};
@@ -15,8 +16,8 @@ use std::time::Instant;
 pub(in crate::program) struct Ended {
     pub end: proto::End,
     pub at: Instant,
-    /// The platform terminated the job, so the platform reports the reason.
-    pub by_platform: bool,
+    /// Set if the command was stopped because the platform ends the job.
+    pub notice: Option<Notice>,
     /// The file of each of `end.outputs`.
     pub sources: Vec<PathBuf>,
 }
@@ -24,7 +25,7 @@ pub(in crate::program) struct Ended {
 impl Ended {
     pub(super) fn without_command(reason: Reason) -> Self {
         let at = Instant::now();
-        Self { end: end_of(None, Some(reason), at, Vec::new()), at, by_platform: false, sources: Vec::new() }
+        Self { end: end_of(None, Some(reason), at, Vec::new()), at, notice: None, sources: Vec::new() }
     }
 }
 

@@ -1,11 +1,13 @@
 //! Supervises the running command: time and memory limits, lease, checkpoints, termination and uploads.
 
 use super::launch::Launched;
+use super::oom_guard::OomGuard;
 use super::result::{Ended, end_of, reason_of};
 use super::{Channels, JobControl, JobState};
 use crate::program::checkpoints::{Saver, SaverReport};
 use crate::program::memory::{MemoryMonitor, oom_kills};
-use crate::program::processes::{has_children, pids};
+use crate::program::platform::{Notice, Notices, Suspensions, is_slurm};
+use crate::program::processes::{age, has_children, pids, reap_orphans};
 use crate::program::spool::Spool;
 use crate::program::transfers::{Progress, Transfer};
 use crate::program::{Setting, outputs};
@@ -15,20 +17,20 @@ use adapter_builtin::command::termination::{self, Termination};
 use adapter_builtin::command::variables::CHIPS;
 use adapter_contract::job::RunOptions;
 use adapter_files::limits::{FROZEN_MS_MAX, Limit, LimitsHit, SAVING_GRACE_MS};
+use adapter_files::ranks::Rank;
 use adapter_files::remote::{self, UploadEvent};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::Signal;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::process::Child;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 
-/// Default time between SIGTERM and SIGKILL at the time limit: without, and with chips or a checkpoint.
-const TIME_LIMIT_GRACE: [Duration; 2] = [Duration::from_secs(5), Duration::from_millis(SAVING_GRACE_MS)];
-/// The same when the platform terminates the job. By default, Slurm and Kubernetes kill it after 30 s.
-const PLATFORM_GRACE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(20)];
+/// Default time between SIGTERM and SIGKILL for a command without chips or a checkpoint.
+const SHORT_GRACE_MS: u64 = 5_000;
 /// How much later than the command this process may get the platform's SIGTERM.
 const SIGNAL_LAG: Duration = Duration::from_millis(500);
 /// Memory poll interval, if there is a limit.
@@ -42,14 +44,18 @@ pub(super) struct Watcher {
     child: Child,
     /// Copies the command's output to `logs`.
     pump: JoinHandle<()>,
-    /// A platform sends SIGTERM before it kills a job.
-    terminate: Option<tokio::signal::unix::Signal>,
+    notices: Notices,
+    suspensions: Suspensions,
+    /// Whether the platform has suspended the job.
+    is_suspended: bool,
     memory: MemoryMonitor,
     order: proto::Order,
     options: RunOptions,
     folder: PathBuf,
     logs: Spool,
     saver: Option<Saver>,
+    /// Set if its files will be combined with those of other ranks.
+    pub rank: Option<Rank>,
     checkpoint_warning: Option<String>,
     progress: Progress,
     /// The run was cancelled, or rejected by the gateway.
@@ -58,6 +64,7 @@ pub(super) struct Watcher {
     channels: Channels,
     /// `None` for never.
     lease_until: Option<Instant>,
+    frozen_at: Option<Instant>,
     /// Earlier frozen time, which does not count towards the time limit.
     frozen_for: Duration,
     kill_at: Option<Instant>,
@@ -69,7 +76,8 @@ pub(super) struct Watcher {
     kills_before: u64,
     _port: Port,
     cause: Option<Reason>,
-    by_platform: bool,
+    /// The platform's notice, if that is the cause.
+    notice: Option<Notice>,
 }
 
 impl Watcher {
@@ -86,18 +94,22 @@ impl Watcher {
             memory: MemoryMonitor::new(child.id()),
             child,
             pump,
-            terminate: signal(SignalKind::terminate()).ok(),
+            notices: Notices::listen(),
+            suspensions: Suspensions::listen(),
+            is_suspended: false,
             order,
             options,
             folder: setting.folder.clone(),
             logs,
             saver,
+            rank: None,
             checkpoint_warning: None,
             progress: Arc::clone(&setting.progress),
             is_unwanted: false,
             started,
             channels,
             lease_until: started.checked_add(lease),
+            frozen_at: None,
             frozen_for: Duration::ZERO,
             kill_at: None,
             grace_period: Duration::ZERO,
@@ -106,19 +118,21 @@ impl Watcher {
             kills_before: oom_kills(),
             _port: port,
             cause: None,
-            by_platform: false,
+            notice: None,
         }
     }
 
     /// Supervises the command until it has ended, then publishes its result.
     pub async fn watch(mut self) {
         let limit = self.started.checked_add(Duration::from_millis(self.order.max_runtime_ms));
+        let _oom_guard = OomGuard::start(self.order.memory_bytes);
         let mut overfull = super::lasting::watch(&self.order);
+        let reaper = tokio::spawn(reap_orphans());
         let status = loop {
             let lease = self.lease_until.filter(|_| self.order.freeze_on_lapse && !self.is_frozen());
             let suspended = Duration::from_millis(if self.is_frozen() { FROZEN_MS_MAX } else { 0 });
-            let limit =
-                limit.and_then(|at| at.checked_add(self.frozen_for + suspended)).filter(|_| self.kill_at.is_none());
+            let limit = limit.filter(|_| self.kill_at.is_none() && !self.is_suspended);
+            let limit = limit.and_then(|at| at.checked_add(self.frozen_for + suspended));
             let memory_poll = (self.order.memory_bytes > 0).then(|| Instant::now() + MEMORY_POLL_INTERVAL);
             let checkpoint = self.saver.as_ref().and_then(Saver::due).filter(|_| self.may_save());
             let exit_poll = (!self.termination.is_over()).then(|| Instant::now() + EXIT_POLL_INTERVAL);
@@ -135,26 +149,17 @@ impl Watcher {
                     self.note_checkpoint(outcome);
                 }
                 Some(why) = overfull.recv() => {
-                    self.stop(Reason::new(ReasonCode::KilledBySignal, why), self.grace(TIME_LIMIT_GRACE));
+                    self.stop(Reason::new(ReasonCode::KilledBySignal, why), self.grace());
                 }
-                true = terminated(self.terminate.as_mut()) => {
-                    self.by_platform = true;
-                    self.stop(Reason::new(ReasonCode::RunLost, "its platform ended the job"), self.grace(PLATFORM_GRACE));
-                }
+                notice = self.notices.recv() => self.stop_for_platform(notice),
+                is_suspended = self.suspensions.recv() => self.set_suspended(is_suspended),
             }
         };
         let exited_at = Instant::now();
-        // Slurm signals every process of a job, so the command may end before this process gets its own SIGTERM.
-        let got_sigterm = |status: std::process::ExitStatus| {
-            std::os::unix::process::ExitStatusExt::signal(&status) == Some(15) || status.code() == Some(128 + 15)
-        };
-        if self.cause.is_none()
-            && status.is_some_and(got_sigterm)
-            && tokio::time::timeout(SIGNAL_LAG, terminated(self.terminate.as_mut())).await == Ok(true)
-        {
-            self.by_platform = true;
-            self.stop(Reason::new(ReasonCode::RunLost, "its platform ended the job"), self.grace(PLATFORM_GRACE));
-        }
+        reaper.abort();
+        self.await_late_notice(status).await;
+        self.channels.set_ending(self.failure(status));
+
         // A shell ends at SIGTERM before its children do, and they have the same grace period.
         while self.kill_at.is_some_and(|at| Instant::now() < at) && has_children() && !self.termination.is_over() {
             self.advance_termination();
@@ -178,32 +183,60 @@ impl Watcher {
         }
         let _ = tokio::time::timeout(DRAIN_WITHIN, &mut self.pump).await;
         self.examine_limits(status.is_none_or(|status| !status.success()));
-        // A shell reports an OOM-killed child only through its exit code, so check the cgroup's counter.
-        let was_oom_killed = status.is_none_or(|status| !status.success()) && oom_kills() > self.kills_before;
-        let failure = was_oom_killed.then(|| Reason::new(ReasonCode::Oom, "the platform's limit"));
-        let failure =
-            self.cause.clone().or(failure).or_else(|| reason_of(status)).map(|reason| self.limits.explain(reason));
-        // If the platform ends the job, the gateway takes no outputs, and the checkpoint is the most urgent.
-        let (outputs, reason) =
-            if self.by_platform { (Vec::new(), failure) } else { self.deliver(failure, limit).await };
-        if let Some(saver) = self.saver.take().filter(|_| reason.is_some()) {
-            let report = saver.save_final(status.filter(|_| !was_oom_killed), &self.logs.tails()).await;
-            self.note_checkpoint(report);
+
+        // The checkpoint goes first, because the platform may kill the job at any moment.
+        let failure = self.failure(status);
+        // A rank saves even after a success, since another may fail.
+        if failure.is_some() || self.rank.is_some() {
+            self.save_final(status).await;
         }
-        if self.by_platform
-            && let (_, Err(reason)) = self.upload(limit).await
-        {
-            self.logs.note(&reason.to_string());
+        let (outputs, reason) = self.deliver(failure, limit).await;
+        if reason.is_some() {
+            self.save_final(status).await;
         }
+
         let (found, sources) = outputs.into_iter().unzip();
         let end = end_of(status, reason, self.started, found);
-        self.channels.finish(Ended { end, at: Instant::now(), by_platform: self.by_platform, sources });
+        self.channels.finish(Ended { end, at: Instant::now(), notice: self.notice, sources });
+    }
+
+    /// A platform may signal every process of a job, so the command can end before this process gets its own SIGTERM.
+    /// Slurm always does, and a program that handles the signal may exit with any code, including 0.
+    async fn await_late_notice(&mut self, status: Option<ExitStatus>) {
+        let got_sigterm = status.is_some_and(|status| status.signal() == Some(15) || status.code() == Some(128 + 15));
+        let may_have_handled_it = is_slurm() && self.started.elapsed() > SIGNAL_LAG;
+        if self.cause.is_none()
+            && (got_sigterm || may_have_handled_it)
+            && let Ok(notice) = tokio::time::timeout(SIGNAL_LAG, self.notices.recv()).await
+        {
+            self.stop_for_platform(notice);
+        }
+    }
+
+    /// A shell reports an OOM-killed child only through its exit code, so this checks the cgroup's counter.
+    fn was_oom_killed(&self, status: Option<ExitStatus>) -> bool {
+        status.is_none_or(|status| !status.success()) && oom_kills() > self.kills_before
+    }
+
+    /// Why the command that ended with `status` has failed, if it has.
+    fn failure(&self, status: Option<ExitStatus>) -> Option<Reason> {
+        let oom = self.was_oom_killed(status).then(|| Reason::new(ReasonCode::Oom, "the platform's limit"));
+        self.cause.clone().or(oom).or_else(|| reason_of(status)).map(|reason| self.limits.explain(reason))
+    }
+
+    /// Saves the last checkpoint, unless that has been done.
+    async fn save_final(&mut self, status: Option<ExitStatus>) {
+        let Some(saver) = self.saver.take() else { return };
+        let status = status.filter(|_| !self.was_oom_killed(status));
+        let report = saver.save_final(status, &self.logs.tails()).await;
+        self.note_checkpoint(report);
     }
 
     /// Sends the uploads and collects the rest. Returns that, and the run's reason.
     async fn deliver(&mut self, failure: Option<Reason>, limit: Option<Instant>) -> (outputs::Outputs, Option<Reason>) {
         let (events, uploaded) = self.upload(limit).await;
         let mut ending = outputs::ending(&self.folder, &self.order, &self.options);
+        ending.rank = self.rank;
         (ending.failure, ending.limits) = (failure, self.limits.hits());
         (ending.upload_failure, ending.upload_events) = (uploaded.err(), events);
         let (outputs, collected) = outputs::collect(ending, &self.order).await;
@@ -248,10 +281,10 @@ impl Watcher {
         }
     }
 
-    /// The task's grace period, or else the one of `defaults` that applies to it.
-    fn grace(&self, defaults: [Duration; 2]) -> Duration {
+    /// The task's grace period, or else the default, which is the same as on workers.
+    fn grace(&self) -> Duration {
         let saves = self.options.checkpoint.is_some() || self.order.env.get(CHIPS).is_some_and(|chips| chips != "0");
-        self.options.grace_ms.map_or(defaults[usize::from(saves)], Duration::from_millis)
+        Duration::from_millis(self.options.grace_ms.unwrap_or(if saves { SAVING_GRACE_MS } else { SHORT_GRACE_MS }))
     }
 
     fn advance_termination(&mut self) {
@@ -289,7 +322,7 @@ impl Watcher {
     }
 
     fn is_frozen(&self) -> bool {
-        *self.channels.state_tx.borrow() == JobState::Frozen
+        self.frozen_at.is_some()
     }
 
     fn may_save(&self) -> bool {
@@ -301,10 +334,10 @@ impl Watcher {
         match control {
             JobControl::Renew(ttl) => {
                 if self.kill_at.is_none() {
-                    self.frozen_for +=
-                        self.lease_until.filter(|_| self.is_frozen()).map_or(Duration::ZERO, |at| at.elapsed());
                     self.lease_until = Instant::now().checked_add(ttl);
-                    self.thaw();
+                    if !self.is_suspended {
+                        self.thaw();
+                    }
                 }
             }
             JobControl::Cancel(grace) => self.stop(Reason::new(ReasonCode::Cancelled, "by its owner"), grace),
@@ -325,12 +358,9 @@ impl Watcher {
             self.kill_at = Some(now + Duration::from_millis(100));
         } else if limit.is_some_and(|at| now >= at) {
             self.report(Limit::Time, Some(self.order.max_runtime_ms));
-            self.stop(ReasonCode::TimeLimit.into(), self.grace(TIME_LIMIT_GRACE));
-        } else if self.order.freeze_on_lapse && !self.is_frozen() && self.lease_until.is_some_and(|at| now >= at) {
-            // Signal twice, in case a fork was in progress.
-            pids().signal(Signal::SIGSTOP);
-            pids().signal(Signal::SIGSTOP);
-            self.channels.set_state(JobState::Frozen);
+            self.stop(ReasonCode::TimeLimit.into(), self.grace());
+        } else if !self.is_frozen() && self.has_lapsed() {
+            self.freeze();
         }
         if self.may_save() {
             self.saver.iter_mut().for_each(Saver::begin_if_due);
@@ -342,6 +372,23 @@ impl Watcher {
         }
     }
 
+    fn stop_for_platform(&mut self, notice: Notice) {
+        if self.cause.is_none() {
+            self.notice = Some(notice);
+            self.stop(Reason::new(ReasonCode::RunLost, "its platform ended the job"), self.grace());
+        }
+    }
+
+    /// The processes that are to get SIGTERM.
+    fn processes_to_stop(&self) -> Vec<i32> {
+        let mut processes = pids().list();
+        if is_slurm() && self.notice == Some(Notice::Terminate) && self.started.elapsed() > SIGNAL_LAG * 2 {
+            // Slurm has signalled the command already, so its newest processes may be the ones that save.
+            processes.retain(|pid| age(*pid).is_none_or(|age| age > SIGNAL_LAG));
+        }
+        processes
+    }
+
     /// Sends SIGTERM, then SIGKILL after `grace`. The first cause is kept.
     fn stop(&mut self, cause: Reason, grace: Duration) {
         self.saver.iter_mut().for_each(if grace.is_zero() { Saver::before_kill } else { Saver::before_signal });
@@ -350,9 +397,12 @@ impl Watcher {
             (self.kill_at, self.grace_period) = (Some(at), grace);
         }
         if self.cause.is_none() {
+            if !self.is_unwanted {
+                self.channels.set_ending(Some(self.limits.explain(cause.clone())));
+            }
             self.cause = Some(cause);
             if !grace.is_zero() {
-                self.termination = Termination::begin(&pids().list());
+                self.termination = Termination::begin(&self.processes_to_stop());
             }
         }
         if grace.is_zero() {
@@ -366,8 +416,36 @@ impl Watcher {
         self.thaw();
     }
 
-    fn thaw(&self) {
-        if self.is_frozen() {
+    /// Whether the command must stand still for lack of a lease.
+    fn has_lapsed(&self) -> bool {
+        self.order.freeze_on_lapse && self.lease_until.is_some_and(|at| Instant::now() >= at)
+    }
+
+    fn set_suspended(&mut self, is_suspended: bool) {
+        if self.is_suspended
+            && let Some(at) = &mut self.frozen_at
+        {
+            // Unlike a lapsed lease, a suspension may last for any time.
+            self.frozen_for += at.elapsed();
+            *at = Instant::now();
+        }
+        self.is_suspended = is_suspended;
+
+        // Slurm resumes every process, also those that were frozen for their lease.
+        if is_suspended || self.has_lapsed() { self.freeze() } else { self.thaw() }
+    }
+
+    fn freeze(&mut self) {
+        // Signal twice, in case a fork was in progress.
+        pids().signal(Signal::SIGSTOP);
+        pids().signal(Signal::SIGSTOP);
+        self.frozen_at.get_or_insert_with(Instant::now);
+        self.channels.set_state(JobState::Frozen);
+    }
+
+    fn thaw(&mut self) {
+        if let Some(at) = self.frozen_at.take() {
+            self.frozen_for += at.elapsed();
             pids().signal(Signal::SIGCONT);
             self.channels.set_state(JobState::Running);
         }
@@ -377,13 +455,6 @@ impl Watcher {
 async fn attempt_ended(saver: Option<&mut Saver>) -> (SaverReport, bool) {
     match saver {
         Some(saver) => saver.attempt_ended().await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn terminated(terminate: Option<&mut tokio::signal::unix::Signal>) -> bool {
-    match terminate {
-        Some(terminate) => terminate.recv().await.is_some(),
         None => std::future::pending().await,
     }
 }

@@ -1,0 +1,47 @@
+//! The runner inside a Slurm job, with the test sending Slurm's signals.
+
+use super::{OWNER, code, end, is, log, open_gateway, request};
+use crate::common::eventually;
+use adapter_contract::job::RunOptions;
+use adapters::contract::{LogStream, RunOutput, RunState};
+use cpi::reason::ReasonCode;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use std::path::Path;
+use tokio::process::Command;
+
+#[tokio::test]
+async fn a_job_is_suspended_resumed_and_warned_and_still_returns_its_result() {
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let script = "trap 'echo saved > result; exit 75' TERM; echo ${SLURM_NTASKS:-unset} $SLURMD_NODENAME; \
+                  (sleep 0.1 & echo $! >&2); while :; do sleep 1 & wait; done";
+    let mut run = request(&["sh", "-c", script]);
+    run.outputs = vec![RunOutput { path: "result".into(), optional: false }];
+    run.freeze_on_lapse = false;
+    gateway.accept_job(OWNER, &run, &RunOptions::default()).unwrap();
+
+    let mut runner = Command::new(env!("CARGO_BIN_EXE_causeway-runner"));
+    runner.envs(gateway.ticket(&run.key).variables()).env("CAUSEWAY_RUN_DIR", dir.path());
+    runner.envs([("SLURM_JOB_ID", "7"), ("SLURM_NTASKS", "1"), ("SLURMD_NODENAME", "n1")]);
+    let mut runner = runner.kill_on_drop(true).spawn().unwrap();
+    let pid = Pid::from_raw(runner.id().unwrap().cast_signed());
+
+    eventually("the orphan is reaped", || {
+        let orphan = String::from_utf8(gateway.logs(&run.key, LogStream::Stderr, 0, 100).unwrap().bytes).unwrap();
+        orphan.ends_with('\n') && !Path::new("/proc").join(orphan.trim()).exists()
+    })
+    .await;
+
+    kill(pid, Signal::SIGTSTP).unwrap();
+    is(&gateway, &run.key, RunState::Frozen).await;
+    kill(pid, Signal::SIGCONT).unwrap();
+    is(&gateway, &run.key, RunState::Running).await;
+
+    kill(pid, Signal::SIGURG).unwrap();
+    let ended = end(&gateway, &run.key).await;
+    assert_eq!((ended.exit_code, code(&ended)), (Some(75), Some(ReasonCode::RunLost)));
+    assert_eq!(std::fs::read(&ended.outputs[0].source).unwrap(), b"saved\n");
+    assert_eq!(log(&gateway, &run.key, LogStream::Stdout), "unset n1\n");
+    assert_eq!(runner.wait().await.unwrap().code(), Some(151));
+}
