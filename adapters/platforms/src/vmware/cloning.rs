@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 /// The most virtual sockets of a machine.
 const SOCKETS_MAX: u64 = 128;
+const METADATA: &str = "guestinfo.metadata";
 
 fn unsupported(why: String) -> AdapterError {
     AdapterError::fatal(ReasonCode::BackendUnsupported, why)
@@ -43,6 +44,13 @@ fn mmio_gib(template: &Object, chips: &Chips, count: u64) -> Result<Option<u64>,
     }
 }
 
+/// The metadata for cloud-init. Without it, every clone keeps the host name of its template.
+fn metadata(tag: &str) -> String {
+    // A tag may be too long for a host name, and contain dots.
+    let id = uuid_of(tag);
+    serde_json::json!({ "local-hostname": format!("causeway-{}", &id[..13]), "instance-id": id }).to_string()
+}
+
 impl VmwareAdapter {
     async fn named(&self, kind: &str, name: &str, properties: &[&str]) -> Result<Object, AdapterError> {
         let all = self.soap.all(kind, properties).await.map_err(|error| self.refusal(error))?;
@@ -56,7 +64,7 @@ impl VmwareAdapter {
 
     async fn template(&self, name: &str) -> Result<Object, AdapterError> {
         let id = self.named("VirtualMachine", name, &["name"]).await?.id;
-        let properties = ["name", "parent", "datastore", "config.firmware", "config.vAppConfig"];
+        let properties = ["name", "parent", "datastore", "config.firmware", "config.vAppConfig", "config.extraConfig"];
         let found = self.soap.one("VirtualMachine", &id, &properties).await.map_err(|error| self.refusal(error))?;
         found.ok_or_else(|| unsupported(format!("the template {name:?} was deleted")))
     }
@@ -98,6 +106,7 @@ impl VmwareAdapter {
         let made = now_ms().to_string();
         let limit = make.limit_ms.map(|limit| limit.to_string());
         let data = BASE64.encode(make.user_data.as_bytes());
+        let metadata = BASE64.encode(metadata(make.tag).as_bytes());
         let need = [need.cpu_milli, need.memory_bytes, need.storage_bytes, need.chip_milli].map(|one| one.to_string());
         let mut marks = vec![(TAG, make.tag), (MADE, made.as_str()), (POOL, make.pool), (CLASS, make.class)];
         marks.extend([CPU, MEMORY, STORAGE, CHIPS].into_iter().zip(need.iter().map(String::as_str)));
@@ -110,6 +119,11 @@ impl VmwareAdapter {
         }
         if !data.is_empty() {
             marks.extend([("guestinfo.userdata", data.as_str()), ("guestinfo.userdata.encoding", "base64")]);
+        }
+        // A customization names the machine itself, and a template's own metadata may configure its network.
+        let has_metadata = template.list("config.extraConfig").iter().any(|option| option.text_at("key") == METADATA);
+        if !data.is_empty() && class.customization.is_none() && !has_metadata {
+            marks.extend([(METADATA, metadata.as_str()), ("guestinfo.metadata.encoding", "base64")]);
         }
         // Up to 24.4, cloud-init ignores the user data of a machine that has an OVF environment. Removing that needs a
         // privilege, so it is requested only where necessary.
@@ -129,5 +143,20 @@ impl VmwareAdapter {
             Err(error) if error.is("DuplicateName") => Ok(false),
             other => other.map_err(|error| self.refusal(error)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_clone_gets_a_valid_host_name_of_its_own() {
+        let [first, second] = ["01-1.m1.1", "01-1.m1.2"].map(|tag| {
+            let metadata: serde_json::Value = serde_json::from_str(&metadata(tag)).unwrap();
+            metadata["local-hostname"].as_str().unwrap().to_owned()
+        });
+        assert_ne!(first, second);
+        assert!(first.split('-').all(|part| !part.is_empty() && part.chars().all(char::is_alphanumeric)), "{first}");
     }
 }
