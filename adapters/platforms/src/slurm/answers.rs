@@ -135,7 +135,15 @@ pub(super) struct Job {
     pub start_time: i64,
     #[serde(default, deserialize_with = "number")]
     pub end_time: i64,
-    /// How long before the time limit the job is signalled. Slurm does not report it, so a restart loses it.
+    /// When Slurm chose the job for preemption; 0 if it has not.
+    #[serde(default, deserialize_with = "number")]
+    pub preempt_time: i64,
+    /// When the job was last suspended or resumed, and the seconds that it had run until then.
+    #[serde(default, deserialize_with = "number")]
+    pub suspend_time: i64,
+    #[serde(default, deserialize_with = "number")]
+    pub pre_sus_time: i64,
+    /// How long before the time limit the job gets SIGTERM. Slurm does not report it, so a restart loses it.
     #[serde(skip)]
     pub signal_seconds: i64,
     /// Why the run has ended, whatever the job's state is.
@@ -167,7 +175,7 @@ impl Job {
 }
 
 /// A native Slurm reservation. Times are seconds since 1970.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub(super) struct Reservation {
     pub name: String,
     #[serde(default, deserialize_with = "text")]
@@ -176,6 +184,14 @@ pub(super) struct Reservation {
     pub start_time: i64,
     #[serde(default, deserialize_with = "number")]
     pub end_time: i64,
+    #[serde(default, deserialize_with = "words")]
+    pub flags: Vec<String>,
+}
+
+impl Reservation {
+    pub fn has_flag(&self, flag: &str) -> bool {
+        self.flags.iter().any(|set| set == flag)
+    }
 }
 
 /// The node fields that the adapter uses.

@@ -18,6 +18,8 @@ const FOR_PARTS: &str = "-mig";
 /// Maximum number of notes on what was left out.
 const NOTES_MAX: usize = 8;
 const HIDDEN: &str = "Slurm does not show its nodes to this user (PrivateData)";
+const NO_TMP_DISK: &str = "storage is limited to 64 GiB on nodes without TmpDisk: set that in slurm.conf, or set scratch_bytes \
+                           to the space in run_dir";
 
 /// What a job can select a node by.
 #[derive(Debug, Clone, PartialEq)]
@@ -57,6 +59,12 @@ pub(super) struct Layout {
 }
 
 impl Cluster {
+    /// Slurm's names of the nodes of a pool, or of one of its classes.
+    pub fn node_names(&self, pool: &str, class: Option<&str>) -> Vec<&str> {
+        let is_wanted = |node: &&Hardware| node.pool == pool && class.is_none_or(|class| node.class == class);
+        self.hardware.values().filter(is_wanted).map(|node| node.name.as_str()).collect()
+    }
+
     fn with(partitions: Vec<Partition>) -> Self {
         let partitions = partitions.into_iter().map(|partition| (partition.name.clone(), partition)).collect();
         Self { partitions, ..Self::default() }
@@ -169,6 +177,9 @@ impl Layout {
             if server.total.storage_bytes == 0 {
                 server.total.storage_bytes = self.config.scratch_bytes;
                 server.free.storage_bytes = self.config.scratch_bytes;
+                if self.config.scratch_bytes == super::config::scratch_bytes() {
+                    cluster.notes.push(NO_TMP_DISK.to_owned());
+                }
             }
             let features = node.feature_list();
             // A node in two partitions is listed once per pool.

@@ -104,7 +104,7 @@ fn poll_ms() -> u64 {
     1000
 }
 
-fn scratch_bytes() -> u64 {
+pub(super) fn scratch_bytes() -> u64 {
     64 << 30
 }
 
@@ -124,7 +124,7 @@ impl SlurmConfig {
                 "user": text("The user that jobs run as with a token. Default root, with a warning unless allow_root is set."),
                 "credential": text("Name of the vault secret with the token from scontrol token."),
                 "runner": text("Path of causeway-runner on the cluster's nodes, or \"download\" to fetch it from the runner gateway with curl. Default /usr/local/bin/causeway-runner."),
-                "srun": text("Path of srun on the cluster's nodes, for multi-node tasks. Default srun, looked up in PATH."),
+                "srun": text("Path of srun on the cluster's nodes, for multi-node tasks and notices of preemption. Default srun, looked up in PATH."),
                 "run_dir": text("Parent of the run directories on the cluster's nodes. Default /tmp."),
                 "job_output": text("Path of a job's own output file. If it contains %j and the plugin can read it, it is used to explain why a runner did not report. Default /dev/null."),
                 "owner": text("Distinguishes this node's jobs from others with the same user: 1 to 32 of a-z, 0-9, '-'. Defaults to a value unique to the node."),
@@ -135,7 +135,8 @@ impl SlurmConfig {
                 "array_max": { "type": "integer", "minimum": 1, "maximum": ELEMENTS_MAX, "default": 1,
                     "description": "Maximum number of runs of the same shape, arriving within 50 ms, to submit as one job array. 1 disables arrays." },
                 "poll_ms": { "type": "integer", "minimum": 100, "maximum": 60000, "default": 1000 },
-                "scratch_bytes": { "type": "integer", "minimum": 0, "default": 68_719_476_736_u64 },
+                "scratch_bytes": { "type": "integer", "minimum": 0, "default": 68_719_476_736_u64,
+                    "description": "The space in run_dir of a node without TmpDisk." },
                 "cpu_model": text("Dictionary code of the processors, for discovered classes."),
                 "rules_dir": text("Directory of rule files that replace the built-in rules.")
             }

@@ -188,6 +188,22 @@ impl Converter {
 
     /// Builds the body of a job submission.
     pub fn submission(&self, pool: &str, source: &Value) -> Result<Value, AdapterError> {
+        let mut source = source.clone();
+        let timing = source.as_object_mut().and_then(|source| source.remove("timing"));
+        let mut document = self.submit_section(pool, &source)?;
+        let Some(timing) = timing else { return Ok(document) };
+
+        // An operator's file may be older than this section.
+        let rules = self.rules(pool);
+        let rules = if rules.has(Direction::South, "timing") { &rules } else { &self.built_in };
+        let fields = rules.convert(Direction::South, "timing", &timing).map_err(|error| rule(&error))?;
+        if let (Some(job), Value::Object(fields)) = (document.get_mut("job").and_then(Value::as_object_mut), fields) {
+            job.extend(fields);
+        }
+        Ok(document)
+    }
+
+    fn submit_section(&self, pool: &str, source: &Value) -> Result<Value, AdapterError> {
         let convert = |rules: &Rules, source| rules.convert(Direction::South, "submit", source).map_err(|e| rule(&e));
         let (rules, in_devices) = (self.rules(pool), with_devices(source));
         if !has_chip_table(&rules) {
@@ -522,8 +538,10 @@ mod tests {
             assert_eq!((server.chip.as_ref().unwrap().model.as_str(), server.total.chip_milli), (model, 8000));
             let source = json!({ "api": 38, "tag": "t", "owner": "o", "partition": "p", "need": { "chip_milli": 2000 },
                 "chip": server.chip, "gres": { "name": "gpu", "type": kind }, "wckey": "w", "program": ["/r"],
-                "env": { "A": "b" }, "folder": "/tmp", "output": "/dev/null" });
+                "env": { "A": "b" }, "folder": "/tmp", "output": "/dev/null",
+                "timing": { "api": 38, "warning_seconds": 90, "minimum_minutes": null } });
             let job = converter.submission("p", &source).unwrap()["job"].take();
+            assert_eq!(job["signal"], "URG@90");
             assert_eq!(
                 [&job["gres"], &job["wckey"], &job["no_requeue"]],
                 [&json!(format!("gpu:{kind}:2")), &json!("w"), &json!(true)]

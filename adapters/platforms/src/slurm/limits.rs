@@ -56,7 +56,8 @@ impl JobLimits {
         Self { minutes: self.minutes.or(fallback.minutes), nodes: self.nodes.or(fallback.nodes) }
     }
 
-    fn tighter(self, other: Self) -> Self {
+    /// The limits that admit only the jobs that both admit.
+    pub fn tighter(self, other: Self) -> Self {
         let min = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
         Self { minutes: min(self.minutes, other.minutes), nodes: min(self.nodes, other.nodes) }
     }

@@ -1,10 +1,12 @@
-//! Caches the inventory and the accounting limits, and streams changes of servers.
+//! Caches the inventory, the accounting limits and the reservations, and streams changes of servers.
 
+use super::answers::Reservation;
 use super::classes::{Cluster, Layout, changes};
 use super::limits::{Accounting, JobLimits};
+use super::maintenance::Maintenance;
 use super::rest::Rest;
 use super::site::JobOptions;
-use adapter_contract::contract::AdapterError;
+use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::resources::InventoryEvent;
 use adapter_contract::sync::lock;
 use cpi::reason::ReasonCode;
@@ -16,6 +18,8 @@ use tokio::sync::mpsc;
 const QUEUE: usize = 64;
 /// Maximum age of a cached snapshot that is served without waiting for a refresh.
 const STALE_MAX: Duration = Duration::from_secs(10);
+/// A submission waits for the reservations, and must itself be answered within 10 s.
+const RESERVATIONS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Nodes {
     rest: Arc<Rest>,
@@ -27,12 +31,24 @@ pub(super) struct Nodes {
     /// When and why the last refresh failed, if it did.
     failure: Mutex<Option<(Instant, AdapterError)>>,
     accounting: Mutex<Accounting>,
+    reservations: Mutex<Vec<Reservation>>,
+    /// When they were last requested.
+    reservations_asked: Mutex<Option<Instant>>,
 }
 
 impl Nodes {
     pub fn new(rest: Arc<Rest>, layout: Layout) -> Self {
-        let (snapshot, failure, accounting) = Default::default();
-        Self { rest, layout, refresh_lock: tokio::sync::Mutex::default(), snapshot, failure, accounting }
+        let (snapshot, failure, accounting, reservations, reservations_asked) = Default::default();
+        Self {
+            rest,
+            layout,
+            refresh_lock: tokio::sync::Mutex::default(),
+            snapshot,
+            failure,
+            accounting,
+            reservations,
+            reservations_asked,
+        }
     }
 
     /// Reads the limits that slurmdbd has for `user`. After a failure, the last ones stay in use.
@@ -42,10 +58,47 @@ impl Nodes {
         Ok(())
     }
 
+    /// Reads the reservations, unless that was tried within `age`. After a failure, the last ones stay in use.
+    pub async fn refresh_reservations(&self, age: Duration) {
+        {
+            let mut asked = lock(&self.reservations_asked);
+            if asked.is_some_and(|at| at.elapsed() < age) {
+                return;
+            }
+            *asked = Some(Instant::now());
+        }
+        if let Ok(Ok(reservations)) = tokio::time::timeout(RESERVATIONS_TIMEOUT, self.rest.reservations()).await {
+            *lock(&self.reservations) = reservations;
+        }
+    }
+
+    fn maintenance<'a>(&'a self, reservations: &'a [Reservation], pool: &str) -> Maintenance<'a> {
+        let own = self.layout.config.reservations.get(pool).map(String::as_str);
+        Maintenance { reservations, own, now: jiff::Timestamp::now().as_second() }
+    }
+
+    /// The limits of a run's job, and the minutes until maintenance leaves it too few nodes.
+    pub fn run_limits(
+        &self,
+        cluster: &Cluster,
+        request: &RunRequest,
+        options: &JobOptions,
+    ) -> (JobLimits, Option<u64>) {
+        let limits = self.job_limits(cluster, &request.pool, options);
+        let nodes = cluster.node_names(&request.pool, Some(&request.class));
+
+        let reservations = lock(&self.reservations);
+        let maintenance = self.maintenance(&reservations, &request.pool);
+        let gap = JobLimits { minutes: maintenance.gap_minutes(&nodes, request.ranks), nodes: None };
+        (limits.tighter(gap), maintenance.minutes_left(&nodes, request.ranks))
+    }
+
     /// The limits of a job with these options in `pool`.
     pub fn job_limits(&self, cluster: &Cluster, pool: &str, options: &JobOptions) -> JobLimits {
         let name = self.layout.config.partition(pool);
-        lock(&self.accounting).job_limits(name, cluster.partitions.get(name), options)
+        let limits = lock(&self.accounting).job_limits(name, cluster.partitions.get(name), options);
+        let minutes = self.maintenance(&lock(&self.reservations), pool).gap_minutes(&cluster.node_names(pool, None), 1);
+        limits.tighter(JobLimits { minutes, nodes: None })
     }
 
     /// The cached snapshot, if its refresh started at most `age` before `asked`.

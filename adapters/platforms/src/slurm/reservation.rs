@@ -23,7 +23,7 @@ pub(super) fn inside(reservation: &Reservation, node: &Node) -> Option<Node> {
 }
 
 /// Whether a host list such as `login,n[01-04,07]` contains `name`. Slurm puts ranges only at the end of names.
-fn lists(hosts: &str, name: &str) -> bool {
+pub(super) fn lists(hosts: &str, name: &str) -> bool {
     hosts.split(']').any(|piece| {
         let Some((names, ranges)) = piece.split_once('[') else { return piece.split(',').any(|one| one == name) };
         let mut names = names.split(',');
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn reservation_is_active_from_start_to_end() {
-        let one = Reservation { name: "r".to_owned(), node_list: String::new(), start_time: 10, end_time: 20 };
+        let one = Reservation { start_time: 10, end_time: 20, ..Reservation::default() };
         assert_eq!([9, 10, 20].map(|now| closed(Some(&one), now)), [Some("has not begun"), None, Some("is over")]);
     }
 }

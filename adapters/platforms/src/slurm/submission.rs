@@ -4,60 +4,14 @@ use super::classes::{Cluster, Hardware};
 use super::config::SlurmConfig;
 use super::gres;
 use super::limits::JobLimits;
-use super::site::JobOptions;
-use adapter_contract::contract::{AdapterError, RunRequest, has_servers};
-use adapter_contract::job::GRACE_VARIABLE;
+use super::site::{JobOptions, LimitSignal};
+use super::timing::JobTime;
+use adapter_contract::contract::{AdapterError, has_servers};
 use adapter_contract::resources::Server;
-use adapter_contract::ticket::GATHER_MS;
 use cpi::reason::ReasonCode;
 use cpi::resource::{ChipModel, Quantity};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-
-const MINUTE_MS: u64 = 60_000;
-/// The most that the node adds to a task's `max_runtime` for uploads, beyond its grace period and `linger_ms`.
-const UPLOAD_MS: u64 = 15 * MINUTE_MS;
-
-/// The time that a job requests. The rules round the sum up to minutes and add one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct JobTime {
-    pub runtime_ms: u64,
-    pub linger_ms: u64,
-    /// How long before the time limit Slurm sends SIGTERM; 0 if it does so at the limit.
-    pub signal_seconds: u64,
-}
-
-impl JobTime {
-    /// `runtime_ms` and `linger_ms`, or exactly the limit if they exceed it.
-    pub fn within(runtime_ms: u64, linger_ms: u64, limits: JobLimits) -> Self {
-        match limits.minutes {
-            Some(limit) if runtime_ms.saturating_add(linger_ms).div_ceil(MINUTE_MS) >= limit => {
-                Self { runtime_ms: limit.saturating_sub(1) * MINUTE_MS, ..Self::default() }
-            }
-            _ => Self { runtime_ms, linger_ms, signal_seconds: 0 },
-        }
-    }
-
-    /// The time of a run's job. The margin for staging and reporting yields to the limit; the task's own time does not.
-    pub fn of_run(request: &RunRequest, linger_ms: u64, limits: JobLimits) -> Result<Self, AdapterError> {
-        let grace_ms: u64 = request.env.get(GRACE_VARIABLE).and_then(|text| text.parse().ok()).unwrap_or(0);
-        let gather_ms = if request.ranks > 1 { GATHER_MS } else { 0 };
-        let wanted_ms = request.max_runtime_ms.saturating_add(gather_ms);
-        let mut time = Self::within(wanted_ms, linger_ms, limits);
-        let is_shortened = (time.runtime_ms, time.linger_ms) != (wanted_ms, linger_ms);
-        let Some(limit) = limits.minutes.filter(|_| is_shortened) else { return Ok(time) };
-        let sending_ms = UPLOAD_MS + adapter_protocol::wire::sending_ms(request.need.storage_bytes);
-        let receiving_ms = adapter_protocol::wire::sending_ms(adapter_contract::job::runner_input_bytes(request));
-        let added_ms = grace_ms.saturating_add(linger_ms).saturating_add(sending_ms).saturating_add(receiving_ms);
-        if request.max_runtime_ms.saturating_sub(added_ms) > limit * MINUTE_MS {
-            let why = format!("Slurm limits jobs in pool {} to {limit} min", request.pool);
-            return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
-        }
-        // Slurm's limit may now come before the runner's, and its KillWait may be shorter than the grace period.
-        time.signal_seconds = grace_ms.div_ceil(1000).min(limit * 30).min(u16::MAX.into());
-        Ok(time)
-    }
-}
 
 /// The parameters of a job to submit.
 pub(super) struct JobSpec<'a> {
@@ -68,6 +22,9 @@ pub(super) struct JobSpec<'a> {
     pub program: Vec<String>,
     pub env: BTreeMap<String, String>,
     pub time: JobTime,
+    pub limit_signal: LimitSignal,
+    /// The nodes that have failed this task, separated by commas.
+    pub avoid: &'a str,
     /// Number of nodes. Each gets the whole of `need`.
     pub ranks: u32,
     pub options: &'a JobOptions,
@@ -87,6 +44,14 @@ fn all_of<'a>(expressions: impl Iterator<Item = &'a str>) -> Option<String> {
     let grouped =
         expressions.iter().map(|text| if needs_group(text) { format!("({text})") } else { (*text).to_owned() });
     grouped.reduce(|all, next| format!("{all}&{next}"))
+}
+
+/// The nodes in the list `avoid` that a job can exclude. Slurm refuses an unknown name, and a job that is left with too few
+/// `usable` nodes would still wait after the excluded ones have been repaired.
+fn nodes_to_avoid<'a>(avoid: &'a str, known: &[&str], usable: &[&str], ranks: u32) -> Vec<&'a str> {
+    let avoided: Vec<&str> = avoid.split(',').filter(|name| known.contains(name)).collect();
+    let others = usable.iter().filter(|name| !avoided.contains(name)).count();
+    if others >= ranks as usize { avoided } else { Vec::new() }
 }
 
 impl JobSpec<'_> {
@@ -181,6 +146,8 @@ impl JobSpec<'_> {
         let servers = self.servers(cluster);
         self.check(cluster, &servers)?;
         let options = self.options;
+        let seconds_of =
+            |signal| Some(self.time.signal_seconds).filter(|seconds| *seconds > 0 && self.limit_signal == signal);
         let mut source = json!({
             "api": api,
             "tag": self.tag,
@@ -200,7 +167,12 @@ impl JobSpec<'_> {
             "env": self.env,
             "max_runtime_ms": self.time.runtime_ms,
             "linger_ms": self.time.linger_ms,
-            "signal_seconds": Some(self.time.signal_seconds).filter(|seconds| *seconds > 0),
+            "signal_seconds": seconds_of(LimitSignal::Term),
+            "timing": {
+                "api": api,
+                "warning_seconds": seconds_of(LimitSignal::Urg),
+                "minimum_minutes": self.time.minimum_minutes,
+            },
             "folder": config.run_dir,
             "output": config.job_output,
         });
@@ -208,6 +180,15 @@ impl JobSpec<'_> {
         let of_class = cluster.features.contains(&(self.pool.to_owned(), self.class.to_owned())).then_some(self.class);
         let features = [of_class, of_chip.filter(|feature| Some(*feature) != of_class), options.constraint.as_deref()];
         source["feature"] = json!(all_of(features.into_iter().flatten()));
+
+        let usable = servers.iter().filter(|server| server.schedulable);
+        let usable: Vec<&str> =
+            usable.filter_map(|server| Some(cluster.hardware.get(&server.id)?.name.as_str())).collect();
+        let avoided = nodes_to_avoid(self.avoid, &cluster.node_names(self.pool, Some(self.class)), &usable, self.ranks);
+        if !avoided.is_empty() {
+            let rivals = source["exclude"].as_array().cloned().unwrap_or_default();
+            source["exclude"] = rivals.into_iter().chain(avoided.into_iter().map(Value::from)).collect();
+        }
         Ok(source)
     }
 }
@@ -215,21 +196,13 @@ impl JobSpec<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::slurm::stand_in::request;
 
     #[test]
-    fn margin_yields_to_the_limit_but_the_tasks_time_does_not() {
-        let limits = JobLimits { minutes: Some(60), nodes: None };
-        let time = |minutes: u64| {
-            let env = BTreeMap::from([(GRACE_VARIABLE.to_owned(), "90000".to_owned())]);
-            let request = RunRequest { max_runtime_ms: minutes * MINUTE_MS, env, ..request() };
-            let time = JobTime::of_run(&request, 10 * MINUTE_MS, limits).map_err(|error| error.reason.code)?;
-            Ok(((time.runtime_ms + time.linger_ms).div_ceil(MINUTE_MS) + 1, time.signal_seconds))
-        };
-        assert_eq!(
-            [49, 50, 60, 120].map(time),
-            [Ok((60, 0)), Ok((60, 90)), Ok((60, 90)), Err(ReasonCode::BackendUnsupported)]
-        );
+    fn a_bad_node_is_excluded_only_if_the_job_can_do_without_it() {
+        let known = ["n1", "n2", "n3"];
+        assert_eq!(nodes_to_avoid("gone,n2", &known, &known, 2), ["n2"]);
+        assert!(nodes_to_avoid("n2", &known, &known[..2], 2).is_empty());
+        assert!(nodes_to_avoid("", &known, &known, 2).is_empty());
     }
 
     #[test]

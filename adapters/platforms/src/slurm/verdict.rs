@@ -10,16 +10,21 @@ const SIGNAL_SLACK: i64 = 60;
 
 /// The runner's exit code if it cannot reach the gateway.
 const EXIT_UNREPORTED: i64 = 75;
+/// The runner's exit code after SIGURG.
+const EXIT_WARNED: i64 = 128 + 23;
 
 /// Why the run of `job` is over, if the job was requeued, can never start, failed before its runner could report, or was
-/// stopped just before its time limit.
+/// stopped ahead of its preemption or its time limit.
 pub(super) fn of(job: &Job) -> Option<Reason> {
     let (state, why) = (job.job_state.as_str(), job.state_reason.as_str());
     // The gateway accepts only one runner for a run, so a second start would hold nodes for nothing.
     if matches!(state, "REQUEUED" | "REQUEUE_HOLD" | "SPECIAL_EXIT") || (job.restart_cnt > 0 && is_live(job)) {
         return Some(Reason::new(ReasonCode::RunLost, format!("Slurm requeued the job: {state} {why}")));
     }
-    if state == "FAILED" && was_signalled(job) {
+    if state == "FAILED" && job.preempt_time > 0 {
+        return Some(Reason::new(ReasonCode::RunLost, "Slurm: PREEMPTED"));
+    }
+    if state == "FAILED" && (job.exit_code >> 8 == EXIT_WARNED || was_signalled(job)) {
         let detail = format!("Slurm: the job reached its time limit of {} min", job.time_limit);
         return Some(Reason::new(ReasonCode::TimeLimit, detail));
     }
@@ -50,7 +55,8 @@ fn site_failure(exit_code: i64) -> Option<Reason> {
 }
 
 fn was_signalled(job: &Job) -> bool {
-    let left = job.time_limit.saturating_mul(60).saturating_sub(job.end_time.saturating_sub(job.start_time));
+    let ran = job.end_time.saturating_sub(job.start_time.max(job.suspend_time)).saturating_add(job.pre_sus_time);
+    let left = job.time_limit.saturating_mul(60).saturating_sub(ran);
     job.signal_seconds > 0 && job.time_limit > 0 && left <= job.signal_seconds + SIGNAL_SLACK
 }
 
@@ -98,6 +104,19 @@ mod tests {
         assert_eq!([EXIT_DOWNLOAD, EXIT_UNREPORTED].map(code), [Some(ReasonCode::AdapterDown); 2]);
         // Pyxis and Apptainer exit with these if the task's image is missing.
         assert_eq!([1, 255].map(code), [None; 2]);
+    }
+
+    #[test]
+    fn the_warning_means_the_time_limit_unless_the_job_was_preempted() {
+        let code =
+            |preempt_time| of(&Job { preempt_time, exit_code: EXIT_WARNED << 8, ..job("FAILED", "") }).unwrap().code;
+        assert_eq!([0, 100].map(code), [ReasonCode::TimeLimit, ReasonCode::RunLost]);
+    }
+
+    #[test]
+    fn suspended_time_does_not_bring_the_time_limit_closer() {
+        let late = Job { signal_seconds: 120, time_limit: 60, end_time: 3450, ..job("FAILED", "") };
+        assert_eq!(of(&Job { suspend_time: 3000, pre_sus_time: 100, ..late }), None);
     }
 
     #[test]

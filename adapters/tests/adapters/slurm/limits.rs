@@ -2,7 +2,7 @@
 
 use super::support::{Undo, eventually, output_of, shown, stdout};
 use super::{USER, cluster, controller, end, has_accounting, jobs, lab, lab_with, request, slurm, tcp_url, until};
-use adapter_contract::job::{GRACE_VARIABLE, RunOptions};
+use adapter_contract::job::{AVOID_HOSTS_VARIABLE, GRACE_VARIABLE, RunCheckpoint, RunOptions};
 use adapters::contract::{Adapter, RunRequest, RunState};
 use adapters::plugin::Backend as _;
 use adapters::slurm::SlurmBackend;
@@ -95,6 +95,31 @@ async fn the_grace_period_starts_before_slurms_time_limit() {
     lab.adapter.submit_job(asked.clone(), options).await.expect("submitted");
     assert_eq!(end(&lab, asked.key).await.reason.map(|why| why.code), Some(ReasonCode::TimeLimit));
     assert_eq!(stdout(&lab, asked.key).await, "saved");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Slurm: make backends BACKENDS=slurm"]
+async fn a_long_run_with_a_checkpoint_starts_before_the_maintenance_and_avoids_its_bad_node() {
+    let cluster = cluster();
+    let create = "create reservation reservationname=weekly start=now+40minutes duration=60 users=root nodes=ALL \
+                  flags=maint,weekly,ignore_jobs";
+    slurm(&cluster, "scontrol", &create.split(' ').collect::<Vec<_>>());
+    let _undo = Undo(|| drop(slurm(&cluster, "scontrol", &["delete", "reservationname=weekly"])));
+    let lab = lab_with(&cluster, "maintained", true, json!({ "limit_signal": "URG" })).await;
+    let limit = lab.adapter.limits().await.expect("limits")["parts"].runtime_ms_max;
+    assert_eq!(limit.map(|ms| ms / HOUR_MS), Some(158));
+
+    for (bad, other) in [("n4", "n5"), ("n5", "n4")] {
+        let mut asked = request(&["sh", "-c", "echo $SLURMD_NODENAME"]);
+        asked.max_runtime_ms = 14 * 24 * HOUR_MS;
+        asked.env.insert(AVOID_HOSTS_VARIABLE.to_owned(), format!("{bad},unknown"));
+        let mut options = RunOptions::default();
+        options.checkpoint = Some(RunCheckpoint { path: "state".to_owned(), every_ms: HOUR_MS });
+
+        lab.adapter.submit_job(asked.clone(), options).await.expect("submitted");
+        assert_eq!(end(&lab, asked.key).await.reason, None);
+        assert_eq!(stdout(&lab, asked.key).await, other);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
