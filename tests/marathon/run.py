@@ -99,7 +99,7 @@ def race(arguments: argparse.Namespace, federation: Federation, site: Site) -> N
         raise Failure(f"after {steps} steps, the weights differ from an undisturbed run's")
     print(f"after {steps} steps, the weights of every rank equal an undisturbed run's")
 
-    bill.check(federation, task.id, results[0]["journal"], arguments.slack)
+    bill.check(federation, task, results[0]["journal"], arguments.slack)
     print(f"the bill equals the work kept, within {arguments.slack:g} s for each run")
 
     if deaths_s:

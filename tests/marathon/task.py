@@ -1,13 +1,22 @@
 """The training job, as its submitter sees it."""
 
 import json
+import re
 import shutil
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from regions import Region
-from shell import Failure, wait_for
+from shell import CommandFailure, Failure, wait_for
 from sites.base import Site
+
+# Tells the program when it started, and logs how long it took to exit if it stopped in order.
+PROLOGUE = """
+export STARTED_AT=$(date +%s.%N)
+trap 'exit 75' TERM
+trap 'if [ -s last-step-at ]; then echo "exit $CAUSEWAY_FENCE $(cat last-step-at) $(date +%s.%N)"; fi' EXIT
+"""
 
 
 class Progress(NamedTuple):
@@ -32,7 +41,7 @@ class Task:
         )
         document = {
             "name": name,
-            "run": f"export STARTED_AT=$(date +%s.%N); trap 'exit 75' TERM; {command}",
+            "run": PROLOGUE + command,
             "env": {"STEPS": str(steps)},
             "workdir": ".",
             "ranks": site.ranks,
@@ -84,6 +93,17 @@ class Task:
     def enter(self, rank: int, script: str) -> str:
         command = ["exec", self.id, "--rank", str(rank), "--", "sh", "-c", f"{script} && echo"]
         return wait_for(f"a shell in rank {rank}", lambda: self.origin.run(*command)).strip()
+
+    def exit_seconds(self) -> dict[str, float]:
+        """By fence, the time from a run's last step to its exit, if it stopped in order."""
+        seconds: dict[str, float] = {}
+        for number in range(1, self.origin.json("task", "status", self.id)["runs"] + 1):
+            # A run that never started may have no log.
+            with suppress(CommandFailure):
+                log = self.origin.run("task", "logs", self.id, "--stdout", "--run", number)
+                for fence, stepped_at, exited_at in re.findall(r"^exit (\S+) (\S+) (\S+)$", log, re.MULTILINE):
+                    seconds[fence] = max(seconds.get(fence, 0), float(exited_at) - float(stepped_at))
+        return seconds
 
     def results(self) -> list[Any]:
         """Waits for the end, and returns what each rank wrote."""

@@ -86,6 +86,8 @@ def train(model: Model) -> None:
         previous_at = now
         first_at = first_at or now
         journal[FENCE] = {"steps": step - first_step, "seconds": now - started_at - paused_s}
+        if is_done or must_stop:
+            Path("last-step-at").write_text(str(now))
         if is_done:
             break
         if last_step:
