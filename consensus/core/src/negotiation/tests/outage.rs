@@ -122,6 +122,8 @@ fn a_full_region_that_does_not_renew_a_run_is_not_asked_to_replace_it() {
 #[test]
 fn the_renewal_after_a_reported_freeze_is_recorded_once() {
     let (mut net, provider, run) = running_for(0);
+    // Only a freeze near the end of the lease is put down to a missing renewal.
+    net.now_ms += 23_000;
     net.feed(provider, Input::Run(run, RunNotice::Frozen));
     net.settle();
     let events = net.nodes[0].disk.custody[&run.task].events;
