@@ -6684,6 +6684,7 @@ export interface components {
 			resources?: components["schemas"]["Resources"];
 			retry?: components["schemas"]["Retry"];
 			secrets?: string[];
+			stall_timeout?: components["schemas"]["DurationText"] | null;
 			start?: components["schemas"]["StartTime"] | null;
 			user?: components["schemas"]["ImageUser"] | null;
 			variants?: components["schemas"]["Variant"][];
@@ -17213,6 +17214,7 @@ export interface operations {
 			query?: {
 				stream?: string;
 				run?: number;
+				rank?: number;
 				offset?: number;
 				limit?: number;
 				follow?: boolean;
@@ -17251,6 +17253,7 @@ export interface operations {
 			query?: {
 				stream?: string;
 				run?: number;
+				rank?: number;
 				tail?: number;
 				follow?: boolean;
 			};

@@ -42,12 +42,16 @@ async fn ranks_start_in_one_domain_and_restart_together() {
     until(WAIT_TIMEOUT, || async { is_waiting(&a) && is_waiting(&c) }).await.unwrap();
     ring.kill_and_restart(0).await.unwrap();
     expect(&ring, "a:ready:1 b:ready:0 c:ready:1", 3).await;
+    let is_live = || async { ok(&ring, &format!("task logs {id} --rank 1")).contains("1 of 2") };
+    until(WAIT_TIMEOUT, is_live).await.unwrap();
     finish([&a, &c], ["0", "0"]).await;
     let task = succeeded(&ring, &id).await;
     assert_eq!((task["runs"].as_u64(), b.runs().len()), (Some(2), 0));
     assert_eq!(output(&ring.client(0).unwrap(), &task, "out").await.unwrap(), b"0 of 2 at 127.0.0.1\n");
     let logs = ok(&ring, &format!("task logs {id}"));
     assert!(logs.ends_with("0 of 2 at 127.0.0.1\n\n==> rank 1 <==\n1 of 2 at 127.0.0.1\n"), "{logs}");
+    assert_eq!(ok(&ring, &format!("task logs {id} --rank 1 --run 1 --stdout")), "1 of 2 at 127.0.0.1\n");
+    assert!(refusal(cli(&ring, &format!("task logs {id} --rank 2"))).contains("no rank 2"));
 }
 
 /// Each rank saves a shard and a file whose name all use. The second run saves again, and the third returns what it finds.

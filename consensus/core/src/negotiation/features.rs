@@ -11,7 +11,8 @@ use cpi::task::job::JobFeatures;
 use serde::{Deserialize, Serialize};
 
 /// A document without any of these texts needs no feature. Inputs, outputs and checkpoints all have a `path`.
-const MARKERS: [&str; 6] = ["\"capacity\"", "\"path\"", "secret", "\"grace_period\"", "\"args\"", "\"user\""];
+const MARKERS: [&str; 7] =
+    ["\"stall_timeout\"", "\"capacity\"", "\"path\"", "secret", "\"grace_period\"", "\"args\"", "\"user\""];
 
 /// The features that a task document needs; none if it cannot be parsed.
 pub fn features_of(document: &[u8]) -> JobFeatures {
@@ -29,6 +30,9 @@ pub(super) fn tag_task(features: JobFeatures, mut extensions: Extensions) -> Ext
         .any(|it| features.contains(*it))
     {
         extensions.set(tags::VOLUME_FIELDS, &true);
+    }
+    if features.contains(JobFeatures::STALL_TIMEOUT) {
+        extensions.set(tags::STALL_FIELDS, &true);
     }
     if features.contains(JobFeatures::DATASETS) {
         extensions.set(tags::DATASET_FIELDS, &true);

@@ -65,6 +65,7 @@ pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
     placement.negotiation.update(move |machine, _| machine.set_funds(funds)).await?;
     app.late.negotiation.set(placement.frames.clone());
     placement.logs.clone().serve_peers(&app.mesh);
+    node_runs::logs::ranks::serve(&placement.logs, &app.mesh);
     node_runs::usage::serve(&placement.logs, &app.mesh);
     background::spawn("usage", placement.tasks.service().keep_usage_sampled(app.stop.clone()));
     app.services.tasks = Some(placement.tasks.clone());

@@ -26,8 +26,10 @@ const ORIGIN_WAIT_MAX: Duration = Duration::from_secs(12 * 3600);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// The interval between checkpoints. The origin checked the minimum, but is not trusted.
-pub(super) fn interval_ms(checkpoint: &cpi::task::job::Checkpoint) -> u64 {
-    checkpoint.every.ms.max(1000)
+pub(super) fn interval_ms(checkpoint: &cpi::task::job::Checkpoint, job: &cpi::task::job::JobOptions) -> u64 {
+    // A save shows that the run has not stalled only once it is packed.
+    let noticed_ms = job.stall_timeout.map_or(u64::MAX, |timeout| timeout.ms / 2);
+    checkpoint.every.ms.min(noticed_ms).max(1000)
 }
 
 /// Parses the task document of a lease.
@@ -261,7 +263,9 @@ pub(super) fn options(spec: &TaskDocument) -> RunOptions {
     options.inputs_are_disposable = true;
     options.downloads.clone_from(&job.downloads);
     options.uploads.clone_from(&job.uploads);
-    options.checkpoint =
-        job.checkpoint.as_ref().map(|saved| RunCheckpoint { path: saved.path.clone(), every_ms: interval_ms(saved) });
+    options.checkpoint = job
+        .checkpoint
+        .as_ref()
+        .map(|saved| RunCheckpoint { path: saved.path.clone(), every_ms: interval_ms(saved, job) });
     options
 }

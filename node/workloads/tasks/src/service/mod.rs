@@ -33,6 +33,7 @@ mod results;
 mod resume;
 pub mod retention;
 mod retry;
+mod stall;
 pub mod storage;
 mod templates;
 pub(crate) mod usage;
@@ -456,7 +457,7 @@ impl TaskService {
 
     /// What a task's run is doing, if that is its latest event.
     fn latest_report(&self, id: TaskId) -> Option<String> {
-        self.latest_progress(id).map(|event| event.detail)
+        self.latest_progress(id).filter(|event| !self.is_about_stall(event)).map(|event| event.detail)
     }
 
     fn latest_progress(&self, id: TaskId) -> Option<TaskEvent> {
@@ -480,7 +481,7 @@ impl TaskService {
         let element = self.element_view(task.record.task);
         let view = task_view(task, self.parts.mesh.me(), &self.parts.members);
         TaskView {
-            reason: self.outage_reason(task).or(view.reason),
+            reason: self.outage_reason(task).or(view.reason).or_else(|| self.stall_reason(task)),
             carbon: self.carbon(task),
             checkpoint,
             element,
