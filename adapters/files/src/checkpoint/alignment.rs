@@ -34,6 +34,9 @@ pub(super) struct Alignment {
     /// Whether reports have come without a break since the ranks were last compared.
     #[serde(skip)]
     is_watched: bool,
+    /// All writers have saved since the last whole save, but unwatched and not equally often.
+    #[serde(skip)]
+    pub is_in_doubt: bool,
     /// Since when there has been a save that is not whole.
     #[serde(skip)]
     partial_since_ms: Option<u64>,
@@ -92,7 +95,7 @@ impl Alignment {
 
         let is_quiet = reports.iter().all(|rank| !rank.is_behind);
         if is_quiet && !self.is_watched {
-            discount_common_saves(&mut ranks);
+            self.is_in_doubt |= discount_common_saves(&mut ranks);
             self.is_watched = true;
         }
         let is_new = ranks.iter().any(|rank| rank.new_saves() > 0);
@@ -114,24 +117,27 @@ impl Alignment {
         }
         if is_together {
             self.partial_since_ms = None;
+            self.is_in_doubt = false;
             self.is_watched = true;
         }
         is_together
     }
 }
 
-/// If the ranks have made different numbers of new saves, leaves them only those that not all have made.
-fn discount_common_saves(ranks: &mut [Rank]) {
+/// If the ranks have made different numbers of new saves, leaves them only those that not all have made, and returns
+/// true.
+fn discount_common_saves(ranks: &mut [Rank]) -> bool {
     let counts = || ranks.iter().filter(|rank| rank.takes_part()).map(Rank::new_saves);
     let common = counts().min().unwrap_or(0);
     if common == 0 || counts().all(|count| count == common) {
-        return;
+        return false;
     }
     for rank in ranks.iter_mut().filter(|rank| rank.takes_part()) {
         rank.before.is_writer = true;
         rank.before.settled += common;
         rank.before.at_rest = rank.before.at_rest.max(rank.before.settled);
     }
+    true
 }
 
 /// `has_waited` means that all writers are in contact, and have had time to join the latest save.

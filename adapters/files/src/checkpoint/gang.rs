@@ -4,7 +4,7 @@
 //! checkpoint's number is the sum of the ranks' numbers, so it also grows across a restart.
 
 use super::alignment::{Alignment, writes};
-use super::steps::find_mismatch;
+use super::steps::{find_mismatch, have_common_name};
 use super::{RESTORED_INPUT, interval_ms};
 use crate::ranks::{combine_marking, writers_of};
 use adapter_contract::contract::{AdapterError, RunRequest};
@@ -29,6 +29,20 @@ pub struct GangProgress {
     began: Option<Instant>,
     /// The last checkpoint, and when it was made.
     last: Option<(CheckpointFound, Instant)>,
+}
+
+/// The ranks that have a share in each save.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Writers {
+    pub(super) ranks: Vec<usize>,
+    /// Their archives belong together only if their paths name the same step.
+    pub(super) is_in_doubt: bool,
+}
+
+fn incomplete() -> AdapterError {
+    let why = "only some ranks completed their last save, so the previous checkpoint stays";
+    AdapterError::fatal(ReasonCode::OutputMissing, why)
 }
 
 /// Does not sync, because callers hold a lock. An earlier state only counts the ranks' saves from an earlier one.
@@ -68,8 +82,10 @@ impl GangProgress {
         // Rank 0's first archive may have only what was restored.
         let is_new = sequence > after && (sequence > 1 || after > 0 || ranks.iter().any(|rank| rank.saves > 0));
         if has_failed == Some(true) && is_new && !is_together {
-            let why = "only some ranks completed their last save, so the previous checkpoint stays";
-            return Err(AdapterError::fatal(ReasonCode::OutputMissing, why));
+            // `combine_saves` may find in their paths what their counts leave open.
+            let may_be_whole = self.file.is_some() && self.alignment.is_in_doubt;
+            let is_packed = ranks.iter().all(|rank| !rank.is_behind);
+            return if may_be_whole && is_packed { Ok(Some(sequence)) } else { Err(incomplete()) };
         }
         let is_last = ranks.iter().all(|rank| rank.has_ended);
         let is_wanted = has_failed.unwrap_or(if is_last { is_abandoned } else { is_due });
@@ -88,8 +104,8 @@ impl GangProgress {
 
     /// The ranks that have a share in each save.
     #[doc(hidden)]
-    pub fn writers(&self) -> Vec<usize> {
-        self.alignment.writers()
+    pub fn writers(&self) -> Writers {
+        Writers { ranks: self.alignment.writers(), is_in_doubt: self.alignment.is_in_doubt }
     }
 
     /// Keeps this state in the run's `folder`, and at the first call continues from what is there. Reads a small file.
@@ -137,7 +153,7 @@ pub fn combine(
     sequence: u64,
     source: PathBuf,
 ) -> Result<CheckpointFound, AdapterError> {
-    combine_saves(parts, &[], sequence, source)
+    combine_saves(parts, &Writers::default(), sequence, source)
 }
 
 /// Like [`combine`], and records the [`GangProgress::writers`] for the run that restores it. Fails with
@@ -145,7 +161,7 @@ pub fn combine(
 #[doc(hidden)]
 pub fn combine_saves(
     parts: Vec<(usize, CheckpointFound)>,
-    writers: &[usize],
+    writers: &Writers,
     sequence: u64,
     source: PathBuf,
 ) -> Result<CheckpointFound, AdapterError> {
@@ -156,12 +172,15 @@ pub fn combine_saves(
     let failed = |error: io::Error| {
         AdapterError::passing(ReasonCode::DiskFull, format!("failed to combine the ranks' checkpoints: {error}"))
     };
-    if let Some(name) = find_mismatch(&archives, writers).map_err(failed)? {
+    if writers.is_in_doubt && !have_common_name(&archives, &writers.ranks).map_err(failed)? {
+        return Err(incomplete());
+    }
+    if let Some(name) = find_mismatch(&archives, &writers.ranks).map_err(failed)? {
         let why = format!("the ranks are at different steps of {name:?}, so the previous checkpoint stays");
         return Err(AdapterError::fatal(ReasonCode::OutputMissing, why));
     }
 
     std::fs::create_dir_all(source.parent().unwrap_or(&source)).map_err(failed)?;
-    let (digest, size_bytes) = combine_marking(&archives, writers, &source).map_err(failed)?;
+    let (digest, size_bytes) = combine_marking(&archives, &writers.ranks, &source).map_err(failed)?;
     Ok(CheckpointFound { sequence, source, digest, size_bytes })
 }

@@ -52,6 +52,17 @@ pub(super) fn find_mismatch(archives: &[(usize, PathBuf)], writers: &[usize]) ->
     Ok(None)
 }
 
+/// Whether every one of the `writers` has a step under one common name. Blocking.
+pub(super) fn have_common_name(archives: &[(usize, PathBuf)], writers: &[usize]) -> io::Result<bool> {
+    let mut counts = BTreeMap::<String, usize>::new();
+    for (rank, archive) in archives.iter().filter(|(rank, _)| writers.contains(rank)) {
+        for name in latest_steps(*rank, archive)?.into_keys() {
+            *counts.entry(name).or_default() += 1;
+        }
+    }
+    Ok(counts.values().any(|count| *count == writers.len()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

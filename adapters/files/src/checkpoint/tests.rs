@@ -125,7 +125,8 @@ fn resumed_ranks_save_only_their_shards_and_different_steps_are_not_combined() {
         (store, (rank, found))
     };
     let [(store, first), (_second, second), (_ahead, ahead)] = [save(0, 2), save(1, 2), save(1, 3)];
-    let combine = |other| gang::combine_saves(vec![first.clone(), other], &[0, 1], 2, store.path().join("whole"));
+    let writers = gang::Writers { ranks: vec![0, 1], is_in_doubt: true };
+    let combine = |other| gang::combine_saves(vec![first.clone(), other], &writers, 2, store.path().join("whole"));
 
     assert!(combine(ahead).unwrap_err().reason.detail.contains("different steps"));
     let whole = combine(second).unwrap();

@@ -171,6 +171,8 @@ impl Driver<'_> {
                     }
                     return;
                 }
+                // The run's end reports the lost machine.
+                Err(error) if error.reason.code == ReasonCode::RunLost && !error.retryable => return,
                 Err(error) => {
                     tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to poll a run's checkpoint");
                     if error.reason.code == ReasonCode::OutputMissing && !error.retryable {
