@@ -194,7 +194,8 @@ impl SlurmAdapter {
             options.qos = options.resume_qos.take();
         }
 
-        self.nodes.refresh_reservations(self.poll() * 2).await;
+        let age = if has_checkpoint(request) { Duration::ZERO } else { self.poll() * 2 };
+        self.nodes.refresh_reservations(age).await;
         let (limits, minutes_left) = self.nodes.run_limits(&cluster, request, &options);
         let time = if has_checkpoint(request) {
             JobTime::of_part(request, ticket.linger_ms, limits, minutes_left)

@@ -64,6 +64,12 @@ fn enroot_name(image: &str) -> String {
     }
 }
 
+/// Runs the `srun` of a gang, and kills it when Slurm ends the job. It would wait all of `KillWait` for a dead node, and
+/// keep a healthy one from the task's next job. The ranks still have that time to save.
+fn until_job_ends(srun: &str) -> String {
+    format!("{{ {srun} & trap 'kill -KILL $!' TERM; wait $!; }}")
+}
+
 impl Script<'_> {
     /// The program and its arguments.
     pub fn program(&self) -> Result<Vec<String>, AdapterError> {
@@ -81,6 +87,8 @@ impl Script<'_> {
         }
         if self.config.runner == DOWNLOAD {
             script.push_str(&self.with_download()?);
+        } else if self.request.ranks > 1 {
+            script.push_str(&until_job_ends(&self.launch(&quote(&self.config.runner))?));
         } else {
             script.push_str(&format!("exec {}\n", self.launch(&quote(&self.config.runner))?));
         }
@@ -101,6 +109,7 @@ impl Script<'_> {
         let fetch = quote(&format!("{}{fetch}", fetch_runner_function()));
         let on_each_node = if self.request.ranks > 1 { self.srun() } else { String::new() };
         let launch = self.launch(r#""$causeway_dir"/runner"#)?;
+        let launch = if self.request.ranks > 1 { until_job_ends(&launch) } else { launch };
         Ok(format!(
             r#"causeway_dir=$(mktemp -u {template}) || exit
 trap : TERM
