@@ -31,9 +31,6 @@ struct Arguments {
     /// Where to create the folder for this run's report and logs [default: the temporary folder]
     #[arg(long)]
     output: Option<PathBuf>,
-    /// Without the privilege to create namespaces, mounts and interfaces, print a notice and succeed.
-    #[arg(long)]
-    skip_unprivileged: bool,
     /// The run's folder, which the outer process passes to the isolated one.
     #[arg(long, hide = true)]
     folder: Option<PathBuf>,
@@ -51,15 +48,9 @@ async fn main() -> ExitCode {
 
 async fn supervise(arguments: Arguments) -> anyhow::Result<ExitCode> {
     if let Some(refusal) = isolation::refusal().await? {
-        if !arguments.skip_unprivileged {
-            bail!(
-                "cannot create namespaces, mounts and interfaces ({refusal}); run this as root, outside a restricted container"
-            );
-        }
-        eprintln!(
-            "SKIPPED: the soak test did not run, because it may not create namespaces, mounts and interfaces ({refusal})"
+        bail!(
+            "cannot create namespaces, mounts and interfaces ({refusal}); run this as root, outside a restricted container"
         );
-        return Ok(ExitCode::SUCCESS);
     }
     let (parent, seed) = (arguments.output.unwrap_or_else(std::env::temp_dir), arguments.seed);
     std::fs::create_dir_all(&parent).with_context(|| format!("creating {}", parent.display()))?;

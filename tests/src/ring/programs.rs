@@ -7,8 +7,7 @@ use std::process::Command;
 
 /// Processes whose working directory or command line is in `folder`: nodes, supervisors and runs.
 pub fn processes_below(folder: &Path) -> Vec<i32> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+    let pids = all_pids();
     pids.filter(|pid| {
         let inside = std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(folder));
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -18,18 +17,57 @@ pub fn processes_below(folder: &Path) -> Vec<i32> {
     .collect()
 }
 
+fn all_pids() -> impl Iterator<Item = i32> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+fn parent_of(pid: i32) -> Option<i32> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let (_, after_name) = stat.rsplit_once(')')?;
+    after_name.split_whitespace().nth(1)?.parse().ok()
+}
+
+/// A sandboxed command sees other paths than we do, so only its ancestry shows where it belongs.
+fn with_descendants(mut pids: Vec<i32>) -> Vec<i32> {
+    let parents: Vec<(i32, i32)> = all_pids().filter_map(|pid| Some((pid, parent_of(pid)?))).collect();
+
+    let mut next = 0;
+    while let Some(&pid) = pids.get(next) {
+        pids.extend(parents.iter().filter(|(_, parent)| *parent == pid).map(|(child, _)| *child));
+        next += 1;
+    }
+    pids
+}
+
+/// On cgroup v1, a frozen process does not die until it is thawed.
+fn thaw(pid: i32) -> Option<()> {
+    let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    let (_, group) = groups.lines().find_map(|line| line.split_once(":freezer:"))?;
+
+    let state = format!("/sys/fs/cgroup/freezer{group}/freezer.state");
+    if std::fs::read_to_string(&state).ok()?.trim() != "THAWED" {
+        std::fs::write(state, "THAWED").ok()?;
+    }
+    Some(())
+}
+
 /// Kills the supervisors and runs that a killed node left, so that a test leaks no processes.
 pub fn kill_runs_below(folder: &Path) {
     // A process may fork between the scan and the signal, so scan until there is no new one.
     let mut killed = BTreeSet::new();
     loop {
-        let found: Vec<i32> = processes_below(folder).into_iter().filter(|pid| killed.insert(*pid)).collect();
+        let mut found = with_descendants(processes_below(folder));
+        found.retain(|pid| killed.insert(*pid));
         if found.is_empty() {
             return;
         }
 
-        for pid in found {
+        for &pid in &found {
             let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL);
+        }
+        for pid in found {
+            thaw(pid);
         }
     }
 }
