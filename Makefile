@@ -18,7 +18,7 @@ IDLE    := nice -n 19
 NEEDS   := scripts/ci/needs.py
 MISSING := $(CARGO_TARGET_DIR)/missing-needs
 NEXTEST  = env PATH="$$PATH:$$(dirname "$$(scripts/nextest.sh)")" $(CARGO) nextest run --workspace
-SHIPPED := causeway causeway-demo causeway-runner causeway-client $(addprefix causeway-adapter-,local slurm kubernetes kubelet openstack vmware rest)
+SHIPPED := causeway causeway-demo causeway-runner causeway-client $(addprefix causeway-adapter-,local slurm kubernetes openstack vmware rest)
 MAKEFLAGS += --no-print-directory
 PORTAL  := portal/node_modules/.package-lock.json
 NPM     := scripts/npm.sh $(CARGO_TARGET_DIR)/tmp
@@ -34,7 +34,7 @@ SEED    ?= 1
 # make sim-long: the number of seeds, starting at SEED
 SEEDS   ?= 2000
 # make backends: which of scripts/backends/*.sh to run (there is also slurm24); KEEP=1 leaves the platforms running
-BACKENDS ?= local rest slurm kubernetes openstack vmware containers
+BACKENDS ?= local rest slurm kubernetes kubelet openstack vmware containers
 # make upgrade-test: the commit to upgrade from, or OLD=path/to/causeway for a program that is already built
 OLD_COMMIT ?= 0d3bb1c
 # make marathon
