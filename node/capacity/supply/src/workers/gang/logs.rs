@@ -55,6 +55,8 @@ impl Workers {
         let known = lock(&self.gangs).get(&key).map(|it| (it.end.is_some(), it.log_lengths.get(&stream).cloned()));
         let lengths = match known.unwrap_or_default() {
             (true, Some(lengths)) => lengths,
+            // Readers are at offsets of rank 0's log, so no other log may take its place.
+            (true, None) if worker(0).is_err() => return Ok(LogChunk { offset, bytes: Vec::new(), end: true }),
             (true, None) => {
                 let searches: Vec<_> =
                     (0..names.len()).map(|rank| log_length(worker(rank).ok(), key, stream)).collect();

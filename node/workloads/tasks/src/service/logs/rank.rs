@@ -3,7 +3,7 @@
 use super::{RunLog, Source};
 use crate::service::deferred::driver::stored_document;
 use crate::service::{TaskError, TaskService};
-use adapter_files::log::gang::{RANK_LOGS_TABLE, StoredRank};
+use adapter_files::log::gang::{RANK_LOGS, RANK_LOGS_TABLE, StoredRank};
 use adapter_files::log::is_stream;
 use consensus_core::negotiation::FileRef;
 use cpi::ids::TaskId;
@@ -50,11 +50,11 @@ impl TaskService {
                 let source = Source::ProviderRank(*member, *key, rank);
                 return Ok(RunLog { source, ..log });
             }
-            Source::Store(files, _) if has_streams(files) => files.clone(),
+            Source::Store(files, _) if has_logs(files) => files.clone(),
             // The origin copies only rank 0's log. The others may have survived it.
             Source::Copy(_) if rank > 0 => {
                 let stored = self.stored_logs(&self.find(id)?, Some(number))?;
-                stored.map(|stored| stored.files).filter(|files| has_streams(files)).ok_or_else(lost)?
+                stored.map(|stored| stored.files).filter(|files| has_logs(files)).ok_or_else(lost)?
             }
             _ => return Ok(log),
         };
@@ -66,6 +66,6 @@ impl TaskService {
     }
 }
 
-fn has_streams(files: &[FileRef]) -> bool {
-    files.iter().any(|file| is_stream(&file.path))
+fn has_logs(files: &[FileRef]) -> bool {
+    files.iter().any(|file| is_stream(&file.path) || file.path == RANK_LOGS)
 }
