@@ -6,6 +6,7 @@
 mod admission;
 pub mod checkpoints;
 mod deferred;
+mod document_digests;
 mod image_pins;
 pub mod metrics;
 pub mod negotiation;

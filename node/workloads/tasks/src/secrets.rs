@@ -3,6 +3,7 @@
 //! The provider asks once it is bound. The origin responds only to the provider and fence in its own custody record, and
 //! only with what its own copy of the document names. Other custodians have no secrets, and refer to the origin.
 
+use crate::document_digests;
 use crate::run_peers::{RunPeers, RunStatus, VERSION, not_bound};
 use adapter_contract::job::RunSecrets;
 use async_trait::async_trait;
@@ -103,7 +104,7 @@ impl SecretDelivery {
         if !self.peers.members.may_sign(from, &key) {
             return Err("the key is not a current signing key of the sender".to_owned());
         }
-        if ContentDigest::of(&task.record.document) != document {
+        if !document_digests::is_of(&task.record.document, document) {
             let detail = "the provider's copy of the task document differs from the origin's, so it gets no secrets";
             return Ok(Response::Refused(Reason::new(ReasonCode::SecretMissing, detail)));
         }
@@ -142,7 +143,15 @@ impl SecretDelivery {
     }
 
     async fn request(&self, lease: &RunLease) -> Result<RunSecrets, Reason> {
-        let (document, key) = (ContentDigest::of(&lease.document), self.key.verifying_key().to_bytes());
+        let [as_submitted, without_run_terms] = document_digests::to_present(&lease.document);
+        match self.request_for(lease, as_submitted).await {
+            Err(reason) if reason.code == ReasonCode::SecretMissing => self.request_for(lease, without_run_terms).await,
+            result => result,
+        }
+    }
+
+    async fn request_for(&self, lease: &RunLease, document: ContentDigest) -> Result<RunSecrets, Reason> {
+        let key = self.key.verifying_key().to_bytes();
         let request = Request::Secrets { run: lease.key, document, key };
         // The lease's origin is the custodian that placed the task, which need not be the one with the secrets.
         let (begun, mut pause, mut origin) = (Instant::now(), PAUSE.0, None);
