@@ -5,10 +5,11 @@ use super::site::Site;
 use adapter_contract::contract::{RunKey, RunRequest};
 use adapter_contract::internal::{is_image_digest, pinned_image};
 use adapter_contract::sync::lock;
-use reqwest::header::{ACCEPT, WWW_AUTHENTICATE};
+use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, StatusCode, Url};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -72,8 +73,12 @@ impl ImageDigests {
 
         let mut response = request().send().await.ok()?;
         if response.status() == StatusCode::UNAUTHORIZED {
-            let token = anonymous_token(client, token_url(&response, &repository)?).await?;
-            response = request().bearer_auth(token).send().await.ok()?;
+            let login = read_login(site.registry_auth_file.clone(), host).await;
+            let authorized = match token_url(&response, &repository) {
+                Some(url) => request().bearer_auth(fetch_token(client, url, login).await?),
+                None => request().header(AUTHORIZATION, login?),
+            };
+            response = authorized.send().await.ok()?;
         }
 
         let digest = response.headers().get("docker-content-digest")?.to_str().ok()?;
@@ -108,8 +113,32 @@ fn token_url(refusal: &Response, repository: &str) -> Option<Url> {
     (url.scheme() == "https" || url.origin() == refusal.url().origin()).then_some(url)
 }
 
-async fn anonymous_token(client: &Client, url: Url) -> Option<String> {
-    let mut response = client.get(url).send().await.ok()?;
+/// The login for exactly `host`, from a file in the format of Docker's `config.json`.
+async fn read_login(file: Option<PathBuf>, host: &str) -> Option<HeaderValue> {
+    let file = file?;
+    let read = move || -> std::io::Result<serde_json::Value> { Ok(serde_json::from_slice(&std::fs::read(file)?)?) };
+    let config = tokio::task::spawn_blocking(read).await.ok()?;
+    let config = config.inspect_err(|error| tracing::warn!(%error, "failed to read registry_auth_file")).ok()?;
+
+    let (_, entry) = config["auths"].as_object()?.iter().find(|(name, _)| host_of_login(name) == host)?;
+    let mut login = HeaderValue::from_str(&format!("Basic {}", entry["auth"].as_str()?)).ok()?;
+    login.set_sensitive(true);
+    Some(login)
+}
+
+/// A login is named by a host or, as Docker Hub's is, by a URL.
+fn host_of_login(name: &str) -> &str {
+    let host = name.split_once("://").and_then(|(_, rest)| rest.split('/').next()).unwrap_or(name);
+    if matches!(host, "docker.io" | "index.docker.io") { "registry-1.docker.io" } else { host }
+}
+
+async fn fetch_token(client: &Client, url: Url, login: Option<HeaderValue>) -> Option<String> {
+    let mut request = client.get(url);
+    if let Some(login) = login {
+        request = request.header(AUTHORIZATION, login);
+    }
+
+    let mut response = request.send().await.ok()?;
     let mut body = Vec::new();
     while let Some(piece) = response.chunk().await.ok()?.filter(|_| body.len() < TOKEN_BYTES_MAX) {
         body.extend_from_slice(&piece);
@@ -124,7 +153,7 @@ mod tests {
     use super::*;
     use std::io::{BufRead as _, BufReader, Write as _};
 
-    /// Serves `team/app:1` to those who fetch a token, and returns its address.
+    /// Serves `team/app:1` to those who fetch a token, and `team/private:1` to `a:b`. Returns its address.
     fn registry(digest: String) -> std::net::SocketAddr {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -135,7 +164,11 @@ mod tests {
                 let head: String = lines.take_while(|line| !line.is_empty()).collect();
                 let response = if head.starts_with("GET /token?service=s&scope=repository%3Ateam%2Fapp%3Apull ") {
                     "200 OK\r\n\r\n{\"token\":\"t\"}".to_owned()
-                } else if head.starts_with("HEAD /v2/team/app/manifests/1 ") && head.contains("Bearer t") {
+                } else if head.starts_with("GET /token?") && head.contains("Basic YTpi") {
+                    "200 OK\r\n\r\n{\"token\":\"p\"}".to_owned()
+                } else if (head.starts_with("HEAD /v2/team/app/manifests/1 ") && head.contains("Bearer t"))
+                    || (head.starts_with("HEAD /v2/team/private/manifests/1 ") && head.contains("Bearer p"))
+                {
                     format!("200 OK\r\nDocker-Content-Digest: {digest}\r\n\r\n")
                 } else {
                     format!("401 No\r\nWWW-Authenticate: Bearer realm=\"http://{address}/token\",service=\"s\"\r\n\r\n")
@@ -156,5 +189,22 @@ mod tests {
         assert_eq!(images.look_up(&site, &format!("{address}/team/app:1")).await, Some(digest));
         assert_eq!(images.look_up(&site, &format!("{address}/team/private:1")).await, None);
         assert_eq!(split("python"), ("registry-1.docker.io", "library/python".to_owned(), "latest"));
+    }
+
+    #[tokio::test]
+    async fn a_private_tag_is_resolved_only_with_its_own_registrys_login() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        let address = registry(digest.clone()).to_string();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let registry_auth_file = Some(file.path().to_owned());
+        let site = Site { image_args: vec!["--no-https".to_owned()], registry_auth_file, ..Site::default() };
+        let images = ImageDigests::default();
+
+        for (host, expected) in [("other.example", None), (address.as_str(), Some(digest))] {
+            let logins = serde_json::json!({ "auths": { host: { "auth": "YTpi" } } });
+            std::fs::write(file.path(), logins.to_string()).unwrap();
+            assert_eq!(images.look_up(&site, &format!("{address}/team/private:1")).await, expected);
+        }
+        assert_eq!(host_of_login("https://index.docker.io/v1/"), split("python").0);
     }
 }

@@ -7,6 +7,7 @@ use super::site::{ImageRuntime, Site};
 use adapter_contract::bootstrap::fetch_runner_function;
 use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::internal::{FABRIC_FILES, pinned_image};
+use adapter_contract::ticket::RUN_VARIABLE;
 use cpi::reason::ReasonCode;
 
 /// Where the runner is mounted in a container.
@@ -104,7 +105,8 @@ impl Script<'_> {
     /// Downloads the runner to each node, starts it, and deletes it afterwards. Slurm sends SIGTERM to every process of
     /// the job, so the shell only has to survive it.
     fn with_download(&self) -> Result<String, AdapterError> {
-        let template = quote(&format!("{}/causeway-runner.XXXXXXXXXX", self.config.run_dir));
+        // If the job is killed, a later runner finds the folder by the run's name.
+        let template = format!(r#"{}/causeway-runner."${RUN_VARIABLE}".XXXXXXXXXX"#, quote(&self.config.run_dir));
         let fetch = r#"mkdir -p -m 700 "$1" && [ -O "$1" ] && causeway_fetch_runner "$1/runner""#;
         let fetch = quote(&format!("{}{fetch}", fetch_runner_function()));
         let on_each_node = if self.request.ranks > 1 { self.srun() } else { String::new() };

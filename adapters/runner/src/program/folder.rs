@@ -45,14 +45,32 @@ fn remove_abandoned(own: &Path, host: &str) {
     for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with("causeway-")) {
         let folder = entry.path();
         if folder != own && is_abandoned(&folder, host).unwrap_or(false) {
+            remove_download(&folder);
             let _ = adapter_builtin::local::remove_tree(&folder);
         }
     }
 }
 
+/// Removes `causeway-runner.RUN.*`, into which a Slurm job downloaded the runner of `causeway-RUN-INSTANCE`.
+fn remove_download(folder: &Path) {
+    let name = folder.file_name().unwrap_or_default().to_string_lossy();
+    let Some((run, _)) = name.strip_prefix("causeway-").and_then(|rest| rest.rsplit_once('-')) else { return };
+    let Some(entries) = folder.parent().and_then(|parent| parent.read_dir().ok()) else { return };
+
+    let prefix = format!("causeway-runner.{run}.");
+    for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix)) {
+        if is_own_folder(&entry.path()) {
+            let _ = adapter_builtin::local::remove_tree(&entry.path());
+        }
+    }
+}
+
+fn is_own_folder(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == nix::unistd::geteuid().as_raw())
+}
+
 fn is_abandoned(folder: &Path, host: &str) -> io::Result<bool> {
-    let metadata = folder.symlink_metadata()?;
-    if !metadata.is_dir() || metadata.uid() != nix::unistd::geteuid().as_raw() {
+    if !is_own_folder(folder) {
         return Ok(false);
     }
 
@@ -105,5 +123,19 @@ mod tests {
 
         remove_abandoned(own, "n1");
         assert_eq!(folders.map(|folder| folder.exists()), [true, true, false, true, true]);
+    }
+
+    #[test]
+    fn a_dead_runners_download_is_removed_with_its_folder() {
+        let parent = tempfile::tempdir().unwrap();
+        let names = ["causeway-t-1-0a1b2c3d", "causeway-runner.t-1.abc", "causeway-runner.t-10.abc"];
+        let folders = names.map(|name| parent.path().join(name));
+        for folder in &folders {
+            std::fs::create_dir(folder).unwrap();
+        }
+        claim(&folders[0], "n1").unwrap().unlock().unwrap();
+
+        remove_abandoned(&parent.path().join("causeway-own"), "n1");
+        assert_eq!(folders.map(|folder| folder.exists()), [false, false, true]);
     }
 }
