@@ -17290,6 +17290,7 @@ export interface operations {
 		parameters: {
 			query?: {
 				run?: number;
+				rank?: number;
 			};
 			header?: never;
 			path: {

@@ -232,6 +232,8 @@ pub(super) fn stream_of(name: &str) -> Result<LogStream, ApiError> {
 pub struct RunQuery {
     /// Run number, starting at 1 as in the task's `runs`. Default: the current run, or the one whose result counts.
     pub run: Option<u32>,
+    /// Only the logs of this rank, counted from 0.
+    pub rank: Option<u32>,
 }
 
 /// Returns the sizes of a task's logs, from which a reader computes the offset of their last bytes.
@@ -243,7 +245,12 @@ pub async fn log_sizes(
     Path(id): Path<String>,
     Query(query): Query<RunQuery>,
 ) -> Result<Json<LogSizes>, ApiError> {
-    Ok(Json(service.log_sizes(task_id(&id)?, query.run).await?))
+    let task = task_id(&id)?;
+    let rank = service.log_rank(task, query.rank)?;
+    Ok(Json(match rank {
+        Some(rank) => service.rank_log_sizes(task, query.run, rank).await?,
+        None => service.log_sizes(task, query.run).await?,
+    }))
 }
 
 /// Reads the piece that follows `piece` in the same run.

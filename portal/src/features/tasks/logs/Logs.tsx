@@ -1,4 +1,4 @@
-/** The logs of a task. The run, stream, part and search are in the address. */
+/** The logs of a task. The run, rank, stream, part and search are in the address. */
 
 import { DownloadOutlined, DownOutlined, UpOutlined, VerticalAlignBottomOutlined } from '@ant-design/icons';
 import { Alert, Button, Segmented, Select } from 'antd';
@@ -11,6 +11,7 @@ import { Panel } from '@/ui/Page';
 import { ErrorState, Loaded, Notice } from '@/ui/states';
 import { Status } from '@/ui/Status';
 import { useQueryParams } from '@/ui/url';
+import { useSpec } from '../document';
 import { isUnreachable, type Task } from '../task';
 import './logs.css';
 import { LogScreen } from './LogScreen';
@@ -116,19 +117,21 @@ function Viewer({ source, start, end, live, partial }: ViewerProps): ReactNode {
 function Streams({
   task,
   run,
+  rank,
   size,
-  runs,
+  selectors,
 }: {
   task: Task;
   run: number;
+  rank?: number;
   size: Schema['LogSizes'];
-  runs: ReactNode;
+  selectors: ReactNode;
 }): ReactNode {
   const [params, change] = useQueryParams();
   const sizes = { stdout: size.stdout_bytes, stderr: size.stderr_bytes };
   const [fallback] = useState<Stream>(sizes.stdout === 0 && sizes.stderr > 0 ? 'stderr' : 'stdout');
   const stream = (['stdout', 'stderr'] as const).find((name) => name === params.stream) ?? fallback;
-  const source = { task: task.id, run, stream };
+  const source = { task: task.id, run, stream, rank };
   const parts = Math.max(1, Math.ceil(sizes[stream] / PART_BYTES));
   const chosen = Math.trunc(Number(params.part));
   const part = chosen >= 1 && chosen <= parts ? chosen : parts;
@@ -150,7 +153,7 @@ function Streams({
           }))}
           onChange={(value) => change({ stream: value, part: null })}
         />
-        {runs}
+        {selectors}
         {parts > 1 && (
           <Select
             aria-label={t.part}
@@ -171,7 +174,7 @@ function Streams({
           <Button
             icon={<DownloadOutlined aria-hidden />}
             href={logUrl(source)}
-            download={`${task.id}-${run}-${stream}.log`}
+            download={`${task.id}-${run}${rank === undefined ? '' : `-rank${rank}`}-${stream}.log`}
           >
             {common.download}
           </Button>
@@ -189,12 +192,12 @@ function Streams({
   );
 }
 
-function RunLogs(props: { task: Task; run: number; runs: ReactNode }): ReactNode {
-  const query = useLogSize(props.task.id, props.run);
+function RunLogs(props: { task: Task; run: number; rank?: number; selectors: ReactNode }): ReactNode {
+  const query = useLogSize(props.task.id, props.run, props.rank);
   const [lost, gone] = [isLost(props.task, props.run), isGone(query.error)];
   return (
     <>
-      {(!query.data || gone) && props.runs && <div className="toolbar">{props.runs}</div>}
+      {(!query.data || gone) && props.selectors && <div className="toolbar">{props.selectors}</div>}
       {lost && !gone && query.data && <Alert banner type="warning" title={t.copy} />}
       {gone ? (
         <Notice title={t.lost}>{lost ? t.lostWhy : t.deleted}</Notice>
@@ -218,10 +221,32 @@ export function Logs({ task }: { task: Task }): ReactNode {
       onChange={(value) => change({ run: `${value}`, part: null })}
     />
   );
+
+  const rankNumbers = Array.from({ length: useSpec(task.id).data?.ranks ?? 1 }, (_, index) => index);
+  const rank = rankNumbers.find((candidate) => `${candidate}` === params.rank);
+  const ranks = rankNumbers.length > 1 && (
+    <Select<string>
+      aria-label={t.rank}
+      value={`${rank ?? ''}`}
+      popupMatchSelectWidth={false}
+      options={[
+        { value: '', label: t.taskLog },
+        ...rankNumbers.map((value) => ({ value: `${value}`, label: t.rankNumber(value) })),
+      ]}
+      onChange={(value) => change({ rank: value || null, part: null })}
+    />
+  );
+
+  const selectors = (runs || ranks) && (
+    <>
+      {runs}
+      {ranks}
+    </>
+  );
   return (
     <Panel flush>
       {run === 0 && <Notice title={t.notStarted} />}
-      {run > 0 && <RunLogs key={run} task={task} run={run} runs={runs} />}
+      {run > 0 && <RunLogs key={`${run} ${rank}`} task={task} run={run} rank={rank} selectors={selectors} />}
     </Panel>
   );
 }

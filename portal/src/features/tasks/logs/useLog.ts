@@ -21,10 +21,12 @@ export interface LogSource {
   task: string;
   run: number;
   stream: Stream;
+  rank?: number;
 }
 
-export function logUrl({ task, run, stream }: LogSource): string {
-  return `/v1/tasks/${encodeURIComponent(task)}/logs?stream=${stream}&run=${run}`;
+export function logUrl({ task, run, stream, rank }: LogSource): string {
+  const ofRank = rank === undefined ? '' : `&rank=${rank}`;
+  return `/v1/tasks/${encodeURIComponent(task)}/logs?stream=${stream}&run=${run}${ofRank}`;
 }
 
 /** Whether a run ended without its log. The node may still have a copy. */
@@ -37,11 +39,11 @@ export function isGone(error: unknown): boolean {
   return error instanceof ApiError && error.code === 'not_found';
 }
 
-export function useLogSize(task: string, run: number): Query<Schema['LogSizes']> {
+export function useLogSize(task: string, run: number, rank?: number): Query<Schema['LogSizes']> {
   return api.useQuery(
     'get',
     '/v1/tasks/{id}/logs:size',
-    { params: { path: { id: task }, query: { run } } },
+    { params: { path: { id: task }, query: { run, rank } } },
     {
       refetchInterval: ({ state }) =>
         state.data?.complete || isGone(state.error) ? false : state.error ? RETRY_MS : POLL_MS,
@@ -120,7 +122,8 @@ export function useLog(
   end: number,
   live: boolean,
 ): { text: LogText; loaded: number; error: unknown } {
-  const [wasLive] = useState(live);
+  // A rank's log keeps its live offsets after the run has ended.
+  const [wasLive] = useState(live || source.rank !== undefined);
   const [text] = useState(() => new LogText());
   const [loaded, setLoaded] = useState(start);
   const offset = useRef(start);

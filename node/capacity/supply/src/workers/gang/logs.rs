@@ -7,9 +7,9 @@ use adapter_files::log::gang::{JoinedRead, join_progress};
 use cpi::reason::ReasonCode;
 use futures::future::join_all;
 
-/// The length of a rank's ended log, by binary search; 0 if its worker does not respond.
-async fn log_length(worker: Option<Worker>, key: RunKey, stream: LogStream) -> u64 {
-    let Some(worker) = worker else { return 0 };
+/// The length of a rank's ended log, by binary search; `None` if its worker does not respond.
+async fn log_length(worker: Option<Worker>, key: RunKey, stream: LogStream) -> Option<u64> {
+    let worker = worker?;
     // The length is at least `low`, and at most `high` once that is known.
     let (mut low, mut high) = (0_u64, None::<u64>);
     while high != Some(low) {
@@ -17,10 +17,17 @@ async fn log_length(worker: Option<Worker>, key: RunKey, stream: LogStream) -> u
         match worker.adapter.logs(key, stream, at, 1).await {
             Ok(chunk) if chunk.bytes.is_empty() => high = Some(at),
             Ok(_) if at < 1 << 60 => low = at + 1,
-            _ => return 0,
+            Err(error) if error.retryable => return None,
+            _ => return Some(0),
         }
     }
-    low
+    Some(low)
+}
+
+/// The lengths by which the logs are joined. Readers are at offsets of rank 0's log, so no other log may take its place.
+fn joined_lengths(found: &[Option<u64>]) -> Option<Vec<u64>> {
+    let has_first = found.first().is_some_and(Option::is_some);
+    has_first.then(|| found.iter().map(|length| length.unwrap_or(0)).collect())
 }
 
 impl Workers {
@@ -55,12 +62,12 @@ impl Workers {
         let known = lock(&self.gangs).get(&key).map(|it| (it.end.is_some(), it.log_lengths.get(&stream).cloned()));
         let lengths = match known.unwrap_or_default() {
             (true, Some(lengths)) => lengths,
-            // Readers are at offsets of rank 0's log, so no other log may take its place.
-            (true, None) if worker(0).is_err() => return Ok(LogChunk { offset, bytes: Vec::new(), end: true }),
             (true, None) => {
                 let searches: Vec<_> =
                     (0..names.len()).map(|rank| log_length(worker(rank).ok(), key, stream)).collect();
-                let lengths = join_all(searches).await;
+                let Some(lengths) = joined_lengths(&join_all(searches).await) else {
+                    return Ok(LogChunk { offset, bytes: Vec::new(), end: true });
+                };
                 self.with_gang(key, |gang| gang.log_lengths.entry(stream).or_insert(lengths).clone())
             }
             (false, _) => {
@@ -75,5 +82,16 @@ impl Workers {
             None => None,
         };
         Ok(read.finish(found))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_log_takes_the_place_of_a_lost_rank_0() {
+        assert_eq!(joined_lengths(&[None, Some(900)]), None);
+        assert_eq!(joined_lengths(&[Some(0), None, Some(900)]), Some(vec![0, 0, 900]));
     }
 }

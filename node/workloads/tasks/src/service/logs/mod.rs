@@ -49,8 +49,8 @@ enum Source {
     Provider(MemberId, RunKey, AtomicBool),
     Store(Vec<FileRef>, [Gaps; 3]),
     Copy(SharedCopy),
-    /// One rank of an active gang.
-    ProviderRank(MemberId, RunKey, u32),
+    /// One rank of an active gang. The flag is the same, and is set only for rank 0.
+    ProviderRank(MemberId, RunKey, u32, AtomicBool),
     /// One rank of an ended gang.
     StoredRank(Vec<FileRef>, [StoredPart; 3]),
 }
@@ -120,7 +120,8 @@ impl RunLog<'_> {
     pub async fn piece(self, stream: LogStream, offset: u64, bytes_max: usize) -> Result<LogPiece, TaskError> {
         let chunk = self.read(Part::Stream(stream), offset, bytes_max).await?;
         // A download must not take the end of the copy for the end of the log.
-        if chunk.bytes.is_empty() && matches!(&self.source, Source::Provider(.., flag) if flag.load(Ordering::Relaxed))
+        if chunk.bytes.is_empty()
+            && matches!(&self.source, Source::Provider(.., flag) | Source::ProviderRank(.., flag) if flag.load(Ordering::Relaxed))
         {
             let detail = format!("the rest of the log is in {}", self.region);
             return Err(TaskError::Refused(Reason::new(ReasonCode::PeerUnreachable, detail)));
@@ -167,10 +168,16 @@ impl RunLog<'_> {
                 let bytes = self.service.read_stored(&self.custody, files, RANK_LOGS, start, count as usize).await?;
                 return Ok(Chunk { offset: at.written, bytes });
             }
-            Source::ProviderRank(member, key, rank) => {
-                let read = ranks::read(&parts.mesh, *member, *key, *rank, part, offset, bytes_max).await?;
-                let read = read.ok_or_else(rank::not_kept_apart)?;
-                return Ok(Chunk { offset: read.offset.max(offset), bytes: read.bytes.into() });
+            Source::ProviderRank(member, key, _, flag) if flag.load(Ordering::Relaxed) => (*member, *key, flag),
+            Source::ProviderRank(member, key, rank, flag) => {
+                match ranks::read(&parts.mesh, *member, *key, *rank, part, offset, bytes_max).await {
+                    // While the run is active, its log is rank 0's, and that has a copy here.
+                    Err(_) if *rank == 0 => (*member, *key, flag),
+                    read => {
+                        let read = read?.ok_or_else(rank::not_kept_apart)?;
+                        return Ok(Chunk { offset: read.offset.max(offset), bytes: read.bytes.into() });
+                    }
+                }
             }
             Source::Copy(copy) => return copy.lock().await.read(&parts.store, part, offset, bytes_max).await,
             Source::Provider(member, key, is_unreachable) => (*member, *key, is_unreachable),

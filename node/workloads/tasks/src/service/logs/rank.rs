@@ -8,6 +8,7 @@ use adapter_files::log::is_stream;
 use consensus_core::negotiation::FileRef;
 use cpi::ids::TaskId;
 use node_api::problem::ApiError;
+use node_api::tasks::LogSizes;
 
 /// The longest table of ranks that is read.
 const TABLE_BYTES_MAX: usize = 1 << 20;
@@ -33,6 +34,13 @@ impl TaskService {
         Ok((ranks > 1).then_some(rank))
     }
 
+    /// The bytes that one rank has written.
+    pub(crate) async fn rank_log_sizes(&self, id: TaskId, run: Option<u32>, rank: u32) -> Result<LogSizes, TaskError> {
+        let log = self.open_rank_log(id, run, Some(rank)).await?;
+        let [stdout_bytes, stderr_bytes] = log.lengths([true; 2]).await?;
+        Ok(LogSizes { stdout_bytes, stderr_bytes, complete: log.is_complete(), fence: log.fence })
+    }
+
     /// Like [`Self::open_log`], for the result of [`Self::log_rank`].
     pub(crate) async fn open_rank_log(
         &self,
@@ -47,7 +55,7 @@ impl TaskService {
 
         let files = match &log.source {
             Source::Provider(member, key, _) => {
-                let source = Source::ProviderRank(*member, *key, rank);
+                let source = Source::ProviderRank(*member, *key, rank, false.into());
                 return Ok(RunLog { source, ..log });
             }
             Source::Store(files, _) if has_logs(files) => files.clone(),
