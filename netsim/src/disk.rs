@@ -46,6 +46,9 @@ impl Disk {
             };
             self.unsynced_rows.push_back((id, row, rows.get(row)));
         }
+        for (task, extensions) in rows.kept_servers() {
+            self.unsynced_rows.push_back((id, Row::KeptServers(task), extensions.cloned().unwrap_or_default()));
+        }
         self.write(id, records)
     }
 

@@ -255,6 +255,39 @@ async fn a_lapsed_lease_freezes_and_a_renewal_thaws() {
 }
 
 #[tokio::test]
+async fn a_disconnected_runner_freezes_its_command_until_the_gateway_is_back() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let first = open_gateway(dir.path()).await;
+    let pid_file = dir.path().join("pid");
+    let script = format!("echo $$ > {}; exec sleep 600", pid_file.display());
+    let mut asked = request(&["sh", "-c", &script]);
+    asked.lease_ttl_ms = 1_000;
+    accept(&first, &asked);
+    let _runner = start(&first, &asked.key, dir.path());
+
+    let is_stopped = || {
+        let pid: u32 = std::fs::read_to_string(&pid_file).ok()?.trim().parse().ok()?;
+        Some(std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?.contains(") T "))
+    };
+    let runs_under = |gateway: &RunnerGateway| {
+        gateway.renew(&asked.key, asked.lease_ttl_ms);
+        is_stopped() == Some(false)
+    };
+    common::eventually("the command runs", || runs_under(&first)).await;
+
+    let mut config = GatewayConfig::new(&dir.path().join("desk"));
+    config.listen = first.address();
+    drop(first);
+    common::eventually("the command is frozen", || is_stopped() == Some(true)).await;
+    common::eventually("the port is free", || std::net::TcpListener::bind(config.listen).is_ok()).await;
+
+    let again = RunnerGateway::open(config).await.expect("the gateway opens");
+    common::eventually("the command continues", || runs_under(&again)).await;
+    again.cancel(&asked.key, 0).expect("cancelled");
+    assert_eq!(code(&end(&again, &asked.key).await), Some(ReasonCode::Cancelled));
+}
+
+#[tokio::test]
 async fn a_cancel_ends_everything_that_the_command_started() {
     let dir = tempfile::tempdir().expect("a folder");
     let gateway = open_gateway(dir.path()).await;

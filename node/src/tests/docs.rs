@@ -15,7 +15,9 @@ fn root() -> PathBuf {
 #[test]
 fn every_reason_has_its_page_and_every_page_its_reason() {
     let folder = root().join("docs/reasons");
-    let codes: BTreeSet<String> = ReasonCode::ALL.iter().map(|code| code.code().to_owned()).collect();
+    // Only the API shows `stalled`, as a warning.
+    let codes: BTreeSet<String> =
+        ReasonCode::ALL.iter().map(|code| code.code()).chain(["stalled"]).map(str::to_owned).collect();
     let found: BTreeSet<String> = std::fs::read_dir(&folder)
         .expect("docs/reasons")
         .flatten()

@@ -63,7 +63,8 @@ impl Baseline {
             }
             if baseline.series.len() < SERIES_MAX && !is_temporary(&entry.path) {
                 let (count, size) = baseline.series.entry(series_of(&entry.path)).or_insert((0, u64::MAX));
-                (*count, *size) = (*count + usize::from(is_own), entry.size.min(*size));
+                *count += usize::from(is_own);
+                *size = entry.size.min(*size);
             }
         }
         baseline

@@ -112,7 +112,8 @@ async fn a_kubelet_runs_an_unprivileged_task_with_shared_memory_and_a_downloaded
     let script = "[ $(id -u) = 65534 ] || exit 11; grep -q 'CapBnd:.0*$' /proc/self/status || exit 12; \
         dd if=/dev/zero of=/dev/shm/x bs=1M count=100 || exit 13; [ $NVIDIA_VISIBLE_DEVICES = void ] || exit 14";
     let mut task = request(&["sh", "-c", script]);
-    (task.class, task.need.memory_bytes) = (KUBELETS.to_owned(), 256 << 20);
+    task.class = KUBELETS.to_owned();
+    task.need.memory_bytes = 256 << 20;
     let ended = run(&cluster.adapter, task).await;
     assert_eq!(ended.exit_code, Some(0), "{ended:?}");
 }

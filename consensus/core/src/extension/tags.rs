@@ -1,7 +1,7 @@
 //! Every extension tag. A released tag keeps its number, its type and its meaning, and a number is never reused.
 
 use super::{Extensions, Tag};
-use crate::negotiation::continuation::{KeptServers, RunHistory};
+use crate::negotiation::continuation::{KeptServers, RunHistory, WaitingGang};
 use crate::negotiation::outage::PlannedStop;
 use crate::negotiation::planned_stop::StopNoted;
 use crate::negotiation::{Canceller, Cause, JobNeeds, Pin};
@@ -137,6 +137,8 @@ tags! {
     pub(crate) KEEP_SERVERS: KeptServers = optional(423);
     /// A notice: the servers of this run are no longer wanted.
     pub(crate) RELEASE_SERVERS: crate::negotiation::Attempt = optional(424);
+    /// On a provider's row for a task: the gang that waits or, once its servers are released, `None`.
+    pub(crate) WAITING_GANG: Option<WaitingGang> = optional(510);
 
     // Stalls and checkpoints: from 410.
     /// On a task: its document has `stall_timeout`, which earlier releases cannot read.
@@ -153,6 +155,8 @@ tags! {
     // Gangs: from 400.
     /// On a report that a run is frozen: its lease is valid, so the cause is in the provider's region.
     pub(crate) FROZEN_LOCALLY: bool = optional(400);
+    /// On a lease: when its run last continued after a freeze that could harm it.
+    pub(crate) THAWED_AT: crate::time::Timestamp = optional(511);
 
     // Credit: from 450.
     /// On a task: its last run that ended with a cause, and that cause.

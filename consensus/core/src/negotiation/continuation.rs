@@ -14,7 +14,7 @@ use crate::extension::{Extensions, tags};
 use crate::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::resource::Quantity;
-use cpi::task::{RANKS_MAX, Retry, TaskDocument};
+use cpi::task::{RANKS_MAX, TaskDocument};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -25,15 +25,9 @@ pub(super) const HEALTHY_RUN_MS: u64 = 10 * 60_000;
 /// The longest pause between runs that are interrupted repeatedly, in ms.
 pub(super) const BACKOFF_MS_MAX: u64 = 15 * 60_000;
 
-/// Whether a task leaves `retry` unset. Clients send the default values in its place.
-pub(super) fn has_default_retry(retry: &Retry) -> bool {
-    *retry == Retry::default()
-}
-
 /// What the submitter must know of the default retry, if that can apply to `task`.
 pub fn default_retry_note(task: &TaskDocument) -> Option<String> {
-    let applies =
-        task.job.checkpoint.is_some() && task.max_runtime.ms > DEFAULT_RETRY_AFTER_MS && has_default_retry(&task.retry);
+    let applies = task.has_default_retry() && task.max_runtime.ms > DEFAULT_RETRY_AFTER_MS;
 
     applies.then(|| {
         format!(
@@ -65,6 +59,21 @@ impl KeptServers {
         self.ranks <= RANKS_MAX
             && self.servers.len() <= self.ranks as usize
             && self.target.pool.len() + self.target.class.len() <= 1_024
+    }
+}
+
+/// A gang between two runs, as its provider stores it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WaitingGang {
+    pub origin: MemberId,
+    pub kept: KeptServers,
+    /// When the wait began. `kept.for_ms` counts from then.
+    pub since: Timestamp,
+}
+
+impl WaitingGang {
+    pub fn waited_ms(&self, now: Timestamp) -> u64 {
+        now.0.saturating_sub(self.since.0)
     }
 }
 

@@ -95,6 +95,12 @@ impl Negotiator {
         self.settle_custody(now);
     }
 
+    /// Whether the task of a run that is leased here could start in another pool now, as far as this node can see.
+    #[doc(hidden)]
+    pub fn has_room_elsewhere(&self, now: Now, run: super::Attempt) -> bool {
+        self.provider.lease_record(run).is_some_and(|lease| self.origin.sees_other_pool(now, lease))
+    }
+
     /// This node's member id.
     pub fn me(&self) -> MemberId {
         self.me
@@ -258,6 +264,7 @@ impl Negotiator {
         self.provider.settle_outlooks(now);
         self.provider.settle_spot(now, &mut self.out);
         self.provider.assign_spares(now);
+        self.provider.store_gangs(&mut self.out);
         self.provider.review_changes(now, &mut self.out);
         // A call that has expired gives its room back to the spot runs there.
         self.provider.settle_spot(now, &mut self.out);

@@ -2,7 +2,7 @@
 
 use super::message::Attempt;
 use super::record::Record;
-use crate::extension::Extensions;
+use crate::extension::{Extensions, tags};
 use cpi::ids::TaskId;
 use std::collections::BTreeMap;
 
@@ -18,6 +18,9 @@ pub enum Row {
     Event(TaskId, u32),
     /// A placement decision.
     Decision(Attempt),
+    /// The servers that a provider keeps for a task. This row has only extensions, and is written without a record.
+    #[doc(hidden)]
+    KeptServers(TaskId),
 }
 
 /// The extensions of those records of a write that have any.
@@ -38,6 +41,16 @@ impl RowExtensions {
             Record::Event(event) => Row::Event(event.task, event.seq),
             Record::Decision(decision) => Row::Decision(Attempt { task: decision.task, fence: decision.fence }),
             _ => return Extensions::default(),
+        })
+    }
+
+    /// The rows of kept servers. Those with `None` are to be deleted.
+    #[doc(hidden)]
+    pub fn kept_servers(&self) -> impl Iterator<Item = (TaskId, Option<&Extensions>)> {
+        self.0.iter().filter_map(|(row, extensions)| {
+            let Row::KeptServers(task) = row else { return None };
+            let is_waiting = extensions.get(tags::WAITING_GANG).flatten().is_some();
+            Some((*task, is_waiting.then_some(extensions)))
         })
     }
 

@@ -144,7 +144,7 @@ section! {
         /// Milliseconds between inventory polls of a plugin's pools, 500 to 600000.
         pub inventory_ms: u64 = 5_000,
         /// Milliseconds that a run may stay pending on a plugin's platform, 1000 to 2592000000, or 0 for no limit. The
-        /// run is then cancelled and its task is placed again, in another region if possible, without using an attempt.
+        /// run is then cancelled once another pool has room, and its task is placed again without using an attempt.
         /// Image pulls, transfers and outages of the platform do not count.
         pub pending_ms: u64 = 7_200_000,
         /// Overrides of `pending_ms` by plugin name, as in `{ slurm-east = 86400000 }`.

@@ -1,5 +1,5 @@
 //! Reports what runs do besides their command, such as waiting in a queue or pulling an image, and gives up those that
-//! stay pending on their platform for too long.
+//! stay pending on their platform for too long while another pool has room.
 
 use crate::channel::{RunReport, RunReportState};
 use crate::executor::RunExecutor;
@@ -26,6 +26,8 @@ const INTERVAL_PER_RUN: Duration = Duration::from_millis(3);
 const STARTING_POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Reports are not acknowledged, so an unchanged one is repeated at this interval.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(900);
+/// A run beyond its pool's limit is given up after this long even if no other pool has room, in case its job is stuck.
+const PENDING_MAX: Duration = Duration::from_secs(14 * 86_400);
 
 /// What a backend reports about a run.
 pub(super) enum Observation {
@@ -33,6 +35,8 @@ pub(super) enum Observation {
     Busy(Option<String>),
     /// The platform has not started it, for this reason if it gives one.
     Pending(Option<Reason>),
+    /// It has been pending for this limit, and is to be given up.
+    Overdue(Duration, Option<Reason>),
     /// The backend cannot see it.
     Unknown(Reason),
 }
@@ -55,6 +59,7 @@ impl Observation {
         match self {
             Self::Busy(text) => text.clone(),
             Self::Pending(reason) => reason.as_ref().map(|reason| format!("{PENDING_ON_PLATFORM}{}", words(reason))),
+            Self::Overdue(..) => None,
             Self::Unknown(reason) => Some(format!("{PLATFORM_DOWN}{}", words(reason))),
         }
     }
@@ -108,8 +113,19 @@ impl RunExecutor {
             }
             activity.is_polling = true;
             let (key, adapter, done) = (*key, Arc::clone(&job.adapter), self.done.clone());
+            let backends = self.backends.clone();
+            let pending_for = activity.pending_for;
+            let limit = if is_starting { (self.settings.pending_limit)(&job.lease.pool) } else { None };
+
             spawn_task(async move {
-                let _ = done.send(Done::Activity(key, Observation::of(adapter.as_ref(), key, is_starting).await));
+                let mut observation = Observation::of(adapter.as_ref(), key, is_starting).await;
+                if let Observation::Pending(reason) = &observation
+                    && let Some(limit) = limit.filter(|limit| pending_for >= *limit)
+                    && (pending_for >= PENDING_MAX || backends.has_room_elsewhere(key).await)
+                {
+                    observation = Observation::Overdue(limit, reason.clone());
+                }
+                let _ = done.send(Done::Activity(key, observation));
             });
         }
     }
@@ -125,12 +141,10 @@ impl RunExecutor {
             return;
         }
         activity.count_pending(now, matches!(observation, Observation::Pending(_)));
-        if let Observation::Pending(reason) = &observation
+        if let Observation::Overdue(limit, reason) = &observation
             && !job.cancel
-            && let Some(limit) = (self.settings.pending_limit)(&job.lease.pool)
-            && activity.pending_for >= limit
         {
-            return self.give_up(key, limit, reason.as_ref());
+            return self.give_up(key, *limit, reason.as_ref());
         }
         match observation.report().filter(|text| activity.is_new(now, text)) {
             Some(text) => {

@@ -1,7 +1,7 @@
 //! This node's backends by name, and the backend of each pool. Both can change at runtime.
 
 use crate::images::ImagePins;
-use crate::review::{Reviewer, RunEnding, VerdictSink};
+use crate::review::{Reviewer, RoomCheck, RunEnding, VerdictSink};
 use crate::shared::FolderSource;
 use adapter_contract::contract::{Adapter, RunKey};
 use consensus_core::internal::Shared;
@@ -27,6 +27,7 @@ struct Inner {
     pools: Vec<PoolSpec>,
     reviewer: Option<Reviewer>,
     verdict_sink: Option<VerdictSink>,
+    room_check: Option<RoomCheck>,
     image_pins: Option<Arc<dyn ImagePins>>,
     node_features: JobFeatures,
     fetch_reports: Option<mpsc::UnboundedSender<HostInput>>,
@@ -76,6 +77,17 @@ impl Backends {
         self.write(|inner| inner.verdict_sink = Some(sink));
     }
 
+    /// Lets a pending run keep its place in its platform's queue while `check` finds no other pool for it.
+    #[doc(hidden)]
+    pub fn check_room_with(&self, check: RoomCheck) {
+        self.write(|inner| inner.room_check = Some(check));
+    }
+
+    pub(crate) async fn has_room_elsewhere(&self, key: RunKey) -> bool {
+        let Some(check) = self.read(|inner| inner.room_check.clone()) else { return true };
+        check(key).await
+    }
+
     /// Pins the images of tasks. Call it before the executor starts.
     #[doc(hidden)]
     pub fn pin_images_with(&self, pins: Arc<dyn ImagePins>) {
@@ -122,10 +134,9 @@ impl Backends {
         }
     }
 
-    pub(crate) async fn publish_verdict(&self, key: RunKey, verdict: Verdict) {
-        if let Some(sink) = self.read(|inner| inner.verdict_sink.clone()) {
-            sink(key, verdict).await;
-        }
+    pub(crate) async fn publish_verdict(&self, key: RunKey, verdict: Verdict) -> Verdict {
+        let Some(sink) = self.read(|inner| inner.verdict_sink.clone()) else { return verdict };
+        sink(key, verdict).await
     }
 
     fn write(&self, change: impl FnOnce(&mut Inner)) {

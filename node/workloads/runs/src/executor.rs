@@ -569,7 +569,7 @@ impl RunExecutor {
             RunState::Starting => {}
             RunState::Running if job.phase != Phase::Running => {
                 job.phase = Phase::Running;
-                job.freezes.thaw();
+                job.freezes.thaw(key, &self.backends);
                 // Keep the inputs of a reattached run, whose runner may not have fetched them yet. Also keep those of a
                 // multi-rank run: it counts as running once the first rank is, while others may still be fetching.
                 if job.start && job.spec.ranks == 1 {
@@ -591,7 +591,7 @@ impl RunExecutor {
     fn finish(&mut self, key: RunKey, mut end: RunEnd) {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         keep_named(&mut end, &job.spec);
-        job.freezes.thaw();
+        job.freezes.thaw(key, &self.backends);
         let judging = Judging::of(job, &self.backends);
         let started = job.phase == Phase::Starting && end.exit_code.is_some();
         if job.phase == Phase::Starting && end.exit_code.is_none() && end.signal.is_none() {

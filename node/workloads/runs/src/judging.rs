@@ -6,6 +6,7 @@ use crate::job::{Done, Job, Phase};
 use crate::review::RunEnding;
 use adapter_contract::contract::{Adapter, RunKey, RunState};
 use adapter_contract::sync::lock;
+use consensus_core::negotiation::HostInput;
 use consensus_gang::internal::{EndCause, Verdict, judge};
 use cpi::reason::Reason;
 use node_telemetry::internal::spawn_task;
@@ -32,10 +33,14 @@ impl Freezes {
         self.harmful_from = Some(Instant::now() + if is_reattached { Duration::ZERO } else { FREEZE_MIN });
     }
 
-    pub fn thaw(&mut self) {
+    /// The negotiator stores the time of a harmful one, for a verdict after a restart.
+    pub fn thaw(&mut self, key: RunKey, backends: &Backends) {
         let now = Instant::now();
         if self.harmful_from.take().is_some_and(|from| from <= now) {
             self.thawed_at = Some(now);
+            if let Some(negotiator) = backends.fetch_reports() {
+                let _ = negotiator.send(HostInput::Thawed(key));
+            }
         }
     }
 }
@@ -75,9 +80,7 @@ impl Judging {
         findings.push(suspected?);
         let verdict = judge(&findings, None)?;
 
-        let reason = verdict.reason.clone();
-        self.publish(verdict).await;
-        Some(reason)
+        Some(self.publish(verdict).await.reason)
     }
 
     /// Names the machine that refused the run's files, if one did.
@@ -92,13 +95,15 @@ impl Judging {
         }
     }
 
-    async fn publish(&self, verdict: Verdict) {
+    async fn publish(&self, mut verdict: Verdict) -> Verdict {
         // The negotiator knows why it cancelled a run.
         if verdict.cause != EndCause::Cancelled {
+            verdict = self.backends.publish_verdict(self.ending.key, verdict).await;
+
             let RunKey { task, fence } = self.ending.key;
             tracing::info!(task_id = %task, %fence, cause = ?verdict.cause, rank = verdict.rank, host = verdict.host, "run failed");
-            self.backends.publish_verdict(self.ending.key, verdict).await;
         }
+        verdict
     }
 }
 

@@ -34,6 +34,10 @@ pub struct RunEnding {
 /// The end is reported when the returned future completes.
 pub type Reviewer = Arc<dyn Fn(RunEnding) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Gives the negotiator a run's verdict. The end is reported when the returned future completes.
+/// Gives the negotiator a run's verdict, and returns the final one. The end is reported after that.
 #[doc(hidden)]
-pub type VerdictSink = Arc<dyn Fn(RunKey, Verdict) -> BoxFuture<'static, ()> + Send + Sync>;
+pub type VerdictSink = Arc<dyn Fn(RunKey, Verdict) -> BoxFuture<'static, Verdict> + Send + Sync>;
+
+/// Asks the negotiator whether another pool has room for a run's task.
+#[doc(hidden)]
+pub type RoomCheck = Arc<dyn Fn(RunKey) -> BoxFuture<'static, bool> + Send + Sync>;

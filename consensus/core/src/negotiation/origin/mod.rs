@@ -10,6 +10,7 @@
 //! compares starting times, and `deferral` holds tasks back until theirs.
 //! `retrying` decides whether a task runs again, and `returning` brings it back to its servers.
 
+mod alternatives;
 mod binding;
 mod booked;
 mod charging;

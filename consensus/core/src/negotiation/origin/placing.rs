@@ -4,7 +4,7 @@ use super::projects::Projects;
 use super::queueing::is_full;
 use super::round::{AskStatus, Asked, Round};
 use super::seeking::prefer_holders;
-use super::spending::keep_payable;
+use super::spending::{keep_payable, name_whole_costs};
 use super::spread::Spreader;
 use super::starts::add_carbon_price;
 use super::task::{Phase, Task};
@@ -411,6 +411,7 @@ pub(super) fn ranked(
     }
     let payer = task.payer(&projects.all[task.charge.project]);
     if payer.is_limited() && task.booking().is_none() {
+        name_whole_costs(directory, &request, task.features, payer.time, &mut ranking);
         keep_payable((directory, &task.need, task.features), &mut ranking, |currency, price| {
             payer.refusal(currency, price)
         });

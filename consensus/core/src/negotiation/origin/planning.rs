@@ -6,7 +6,7 @@ use super::placing::in_place;
 use super::plan::Plan;
 use super::round::{AskStatus, Asked, Round};
 use super::seeking::{SEEK_BYTES_MIN, seek};
-use super::spending::keep_payable;
+use super::spending::{keep_payable, name_whole_costs};
 use super::starts::add_carbon_price;
 use super::task::Phase;
 use super::{Due, Origin};
@@ -76,6 +76,7 @@ impl Origin {
         let project = project.and_then(|name| self.projects.find(name)).map(|id| &self.projects.all[id]);
         let payer = Payer { project, ..payer_of(&request) };
         if payer.is_limited() && booking.is_none() {
+            name_whole_costs(&self.directory, &ranking_input, features, payer.time, &mut ranking);
             keep_payable((&self.directory, &request.need, features), &mut ranking, |currency, price| {
                 payer.objection(currency, price)
             });

@@ -2,10 +2,12 @@
 
 use super::Origin;
 use super::projects::{Project, class_at, size_at};
+use crate::negotiation::cost::RunTime;
 use crate::negotiation::decision::{Clause, Refused};
 use crate::negotiation::directory::Directory;
 use crate::negotiation::need::Need;
-use crate::negotiation::ranking::rank::Ranking;
+use crate::negotiation::ranking::rank::{Ranking, rank_with};
+use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::target::Target;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -36,6 +38,27 @@ impl Project {
     pub(super) fn exhausted(&self) -> Option<Reason> {
         let allowance = self.allowance.as_ref().filter(|allowance| allowance.currencies.is_empty())?;
         Some(Reason::new(ReasonCode::BudgetExceeded, allowance.detail.clone()))
+    }
+}
+
+/// Adds the time to stop to the amounts that refusals by a task's budget name. Ranking counts only `max_runtime`, and a
+/// budget of that amount would be refused again.
+pub(super) fn name_whole_costs(
+    directory: &Directory,
+    request: &RankingRequest<'_>,
+    features: JobFeatures,
+    time: RunTime,
+    ranking: &mut Ranking,
+) {
+    for refused in ranking.refusals.iter_mut().filter(|refused| request.verbose && refused.clause == Clause::Budget) {
+        let Some(region) = directory.get(refused.member) else { continue };
+        let need = Need { max_runtime_ms: time.total_ms(), ..request.need.clone() };
+        let longer = RankingRequest { need: &need, ..*request };
+
+        let mut again = rank_with(&longer, features, std::iter::once((&refused.member, region)));
+        if let Some(whole) = again.refusals.pop().filter(|whole| whole.clause == Clause::Budget) {
+            *refused = whole;
+        }
     }
 }
 

@@ -63,6 +63,9 @@ pub enum HostInput {
     /// A run's checkpoints are numbered after this one.
     #[doc(hidden)]
     CheckpointBase(Attempt, u64),
+    /// A run continues after a freeze that was long enough to harm it.
+    #[doc(hidden)]
+    Thawed(Attempt),
 }
 
 #[derive(Debug, Default)]
@@ -153,6 +156,7 @@ impl Provider {
                 lease.extensions.set(crate::extension::tags::CHECKPOINT_BASE, &sequence);
                 lease.write(out);
             }
+            HostInput::Thawed(attempt) => self.note_thaw(now, attempt, out),
             HostInput::Judged(attempt, verdict) => self.note_verdict(attempt, &verdict),
             HostInput::Withhold(withheld) => {
                 self.hosts.withheld = withheld;

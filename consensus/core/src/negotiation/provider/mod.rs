@@ -536,6 +536,7 @@ impl Provider {
     /// Restores the leases of an earlier incarnation, reattaches their runs and schedules prompt renewals.
     pub fn restore(&mut self, now: Now, leases: Vec<LeaseRecord>, rows: &RowExtensions, out: &mut Outbox) {
         self.calendar.restored_at = Some(now.mono);
+        self.restore_gangs(now, rows);
         for record in leases {
             let attempt = record.attempt;
             let origin = record.origin;

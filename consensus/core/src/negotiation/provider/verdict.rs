@@ -4,10 +4,27 @@ use super::Provider;
 use crate::extension::tags;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::message::Attempt;
+use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::LeasePhase;
-use consensus_gang::internal::{EndCause, Verdict};
+use crate::time::Now;
+use consensus_gang::internal::{EndCause, Verdict, judge};
 
 impl Provider {
+    pub(super) fn note_thaw(&mut self, now: Now, attempt: Attempt, out: &mut Outbox) {
+        if let Some(lease) = self.leases.get_mut(&attempt).filter(|lease| lease.record.phase != LeasePhase::Ended) {
+            lease.extensions.set(tags::THAWED_AT, &now.wall);
+            lease.write(out);
+        }
+    }
+
+    /// Judges a run again with its stored thaw, which the executor forgets at a restart.
+    #[doc(hidden)]
+    pub fn judge_with_thaw(&self, now: Now, attempt: Attempt, verdict: Verdict) -> Verdict {
+        let thawed_at = self.leases.get(&attempt).and_then(|lease| lease.extensions.get(tags::THAWED_AT));
+        let since_thaw_ms = thawed_at.map(|at| now.wall.0.saturating_sub(at.0));
+        judge(std::slice::from_ref(&verdict), since_thaw_ms).unwrap_or(verdict)
+    }
+
     /// The tags are written with the end or the displacement that follows.
     pub(super) fn note_verdict(&mut self, attempt: Attempt, verdict: &Verdict) {
         let Some(lease) = self.leases.get_mut(&attempt).filter(|lease| lease.record.phase != LeasePhase::Ended) else {

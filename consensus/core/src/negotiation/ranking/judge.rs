@@ -5,6 +5,7 @@ use super::request::RankingRequest;
 use super::score::{fragmentation_of, raw_terms, slots_of, total_micro};
 use super::shortlist::shorten;
 use crate::negotiation::amount::{elapsed_in_words, in_words_for, share_of};
+use crate::negotiation::cost::{amount_in_words, price_of};
 use crate::negotiation::decision::{Answer, Clause, Ranked, Terms};
 use crate::negotiation::digest::PoolDigest;
 use crate::negotiation::features::unsupported;
@@ -361,13 +362,8 @@ pub(crate) fn fit(
                 } else {
                     format!("; the budget is in {}", budget.currency)
                 };
-                format!(
-                    "{place}/{} would cost up to {}.{:02} {} at its list price{other}",
-                    pool.name,
-                    cost_micro / 1_000_000,
-                    cost_micro / 10_000 % 100,
-                    pool.price.currency
-                )
+                let cost = amount_in_words(price_of(price, request.need.max_runtime_ms), &pool.price.currency);
+                format!("{place}/{} would cost up to {cost} at its list price, without egress{other}", pool.name)
             }));
         }
     }

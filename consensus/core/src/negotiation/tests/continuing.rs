@@ -171,6 +171,59 @@ fn kept_servers_outlast_a_restart_of_the_node() {
 }
 
 #[test]
+fn a_restarted_provider_keeps_servers_without_the_origin_and_then_deletes_their_row() {
+    let stored = |rack: &Rack| rack.net.nodes[0].disk.rows.kept_servers().filter(|(_, row)| row.is_some()).count();
+    let mut rack = interrupted_gang();
+    assert_eq!(stored(&rack), 1);
+
+    // Without the task, no origin claims the servers.
+    rack.net.crash(0);
+    rack.net.nodes[0].disk.custody.remove(&task_id(1));
+    rack.net.nodes[0].disk.tasks.remove(&task_id(1));
+    rack.net.start(0);
+    rack.close(&[2]);
+    rack.pass(10, MINUTE_MS);
+    assert!(rack.lease(3).is_none());
+
+    rack.pass(10, MINUTE_MS);
+    assert!(rack.lease(3).is_some());
+    assert_eq!(stored(&rack), 0);
+}
+
+#[test]
+fn a_thaw_explains_a_failure_after_a_restart() {
+    let mut rack = Rack::new(1);
+    rack.submit(1, json!({}));
+    let run = rack.lease(1).unwrap().attempt;
+    rack.net.feed_host(0, HostInput::Thawed(run));
+    rack.net.settle();
+    rack.net.crash(0);
+    rack.net.start(0);
+
+    for cause in [EndCause::Freeze, EndCause::Program] {
+        rack.pass(10, MINUTE_MS);
+        let provider = rack.net.provider(0).provider();
+        assert_eq!(provider.judge_with_thaw(rack.net.now(), run, Verdict::of(ExitNonzero.into())).cause, cause);
+    }
+}
+
+#[test]
+fn only_another_pool_counts_as_room_elsewhere() {
+    let mut rack = Rack::new(2);
+    rack.submit(1, json!({}));
+    let run = rack.lease(1).unwrap().attempt;
+    assert!(!rack.net.provider(0).has_room_elsewhere(rack.net.now(), run));
+
+    let mut other = rack.net.nodes[0].pools[0].clone();
+    other.spec.name = "q".to_owned();
+    rack.net.nodes[0].pools.push(other);
+    rack.feed(Input::Pools(rack.net.nodes[0].pools.clone()));
+    rack.restrictions.job_features.insert("q".to_owned(), JobFeatures::CHECKPOINTS);
+    rack.close(&[]);
+    assert!(rack.net.provider(0).has_room_elsewhere(rack.net.now(), run));
+}
+
+#[test]
 fn two_gangs_that_each_lack_a_server_do_not_block_each_other() {
     let mut rack = Rack::new(4);
     rack.submit(1, json!({ "ranks": 2 }));
@@ -309,6 +362,7 @@ fn a_crash_is_retried_by_default_only_after_half_an_hour_and_a_new_checkpoint() 
         (json!({}), 29, true, false),
         (json!({}), 30, false, false),
         (own_policy, 30, true, false),
+        (json!({ "retry": { "max_attempts": 3 } }), 30, true, false),
     ] {
         let mut rack = Rack::new(1);
         rack.submit(1, fields);

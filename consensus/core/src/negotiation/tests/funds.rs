@@ -79,3 +79,16 @@ fn tasks_that_are_placed_together_share_the_funds_and_the_others_wait() {
         assert_eq!(placed(&mut net, 4), 4, "{node}");
     }
 }
+
+#[test]
+fn a_refusal_names_a_budget_that_is_enough() {
+    let mut net = Net::of(&[(4, 0)], NegotiationConfig::default());
+    for (number, amount_minor) in [(1, 10), (2, 22)] {
+        let budget = json!({ "amount_minor": amount_minor, "currency": "CNY" });
+        submit(&mut net, number, &json!({ "max_runtime": "3780s", "budget": budget }));
+    }
+    assert_eq!(placed(&mut net, 2), 1);
+
+    let refused = format!("{:?}", net.nodes[0].disk.custody[&task_id(1)]);
+    assert!(refused.contains("would cost up to 0.22 CNY"), "{refused}");
+}

@@ -97,6 +97,7 @@ impl Hosts {
         let weak = Arc::downgrade(&hosts);
         metrics::register(metrics, weak.clone());
         hosts.plugins.backends().send_verdicts_to(review::verdict_sink(hosts.negotiation.clone()));
+        hosts.plugins.backends().check_room_with(review::room_check(hosts.negotiation.clone()));
         hosts.plugins.backends().review_with(Arc::new(move |ending| {
             let hosts = weak.upgrade();
             Box::pin(async move {

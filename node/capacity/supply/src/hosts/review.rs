@@ -12,7 +12,7 @@ use cpi::reason::{Reason, ReasonCode};
 use node_api::access::Owner;
 use node_api::hosts::{HostState, NODE_HOST};
 use node_api::problem::ApiError;
-use node_runs::review::{RunEnding, VerdictSink};
+use node_runs::review::{RoomCheck, RunEnding, VerdictSink};
 use node_tasks::negotiation::NegotiationHandle;
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,10 +22,27 @@ pub(super) fn verdict_sink(negotiation: NegotiationHandle) -> VerdictSink {
     Arc::new(move |run, verdict| {
         let negotiation = negotiation.clone();
         Box::pin(async move {
-            let input = HostInput::Judged(run, verdict);
-            if let Err(error) = negotiation.update(move |machine, now| machine.handle_host(now, input)).await {
+            let suspected = verdict.clone();
+            let judged = negotiation.update(move |machine, now| {
+                let verdict = machine.provider().judge_with_thaw(now, run, suspected);
+                machine.handle_host(now, HostInput::Judged(run, verdict.clone()));
+                verdict
+            });
+
+            judged.await.unwrap_or_else(|error| {
                 tracing::warn!(task_id = %run.task, %error, "failed to report why a run ended");
-            }
+                verdict
+            })
+        })
+    })
+}
+
+/// If the negotiator does not respond, the run keeps its place.
+pub(super) fn room_check(negotiation: NegotiationHandle) -> RoomCheck {
+    Arc::new(move |run| {
+        let negotiation = negotiation.clone();
+        Box::pin(async move {
+            negotiation.update(move |machine, now| machine.has_room_elsewhere(now, run)).await.unwrap_or(false)
         })
     })
 }

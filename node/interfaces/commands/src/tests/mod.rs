@@ -119,6 +119,16 @@ fn an_explanation_answers_first_and_then_shows_every_region() {
 }
 
 #[test]
+fn a_status_names_the_rank_and_host_of_the_first_cause() {
+    let reason = json!({ "code": "oom", "fault": "submitter", "detail": "rank 5: out of memory (on gpu-17)" });
+    let run = json!({ "run": 1, "region": "dalian", "reason": reason, "logs": [] });
+    assert_eq!(
+        task::show::runs_text(&complete(json!({ "runs": 1, "ended_runs": [run] }))),
+        "Run 1 in dalian: oom (rank 5: out of memory (on gpu-17))\n"
+    );
+}
+
+#[test]
 fn a_status_shows_each_run_and_whether_its_log_is_lost() {
     let lost = json!({ "run": 1, "region": "dalian", "reason": { "code": "run_lost" }, "logs": null });
     let done = json!({ "run": 2, "region": "jinhua", "exit_code": 0, "reason": null, "logs": [] });

@@ -6,6 +6,7 @@ use adapter_builtin::fake::FakeScript;
 use adapter_contract::contract::{Adapter as _, RunKey, RunState};
 use consensus_core::negotiation::is_start_failure;
 use cpi::reason::ReasonCode;
+use std::sync::Arc;
 use tokio::time::sleep;
 
 async fn submit(region: &mut Region, number: u8, script: FakeScript) -> RunKey {
@@ -55,4 +56,17 @@ async fn only_a_platforms_refusal_before_the_start_is_a_start_failure() {
         let reason = region.ended().await.reason.unwrap();
         assert_eq!((reason.code, is_start_failure(&reason)), (code, expected));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pending_run_keeps_its_place_until_another_pool_has_room() {
+    let mut region = Region::new();
+    region.backends.check_room_with(Arc::new(|_| Box::pin(async { false })));
+    let key = submit(&mut region, 1, FakeScript { start_ms: 1_000_000, ..FakeScript::default() }).await;
+    sleep(PENDING_LIMIT * 3).await;
+    assert_eq!(region.fake.status(key).await.unwrap().unwrap().state, RunState::Starting);
+    assert!(region.reports.is_empty());
+
+    region.backends.check_room_with(Arc::new(|_| Box::pin(async { true })));
+    assert!(matches!(region.next().await, RunReportState::Failed(reason) if is_start_failure(&reason)));
 }

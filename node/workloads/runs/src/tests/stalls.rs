@@ -32,6 +32,7 @@ async fn a_silent_run_is_reported_and_then_stopped_but_frozen_time_does_not_coun
 
     region.send(RunCommand::Renew { keys: vec![key], until: Instant::now() + MINUTE * 60 }).await;
     sleep(MINUTE * 7).await;
+    assert!(matches!(inputs.try_recv(), Ok(HostInput::Thawed(_))));
     let warnings = drain(&mut inputs);
     assert!(!warnings.is_empty() && warnings.iter().all(|input| matches!(input, HostInput::Silent(_, Some(_)))));
 

@@ -187,7 +187,10 @@ impl Driver {
     }
 
     pub(super) fn write(&mut self) {
-        if self.writing.is_empty() && self.switched.is_empty() {
+        if self.writing.is_empty()
+            && self.switched.is_empty()
+            && self.writing_extensions.kept_servers().next().is_none()
+        {
             return;
         }
         let records = std::mem::take(&mut self.writing);
@@ -196,6 +199,7 @@ impl Driver {
         for record in &records {
             TaskRecords::put_extended(&mut batch, record, rows.of(record));
         }
+        TaskRecords::put_kept_servers(&mut batch, &rows);
         self.statements.write(&mut batch);
         self.read_model.summarise(&mut batch, &records);
         if let Some(hook) = &self.records.write_hook {

@@ -15,6 +15,7 @@ type Tails<K> = Table<K, Extended<()>>;
 const TASKS: Tails<TaskId> = Table::bincode::<1>(tables::ROW_EXTENSIONS).under(b"t");
 const LEASES: Tails<(TaskId, Fence)> = Table::bincode::<1>(tables::ROW_EXTENSIONS).under(b"l");
 const DECISIONS: Tails<(TaskId, Fence)> = Table::bincode::<1>(tables::ROW_EXTENSIONS).under(b"d");
+const KEPT_SERVERS: Tails<TaskId> = Table::bincode::<1>(tables::ROW_EXTENSIONS).under(b"k");
 /// The key includes the time, because an adopter may reuse an event's number.
 const EVENTS: Tails<(TaskId, (u32, Timestamp))> = Table::bincode::<1>(tables::ROW_EXTENSIONS).under(b"e");
 
@@ -35,6 +36,16 @@ impl TaskRecords {
             Record::Decision(decision) => DECISIONS.put(batch, &(decision.task, decision.fence), &tail),
             Record::Event(event) => EVENTS.put(batch, &(event.task, (event.seq, event.at)), &tail),
             _ => {}
+        }
+    }
+
+    /// Adds to a batch the changes of the servers that are kept for gangs.
+    pub(crate) fn put_kept_servers(batch: &mut RecordBatch, rows: &RowExtensions) {
+        for (task, extensions) in rows.kept_servers() {
+            match extensions {
+                Some(extensions) => KEPT_SERVERS.put(batch, &task, &Extended::new((), extensions.clone())),
+                None => KEPT_SERVERS.delete(batch, &task),
+            }
         }
     }
 
@@ -64,7 +75,7 @@ impl TaskRecords {
         Ok(or_none(DECISIONS.get(&self.records, &(attempt.task, attempt.fence))?))
     }
 
-    /// The extensions of the restored tasks and leases. Blocking.
+    /// The extensions of the restored tasks and leases, and the kept servers. Blocking.
     pub(crate) fn restore_extensions(&self, restored: &Restored) -> Result<RowExtensions, TaskRecordsError> {
         let mut rows = RowExtensions::default();
         for task in restored.tasks.iter().map(|task| task.record.task) {
@@ -72,6 +83,10 @@ impl TaskRecords {
         }
         for run in restored.leases.iter().map(|lease| lease.attempt) {
             rows.insert(Row::Lease(run), self.lease_extensions(run)?);
+        }
+        for row in KEPT_SERVERS.rows(&self.records) {
+            let (task, tail) = row?;
+            rows.insert(Row::KeptServers(task), tail.extensions);
         }
         Ok(rows)
     }

@@ -1,14 +1,16 @@
 //! Keeps the servers of an interrupted gang for its next run, and adds the next free ones in place of those it lost.
 //!
 //! Unlike a reservation, this allows no backfill, because a lost server may return at any moment. Nothing is allocated
-//! or charged.
+//! or charged. Each change is stored, so a restart gives nothing away.
 
 use super::{Claim, Place};
 use crate::capability::CONTINUATION;
-use crate::negotiation::continuation::KeptServers;
+use crate::extension::{Extensions, tags};
+use crate::negotiation::continuation::{KeptServers, WaitingGang};
 use crate::negotiation::message::Attempt;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::provider::{Due, Provider};
+use crate::negotiation::rows::{Batch, Row, RowExtensions};
 use crate::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
 use cpi::resource::Quantity;
@@ -24,12 +26,10 @@ const SILENCE_MS: u64 = 15 * 60_000;
 /// a server could block each other.
 const EXCLUSIVE_MS: u64 = 15 * 60_000;
 
-/// A gang between two runs.
+/// A waiting gang, and when its servers are released at the latest.
 #[derive(Debug)]
-pub(super) struct WaitingGang {
-    origin: MemberId,
-    kept: KeptServers,
-    since: Monotonic,
+pub(super) struct GangWait {
+    gang: WaitingGang,
     until: Monotonic,
 }
 
@@ -66,22 +66,51 @@ impl Provider {
     }
 
     fn begin_keeping(&mut self, now: Now, origin: MemberId, kept: KeptServers) {
-        let task = kept.run.task;
-        let until = now.mono.plus_ms(kept.for_ms.min(KEEP_MS_MAX));
+        self.calendar.unstored_gangs.insert(kept.run.task);
+        self.insert_gang(now, WaitingGang { origin, kept, since: now.wall });
+    }
 
-        self.calendar.gangs.insert(task, WaitingGang { origin, kept, since: now.mono, until });
+    fn insert_gang(&mut self, now: Now, gang: WaitingGang) {
+        let task = gang.kept.run.task;
+        let left_ms = gang.kept.for_ms.min(KEEP_MS_MAX).saturating_sub(gang.waited_ms(now.wall));
+        let until = now.mono.plus_ms(left_ms);
+
+        self.calendar.gangs.insert(task, GangWait { gang, until });
         self.timers.arm(Due::Kept(task), until.min(now.mono.plus_ms(SILENCE_MS)));
         self.changes += 1;
     }
 
-    /// Handles the notice that a task still waits. Shortly after a restart, that restores its servers.
+    /// Keeps the servers that an earlier incarnation kept, for the rest of their time.
+    pub(in crate::negotiation::provider) fn restore_gangs(&mut self, now: Now, rows: &RowExtensions) {
+        for gang in rows.kept_servers().filter_map(|(_, row)| row?.get(tags::WAITING_GANG)?) {
+            self.insert_gang(now, gang);
+        }
+    }
+
+    /// Requests a persist of the gangs that have changed. Call it after each input.
+    pub(in crate::negotiation) fn store_gangs(&mut self, out: &mut Outbox) {
+        if self.calendar.unstored_gangs.is_empty() {
+            return;
+        }
+
+        let mut rows = RowExtensions::default();
+        for task in std::mem::take(&mut self.calendar.unstored_gangs) {
+            let gang = self.calendar.gangs.get(&task).map(|wait| wait.gang.clone());
+            rows.insert(Row::KeptServers(task), Extensions::of(tags::WAITING_GANG, &gang));
+        }
+        out.keep(Batch { records: Vec::new(), rows });
+    }
+
+    /// Handles the notice that a task still waits. Shortly after a start from a backup, that restores its servers.
     pub(in crate::negotiation) fn renew_kept(&mut self, now: Now, from: MemberId, kept: KeptServers) {
         let task = kept.run.task;
-        if let Some(gang) = self.calendar.gangs.get_mut(&task) {
+        if let Some(GangWait { gang, until }) = self.calendar.gangs.get_mut(&task) {
             if gang.kept.run == kept.run {
                 // Another custodian may have adopted the task.
-                gang.origin = from;
-                self.timers.arm(Due::Kept(task), gang.until.min(now.mono.plus_ms(SILENCE_MS)));
+                if std::mem::replace(&mut gang.origin, from) != from {
+                    self.calendar.unstored_gangs.insert(task);
+                }
+                self.timers.arm(Due::Kept(task), now.mono.plus_ms(SILENCE_MS).min(*until));
             }
             return;
         }
@@ -94,13 +123,15 @@ impl Provider {
 
     /// Handles the notice that the servers of `run` are no longer wanted.
     pub(in crate::negotiation) fn release_kept(&mut self, from: MemberId, run: Attempt) {
-        if self.calendar.gangs.get(&run.task).is_some_and(|gang| gang.origin == from && gang.kept.run == run) {
+        if self.calendar.gangs.get(&run.task).is_some_and(|wait| wait.gang.origin == from && wait.gang.kept.run == run)
+        {
             self.end_keeping(run.task);
         }
     }
 
     pub(in crate::negotiation::provider) fn end_keeping(&mut self, task: TaskId) {
         if self.calendar.gangs.remove(&task).is_some() {
+            self.calendar.unstored_gangs.insert(task);
             self.timers.disarm(Due::Kept(task));
             self.changes += 1;
         }
@@ -108,11 +139,12 @@ impl Provider {
 
     /// The servers that are kept for a task, and until when.
     pub(in crate::negotiation::provider) fn kept_for(&self, task: TaskId) -> Option<(&KeptServers, Monotonic)> {
-        self.calendar.gangs.get(&task).map(|gang| (&gang.kept, gang.until))
+        self.calendar.gangs.get(&task).map(|wait| (&wait.gang.kept, wait.until))
     }
 
     fn gangs_waiting_in(&self, place: Place) -> impl Iterator<Item = &WaitingGang> {
-        self.calendar.gangs.values().filter(move |gang| self.capacity.find(&gang.kept.target) == Some(place))
+        let gangs = self.calendar.gangs.values().map(|wait| &wait.gang);
+        gangs.filter(move |gang| self.capacity.find(&gang.kept.target) == Some(place))
     }
 
     /// The servers that a task keeps in a class. If there are any, it goes ahead of the queue there.
@@ -128,12 +160,12 @@ impl Provider {
 
     /// The room on each server that a task must leave to waiting gangs.
     pub(super) fn kept_from(&self, claim: &Claim, place: Place) -> BTreeMap<u32, Quantity> {
-        let own = self.calendar.gangs.get(&claim.task);
+        let own = self.calendar.gangs.get(&claim.task).map(|wait| &wait.gang);
         let mut room = BTreeMap::<u32, Quantity>::new();
 
         for gang in self.gangs_waiting_in(place).filter(|gang| gang.kept.run.task != claim.task) {
             let is_senior = own.is_some_and(|own| (own.since, claim.task) < (gang.since, gang.kept.run.task));
-            let may_borrow = (is_senior || claim.is_preemptible) && claim.now.mono.since_ms(gang.since) >= EXCLUSIVE_MS;
+            let may_borrow = (is_senior || claim.is_preemptible) && gang.waited_ms(claim.now.wall) >= EXCLUSIVE_MS;
             // A booking's servers are its buyer's, whoever ran there before.
             if may_borrow || (claim.span.booking.is_some() && claim.span.booking != gang.kept.booking) {
                 continue;
@@ -166,12 +198,14 @@ impl Provider {
         }
         self.calendar.spares_changes = self.changes;
 
-        let order: BTreeSet<_> = self.calendar.gangs.iter().map(|(task, gang)| (gang.since, *task)).collect();
+        let order: BTreeSet<_> = self.calendar.gangs.iter().map(|(task, wait)| (wait.gang.since, *task)).collect();
         for (_, task) in order {
             if let Some(servers) = self.with_spares(now, task)
-                && let Some(gang) = self.calendar.gangs.get_mut(&task)
+                && let Some(wait) = self.calendar.gangs.get_mut(&task)
+                && wait.gang.kept.servers != servers
             {
-                gang.kept.servers = servers;
+                wait.gang.kept.servers = servers;
+                self.calendar.unstored_gangs.insert(task);
             }
         }
     }

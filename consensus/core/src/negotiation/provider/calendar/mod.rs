@@ -126,7 +126,7 @@ struct Turn {
     task: TaskId,
 }
 
-/// The state of the calendar. It stores nothing: origins list their tasks again after a restart.
+/// The state of the calendar. It stores only kept servers: origins list their tasks again after a restart.
 #[derive(Debug, Default)]
 pub(in crate::negotiation) struct Calendar {
     pub policy: QueuePolicy,
@@ -138,9 +138,11 @@ pub(in crate::negotiation) struct Calendar {
     answered_call: Option<Call>,
     reservations: Vec<Reservation>,
     /// The gangs whose servers are kept, and the provider's count of changes when they last got spares.
-    gangs: BTreeMap<TaskId, kept::WaitingGang>,
+    gangs: BTreeMap<TaskId, kept::GangWait>,
     spares_changes: u64,
-    /// When this node started, and so forgot those.
+    /// The gangs that have changed since they were stored.
+    unstored_gangs: std::collections::BTreeSet<TaskId>,
+    /// When this node started.
     pub restored_at: Option<Monotonic>,
     /// In each class that has all the reservations that it may have, the first task that went without.
     unserved: BTreeMap<Place, (Claim, Way)>,

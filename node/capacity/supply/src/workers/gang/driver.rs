@@ -64,6 +64,30 @@ impl Gang {
         }
     }
 
+    /// Notes the order in which ranks end.
+    pub(super) fn note_event(&mut self, state: &RunState) {
+        if let RunState::Ended(end) = state
+            && !self.announced_ends.contains(&end.usage)
+        {
+            self.announced_ends.push(end.usage);
+        }
+    }
+
+    /// Applies one poll of every rank. The judge names the first of equal failures, so ends are applied in the order of
+    /// their events or, without those, of their run times.
+    fn note_polls(&mut self, polls: Vec<RankPoll>) {
+        let mut polls: Vec<(u32, RankPoll)> = (0..).zip(polls).collect();
+        polls.sort_by_cached_key(|(_, poll)| {
+            let RankPoll::State(RunState::Ended(end)) = poll else { return None };
+            let position = self.announced_ends.iter().position(|usage| *usage == end.usage);
+            Some((position.unwrap_or(usize::MAX), end.usage.wall_ms))
+        });
+
+        for (rank, poll) in polls {
+            self.note_poll(rank, poll);
+        }
+    }
+
     fn note_poll(&mut self, rank: u32, poll: RankPoll) {
         match poll {
             RankPoll::State(state) => self.note_state(rank, state),
@@ -199,9 +223,7 @@ impl Workers {
         let gang = gangs.get_mut(&key).filter(|gang| !gang.is_submitting && !polls.iter().all(is_unknown))?;
 
         gang.coordinator.as_mut()?.set_reaches_others(steady_ms(), reaches_others);
-        for (rank, poll) in (0..).zip(polls) {
-            gang.note_poll(rank, poll);
-        }
+        gang.note_polls(polls);
         gang.coordinator.clone()
     }
 
@@ -252,5 +274,34 @@ impl Workers {
 
         let meanwhile = if coordinator.journal().has_run() { RunState::Running } else { RunState::Starting };
         Some(self.with_all_outputs(key, names, end, &ends).map_or(meanwhile, RunState::Ended))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use adapter_contract::contract::without_program;
+    use consensus_gang::internal::{Journal, Policy};
+
+    fn crashed(wall_ms: u64) -> RunState {
+        let mut end = without_program(ReasonCode::ExitNonzero.into());
+        end.usage.wall_ms = wall_ms;
+        RunState::Ended(end)
+    }
+
+    #[test]
+    fn the_earliest_of_the_crashes_in_one_poll_is_named() {
+        for (event, rank) in [(RunState::Running, 2), (crashed(1_010), 1)] {
+            let policy = Policy { delivery_ms: 3_600_000, ..Policy::default() };
+            let journal = Journal::new(policy, vec![None; 3]).gathered();
+            let mut gang = Gang { coordinator: Some(Coordinator::new(steady_ms(), journal)), ..Gang::default() };
+            for rank in 0..3 {
+                gang.note_state(rank, RunState::Running);
+            }
+
+            gang.note_event(&event);
+            gang.note_polls([1_020, 1_010, 1_000].map(|ms| RankPoll::State(crashed(ms))).into());
+            assert_eq!(gang.coordinator.unwrap().verdict().unwrap().rank, Some(rank));
+        }
     }
 }

@@ -12,7 +12,7 @@ pub(super) use journal::policy_of;
 
 use super::{Worker, Workers};
 use adapter_contract::contract::{
-    Adapter as _, AdapterError, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus,
+    Adapter as _, AdapterError, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus, Usage,
 };
 use adapter_contract::gang::{OWN_ADDRESS_VARIABLE, specialize};
 use adapter_contract::internal::CHOSEN_ADDRESS_VARIABLE;
@@ -41,6 +41,8 @@ pub(super) struct Gang {
     /// Held during a poll, so that an older report never follows a newer one.
     turn: Arc<tokio::sync::Mutex<()>>,
     rank_ends: BTreeMap<u32, RunEnd>,
+    /// The usage in each event about a rank's end, in the order of arrival. An event does not name its rank.
+    announced_ends: Vec<Usage>,
     /// Why a worker did not take its rank or its files.
     refusal: Option<Verdict>,
     /// Some ranks may still be receiving their inputs.
@@ -76,7 +78,12 @@ impl Workers {
                     }
                     let _ = self.events.send(event);
                 }
-                Ok(event) => drop(spawn_task(Arc::clone(&self).follow(event))),
+                Ok(event) => {
+                    if let Some(gang) = lock(&self.gangs).get_mut(&event.key) {
+                        gang.note_event(&event.state);
+                    }
+                    spawn_task(Arc::clone(&self).follow(event));
+                }
                 // The executor polls its runs too.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
@@ -135,7 +142,9 @@ impl Workers {
             if worker.record.rank_address.is_some() {
                 request.env.insert(CHOSEN_ADDRESS_VARIABLE.to_owned(), "1".to_owned());
             }
-            (request.pool, request.class, request.ranks) = (WORKER_POOL.to_owned(), WORKER_POOL.to_owned(), 1);
+            request.pool = WORKER_POOL.to_owned();
+            request.class = WORKER_POOL.to_owned();
+            request.ranks = 1;
             if rank > 0 {
                 // Its part of an upload returns with the files that it leaves behind.
                 options.uploads.clear();
