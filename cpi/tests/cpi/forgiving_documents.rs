@@ -296,13 +296,3 @@ fn on_exit_any_lists_every_code() {
     let task = cpi::task::parse_task(b"name: a\nrun: ls\nretry: { on_exit: any }", Format::Yaml).unwrap();
     assert!(task.spec.retry.on_exit.into_iter().eq(1..=255));
 }
-
-#[test]
-fn a_stated_retry_stays_distinct_from_the_default() {
-    for (line, is_default) in [("", true), ("retry: { max_attempts: 3 }", false)] {
-        let text = format!("name: a\nrun: ls\ncheckpoint: saved\n{line}");
-        let written = cpi::task::parse_task(text.as_bytes(), Format::Yaml).unwrap();
-        let received = cpi::task::parse_task(&serde_json::to_vec(&written).unwrap(), Format::Json).unwrap();
-        assert_eq!(received.has_default_retry(), is_default);
-    }
-}

@@ -1,11 +1,10 @@
 //! The amounts that a task with chips leaves out, and that its origin therefore chooses.
 //!
-//! [`Resources`] always has a value for each, so a document records which of them were not written. It does the same for
-//! `retry`.
+//! [`Resources`] always has a value for each, so a document records which of them were not written.
 
 use super::TaskDocument;
 use crate::resource::Quantity;
-use crate::task::{Resources, Retry};
+use crate::task::Resources;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -65,7 +64,6 @@ impl Amount {
 pub(super) struct Omitted {
     amounts: Vec<(usize, Amount)>,
     is_filled: bool,
-    states_retry: bool,
 }
 
 /// Documents are compared by their values, not by how they were written.
@@ -89,7 +87,7 @@ impl Omitted {
                 amounts.extend(missing.map(|amount| (variant, *amount)));
             }
         }
-        Self { amounts, is_filled: false, states_retry: fields.contains_key("retry") }
+        Self { amounts, is_filled: false }
     }
 }
 
@@ -114,23 +112,13 @@ impl TaskDocument {
         self.job.omitted.is_filled = true;
     }
 
-    /// Whether the task has a checkpoint and leaves `retry` to its origin. The field is then not serialised.
-    #[doc(hidden)]
-    pub fn has_default_retry(&self) -> bool {
-        self.job.checkpoint.is_some() && !self.job.omitted.states_retry && self.retry == Retry::default()
-    }
-
     /// The resources of the main variant, then those of the others.
     pub fn all_resources(&self) -> impl Iterator<Item = &Resources> {
         std::iter::once(&self.resources).chain(self.variants.iter().map(|variant| &variant.resources))
     }
 
-    /// Removes what was omitted from this document's JSON.
+    /// Removes the omitted amounts from this document's JSON.
     pub(super) fn remove_omitted(&self, fields: &mut Map<String, Value>) {
-        if self.has_default_retry() {
-            fields.retain(|name, _| name != "retry");
-        }
-
         for (variant, amount) in self.omitted_amounts() {
             let resources = match variant.checked_sub(1) {
                 None => &mut fields["resources"],

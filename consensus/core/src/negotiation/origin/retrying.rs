@@ -3,8 +3,10 @@
 use super::task::{Bound, Task};
 use crate::extension::tags;
 use crate::negotiation::cause::Cause;
-use crate::negotiation::continuation::{BACKOFF_MS_MAX, DEFAULT_RETRY_AFTER_MS, HEALTHY_RUN_MS, RunHistory};
-use crate::negotiation::document::{edit_document, read_document};
+use crate::negotiation::continuation::{
+    BACKOFF_MS_MAX, DEFAULT_RETRY_AFTER_MS, HEALTHY_RUN_MS, RunHistory, has_default_retry,
+};
+use crate::negotiation::document::edit_document;
 use crate::negotiation::outage::{interruptions_max, is_interruption};
 use crate::negotiation::outcome::RunOutcome;
 use cpi::ids::Fence;
@@ -86,13 +88,9 @@ impl Task {
             Cause::BookingEnd | Cause::Eviction | Cause::OrderFailure => Some(Restart::Interrupted),
             Cause::StartFailure if !bound.started => Some(Restart::Setback),
             _ if (is_interruption(reason) || is_source_down) && !self.is_probe() => Some(Restart::Setback),
-            _ if is_crash && was_working && self.has_default_retry() => Some(Restart::Interrupted),
+            _ if is_crash && was_working && has_default_retry(&self.retry) => Some(Restart::Interrupted),
             _ => self.is_retried(reason, outcome).then_some(Restart::Failed),
         }
-    }
-
-    fn has_default_retry(&self) -> bool {
-        read_document(&self.document).is_ok_and(|task| task.has_default_retry())
     }
 
     /// Whether a failure is a provider, network or federation fault, or has an exit code in `retry.on_exit`.

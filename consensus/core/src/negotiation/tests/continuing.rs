@@ -362,7 +362,6 @@ fn a_crash_is_retried_by_default_only_after_half_an_hour_and_a_new_checkpoint() 
         (json!({}), 29, true, false),
         (json!({}), 30, false, false),
         (own_policy, 30, true, false),
-        (json!({ "retry": { "max_attempts": 3 } }), 30, true, false),
     ] {
         let mut rack = Rack::new(1);
         rack.submit(1, fields);
