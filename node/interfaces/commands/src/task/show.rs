@@ -140,16 +140,11 @@ pub(super) fn price(micro: u64, currency: &str) -> String {
 
 /// Formats one line per ended run. Empty if the task's status already describes its only run.
 pub(crate) fn runs_text(task: &TaskView) -> String {
-    let is_gang = task.ended_runs.iter().filter_map(|run| run.reason.as_ref()).any(names_rank);
-    if task.runs < 2 && !is_gang {
+    let mut reasons = task.ended_runs.iter().filter_map(|run| run.reason.as_ref());
+    if task.runs < 2 && reasons.all(|reason| reason.detail.is_empty()) {
         return String::new();
     }
     task.ended_runs.iter().map(run_line).collect()
-}
-
-/// Whether the detail says at which rank and host a failure began.
-fn names_rank(reason: &ReasonView) -> bool {
-    reason.detail.starts_with("rank ")
 }
 
 /// Formats the outcome of a run: `Run 1 in dalian: exit code 75, exit_nonzero`.
@@ -157,12 +152,10 @@ fn run_line(run: &RunView) -> String {
     let ends = [
         run.exit_code.map(|code| format!("exit code {code}")),
         run.signal.map(|signal| format!("signal {signal}")),
-        // The submitter's own failures are explained by the exit code and the log.
-        run.reason.as_ref().map(|reason| {
-            match (reason.fault == "submitter" && !names_rank(reason)) || reason.detail.is_empty() {
-                true => reason.code.clone(),
-                false => format!("{} ({})", reason.code, reason.detail),
-            }
+        // For a gang, the detail names the rank and host at which the failure began.
+        run.reason.as_ref().map(|reason| match reason.detail.is_empty() {
+            true => reason.code.clone(),
+            false => format!("{} ({})", reason.code, reason.detail),
         }),
         run.logs.is_none().then(|| "its log is lost except for what was copied during the run".to_owned()),
     ];
