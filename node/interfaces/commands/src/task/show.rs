@@ -140,11 +140,18 @@ pub(super) fn price(micro: u64, currency: &str) -> String {
 
 /// Formats one line per ended run. Empty if the task's status already describes its only run.
 pub(crate) fn runs_text(task: &TaskView) -> String {
-    let mut reasons = task.ended_runs.iter().filter_map(|run| run.reason.as_ref());
-    if task.runs < 2 && reasons.all(|reason| reason.detail.is_empty()) {
+    if task.runs < 2 && task.ended_runs.iter().all(|run| detail_of(run).is_none()) {
         return String::new();
     }
     task.ended_runs.iter().map(run_line).collect()
+}
+
+/// The detail of a run's end, unless it only repeats the exit code. A gang's names the first cause's rank and host.
+fn detail_of(run: &RunView) -> Option<&str> {
+    let detail = run.reason.as_ref()?.detail.as_str();
+    let repeats = run.exit_code.is_some_and(|code| detail == format!("exit code {code}"));
+
+    (!detail.is_empty() && !repeats).then_some(detail)
 }
 
 /// Formats the outcome of a run: `Run 1 in dalian: exit code 75, exit_nonzero`.
@@ -152,10 +159,9 @@ fn run_line(run: &RunView) -> String {
     let ends = [
         run.exit_code.map(|code| format!("exit code {code}")),
         run.signal.map(|signal| format!("signal {signal}")),
-        // For a gang, the detail names the rank and host at which the failure began.
-        run.reason.as_ref().map(|reason| match reason.detail.is_empty() {
-            true => reason.code.clone(),
-            false => format!("{} ({})", reason.code, reason.detail),
+        run.reason.as_ref().map(|reason| match detail_of(run) {
+            Some(detail) => format!("{} ({detail})", reason.code),
+            None => reason.code.clone(),
         }),
         run.logs.is_none().then(|| "its log is lost except for what was copied during the run".to_owned()),
     ];
