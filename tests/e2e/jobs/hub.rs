@@ -1,6 +1,6 @@
 //! A mock of Hugging Face and ModelScope. It records every request that their own clients would not send.
 //!
-//! It has the repositories `acme/open`, `acme/gated` and `acme/private`, with two commits each.
+//! It has the models `acme/open`, `acme/gated` and `acme/private`, and the dataset `acme/open`, with two commits each.
 
 use cpi::ids::ContentDigest;
 use serde_json::{Value, json};
@@ -27,6 +27,8 @@ pub(super) enum Fault {
     Break,
     /// 429 with `Retry-After: 1`.
     Limit,
+    /// 403 from the CDN.
+    Expired,
     /// A byte is wrong.
     Corrupt,
 }
@@ -119,10 +121,16 @@ impl State {
         let size = body.len();
         let from = match request.headers.get("range").map(String::as_str) {
             Some("bytes=0-0") => return respond(206, &format!("Content-Range: bytes 0-0/{size}\r\n"), vec![body[0]]),
-            Some(range) => range.trim_start_matches("bytes=").trim_end_matches('-').parse().unwrap(),
-            None => 0,
+            Some(range) if range.ends_with(&format!("-{}", size - 1)) => {
+                range.trim_start_matches("bytes=").split('-').next().unwrap().parse().unwrap()
+            }
+            // As the CDN does for very large files.
+            _ => return respond(400, "", Vec::new()),
         };
         let fault = if size == WEIGHT_BYTES { self.faults.pop_front() } else { None };
+        if fault == Some(Fault::Expired) {
+            return respond(403, "", Vec::new());
+        }
         if fault == Some(Fault::Limit) {
             self.limited_until = Some(Instant::now() + Duration::from_secs(1));
             return respond(429, "Retry-After: 1\r\n", Vec::new());
@@ -164,6 +172,14 @@ impl State {
 
     fn hugging_face(&mut self, request: &Request, path: &[&str], has_access: bool) -> Option<Response> {
         Some(match path {
+            ["api", "datasets", "acme", "open", "revision", "main"] => json("", &json!({ "sha": COMMITS[0] })),
+            ["api", "datasets", "acme", "open", "tree", commit] => {
+                Self::tree("dataset", self.commit(commit, "")?, request.query.get("cursor"))
+            }
+            ["datasets", "acme", "open", "resolve", commit, rest @ ..] => {
+                let body = content("dataset", self.commit(commit, "")?, &rest.join("/"));
+                self.file(request, body)
+            }
             ["api", "models", "acme", name, ..] | ["acme", name, ..]
                 if !(["open", "gated"].contains(name) || has_access && *name == "private") =>
             {

@@ -75,7 +75,7 @@ async fn a_pinned_model_is_downloaded_once_for_a_region_and_starts_while_the_hub
     let (open, first) = (task("hf://acme/open", "r1"), described(ALL_FILES, "open", 0));
     // The branch has moved on at the mirror, but the origin's commit counts.
     mirror.state().head = 1;
-    mirror.state().faults = [Fault::Break, Fault::Limit, Fault::Corrupt].into();
+    mirror.state().faults = [Fault::Break, Fault::Expired, Fault::Limit, Fault::Corrupt].into();
     futures::future::join_all([(); 3].map(|()| assert_says(&ring, "default", &open, &first))).await;
     assert_eq!(mirror.state().downloads, [0, WEIGHT_BYTES / 3, 0], "it resumes, and starts over after a wrong hash");
     assert!(home.state().downloads.is_empty());
@@ -102,6 +102,7 @@ async fn a_pinned_model_is_downloaded_once_for_a_region_and_starts_while_the_hub
     assert_says(&ring, "default", &task("hf://acme/open@refs/pr/1", "r0"), &second).await;
     mirror.state().faults = [Fault::Break].into();
     assert_says(&ring, "default", &task("modelscope://acme/open", "r1"), &second).await;
+    assert_says(&ring, "default", &task("hf://datasets/acme/open", "r1"), &described(ALL_FILES, "dataset", 0)).await;
 
     chosen["inputs"][0]["include"] = json!(["*.gguf"]);
     assert_says(&ring, "default", &chosen, "no file matches").await;

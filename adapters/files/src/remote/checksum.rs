@@ -1,34 +1,69 @@
-//! Verifies a download against the task's digest or, without one, against a checksum that the S3 server states.
+//! Verifies a download against the task's digest, a hub's hash, or a checksum that the S3 server states.
 
-use super::http::{Failure, header};
+use super::http::header;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use data_encoding::{BASE64, HEXLOWER};
 use md5::{Digest as _, Md5};
 use reqwest::Response;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
 enum Hasher {
-    Sha256(Sha256),
+    Sha(Box<Context>),
     Crc32c(u32),
     Crc32(flate2::Crc),
     Md5(Md5),
 }
 
-pub(super) struct Checksum {
+impl Hasher {
+    fn sha256() -> Self {
+        Self::Sha(Box::new(Context::new(&SHA256)))
+    }
+}
+
+impl Clone for Hasher {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Sha(hasher) => Self::Sha(hasher.clone()),
+            Self::Crc32c(sum) => Self::Crc32c(*sum),
+            Self::Md5(hasher) => Self::Md5(hasher.clone()),
+            Self::Crc32(hasher) => {
+                let mut copy = flate2::Crc::new();
+                copy.combine(hasher);
+                Self::Crc32(copy)
+            }
+        }
+    }
+}
+
+/// An expected hash, and the hash of the content so far.
+#[derive(Clone)]
+pub struct Checksum {
     hasher: Hasher,
     expected: Vec<u8>,
-    /// The header that states it; `None` for the task's digest.
+    /// Where the server states it; `None` for the task's digest.
     header: Option<&'static str>,
 }
 
 impl Checksum {
-    pub fn of_task(digest: ContentDigest) -> Self {
-        Self { hasher: Hasher::Sha256(Sha256::new()), expected: digest.0.to_vec(), header: None }
+    pub(super) fn of_task(digest: ContentDigest) -> Self {
+        Self { hasher: Hasher::sha256(), expected: digest.0.to_vec(), header: None }
+    }
+
+    /// A SHA-256 from a hub's listing.
+    pub fn listed_sha256(expected: Vec<u8>) -> Self {
+        Self { hasher: Hasher::sha256(), expected, header: Some("listed SHA-256") }
+    }
+
+    /// The id that Git gives a file of this length.
+    pub fn listed_git_blob(expected: Vec<u8>, length: u64) -> Self {
+        let mut hasher = Box::new(Context::new(&SHA1_FOR_LEGACY_USE_ONLY));
+        hasher.update(format!("blob {length}\0").as_bytes());
+        Self { hasher: Hasher::Sha(hasher), expected, header: Some("listed Git hash") }
     }
 
     /// Returns a checksum of the whole object, if the response has one.
-    pub fn of_object(response: &Response) -> Option<Self> {
+    pub(super) fn of_object(response: &Response) -> Option<Self> {
         // A checksum of parts ends with `-N`, and is not valid Base64.
         let stated = |name, hasher| {
             let expected = BASE64.decode(header(response, name)?.as_bytes()).ok()?;
@@ -37,24 +72,24 @@ impl Checksum {
         };
         stated("x-amz-checksum-crc32c", Hasher::Crc32c(0))
             .or_else(|| stated("x-amz-checksum-crc32", Hasher::Crc32(flate2::Crc::new())))
-            .or_else(|| stated("x-amz-checksum-sha256", Hasher::Sha256(Sha256::new())))
+            .or_else(|| stated("x-amz-checksum-sha256", Hasher::sha256()))
             .or_else(|| {
                 Some(Self { hasher: Hasher::Md5(Md5::new()), expected: md5_etag(response)?, header: Some("ETag") })
             })
     }
 
-    pub fn update(&mut self, bytes: &[u8]) {
+    pub(super) fn update(&mut self, bytes: &[u8]) {
         match &mut self.hasher {
-            Hasher::Sha256(hasher) => hasher.update(bytes),
+            Hasher::Sha(hasher) => hasher.update(bytes),
             Hasher::Crc32c(sum) => *sum = crc32c::crc32c_append(*sum, bytes),
             Hasher::Crc32(hasher) => hasher.update(bytes),
             Hasher::Md5(hasher) => hasher.update(bytes),
         }
     }
 
-    pub fn verify(self) -> Result<(), Failure> {
+    pub(super) fn verify(self) -> Result<(), Reason> {
         let found = match self.hasher {
-            Hasher::Sha256(hasher) => hasher.finalize().to_vec(),
+            Hasher::Sha(hasher) => hasher.finish().as_ref().to_vec(),
             Hasher::Crc32c(sum) => sum.to_be_bytes().to_vec(),
             Hasher::Crc32(hasher) => hasher.sum().to_be_bytes().to_vec(),
             Hasher::Md5(hasher) => hasher.finalize().to_vec(),
@@ -67,7 +102,7 @@ impl Checksum {
             Some(header) => format!("the content's checksum is {found}, but the server's {header} is {expected}"),
             None => format!("the content is sha256:{found}, but the task expects sha256:{expected}"),
         };
-        Err(Reason::new(ReasonCode::InputCorrupt, detail).into())
+        Err(Reason::new(ReasonCode::InputCorrupt, detail))
     }
 }
 

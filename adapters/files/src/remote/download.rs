@@ -1,8 +1,9 @@
 //! Turns a run's URL inputs into files: single objects, and S3 prefixes as folders.
 
-use super::fetch::{Source, fetch};
+use super::fetch::OUTAGE_MAX;
 use super::http::disk_failure;
 use super::s3::{Page, Store};
+use super::source::{Location, fetch};
 use super::{FILES_AT_ONCE, Session, about};
 use crate::folder::is_pattern;
 use cpi::reason::{Reason, ReasonCode};
@@ -23,6 +24,7 @@ pub(super) async fn all(session: &Session<'_>, downloads: &[Download]) -> Result
     let (prefixes, files): (Vec<_>, Vec<_>) = wanted.partition(|download| is_prefix(&download.from));
     for download in prefixes {
         prefix(session, download).await?;
+        session.http.retry_for.take();
     }
     let each = |download: &Download| {
         let download = download.clone();
@@ -54,10 +56,10 @@ async fn file(session: &Session<'_>, download: &Download) -> Result<(), Reason> 
     if !download.from.starts_with("s3://") {
         let invalid = |error| Reason::new(ReasonCode::ObjectMissing, format!("not a valid URL: {error}"));
         let url = Url::parse(&download.from).map_err(invalid)?;
-        return fetch(session, Source::Web(url), download.digest, file).await.map(drop);
+        return fetch(session, Location::Web(url), download.digest, file).await.map(drop);
     }
     let (store, key) = Store::open(&download.from, session.settings)?;
-    let fetched = fetch(session, Source::Object(&store, key), download.digest, file).await;
+    let fetched = fetch(session, Location::Object(&store, key), download.digest, file).await;
     // A server that stores real folders may return one as an empty object.
     if matches!(fetched, Ok(0) | Err(Reason { code: ReasonCode::ObjectMissing, .. }))
         && store.list(&session.http, &format!("{key}/"), None).await.is_ok_and(|page| !page.listing.contents.is_empty())
@@ -82,6 +84,8 @@ async fn prefix(session: &Session<'_>, download: &Download) -> Result<(), Reason
     loop {
         let page = store.list(&session.http, prefix, cursor.as_ref()).await.map_err(failed)?;
         if cursor.is_none() {
+            // The address is right, so a later failure is an outage.
+            session.http.retry_for.set(OUTAGE_MAX);
             check_size(session, store, prefix, &page).await.map_err(failed)?;
         }
         is_empty &= page.listing.contents.is_empty();
@@ -145,7 +149,7 @@ async fn object(
         return create_folder(session.root, &path).map(drop);
     }
     let file = create_file(session.root, &path, download.executable)?;
-    fetch(session, Source::Object(store, key), None, file).await.map(drop)
+    fetch(session, Location::Object(store, key), None, file).await.map(drop)
 }
 
 fn outside(path: &str) -> Reason {

@@ -3,6 +3,7 @@
 //! Failures never quote a request's URL or a response's text, because both can contain credentials.
 
 use super::Settings;
+use super::retry::{Retries, RetryPolicy};
 use cpi::reason::{Reason, ReasonCode};
 use reqwest::{Certificate, Client, NoProxy, Proxy, RequestBuilder, Response, StatusCode, Url, redirect};
 use std::cell::Cell;
@@ -10,7 +11,7 @@ use std::error::Error;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// A request that moves no byte for this long has failed.
@@ -20,42 +21,40 @@ const REDIRECTS_MAX: usize = 10;
 const ATTEMPTS: u32 = 8;
 /// The same while no server has responded, which is more often a wrong address than an outage.
 const FIRST_ATTEMPTS: u32 = 4;
-/// Initial and maximum delay between attempts.
-const BACK_OFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
-/// The longest `Retry-After` that is obeyed in full.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(10 * 60);
 /// The longest response that is read into memory. A page of a listing has at most 1,000 keys of 1 KiB.
 const TEXT_BYTES_MAX: usize = 8 << 20;
 
 /// Why one attempt failed.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub enum Failure {
     /// Another attempt may succeed.
     Transient {
+        /// Reported if no attempt is left.
         reason: Reason,
         /// The least time to wait, as the server asked. Zero if it did not.
         retry_after: Duration,
     },
+    /// Another attempt would fail too.
     Permanent(Reason),
 }
 
 impl Failure {
-    pub fn transient(detail: impl Into<String>) -> Self {
+    pub(crate) fn transient(detail: impl Into<String>) -> Self {
         Self::Transient { reason: Reason::new(ReasonCode::TransferFailed, detail), retry_after: Duration::ZERO }
     }
 
     /// Describes an unsuccessful response by its status and, if it has one, its S3 error code.
-    pub async fn of(response: Response) -> Self {
+    pub(crate) async fn of(response: Response) -> Self {
         Refusal::read(response).await.failure()
     }
 }
 
 /// An unsuccessful response whose body has been read.
-pub(super) struct Refusal {
+pub(crate) struct Refusal {
     pub status: StatusCode,
     /// The bucket's region, if a header or the error document names it.
     pub region: Option<String>,
-    code: Option<String>,
+    pub code: Option<String>,
     retry_after: Duration,
 }
 
@@ -117,7 +116,7 @@ impl From<io::Error> for Failure {
 }
 
 /// Describes an error of the run's own folder.
-pub(super) fn disk_failure(error: &io::Error) -> Reason {
+pub fn disk_failure(error: &io::Error) -> Reason {
     use io::ErrorKind::{AlreadyExists, FileTooLarge, InvalidFilename, IsADirectory, NotADirectory, StorageFull};
     match error.kind() {
         StorageFull => Reason::new(ReasonCode::DiskFull, error.to_string()),
@@ -144,6 +143,22 @@ impl From<reqwest::Error> for Failure {
     }
 }
 
+/// A client with the timeout for connections and the rules for redirects.
+pub fn client_builder() -> reqwest::ClientBuilder {
+    // Fails only if the program has installed a provider already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+
+    Client::builder()
+        .user_agent(concat!("causeway/", env!("CARGO_PKG_VERSION")))
+        .connect_timeout(CONNECT_TIMEOUT)
+        // The header would carry a signed URL to the next host.
+        .referer(false)
+        .redirect(redirect::Policy::custom(|attempt| match check_redirect(attempt.previous(), attempt.url()) {
+            Ok(()) => attempt.follow(),
+            Err(refusal) => attempt.error(refusal),
+        }))
+}
+
 pub(super) struct Http {
     pub client: Client,
     /// [`Self::retry`] goes on for at least this long after a first failure, however many attempts that takes.
@@ -153,8 +168,6 @@ pub(super) struct Http {
 
 impl Http {
     pub fn new(root: &Path, settings: &Settings) -> Result<Self, Reason> {
-        // Fails only if the program has installed a provider already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let invalid = |detail: String| Reason::new(ReasonCode::StartFailed, detail);
         let mut certificates = Vec::new();
         for name in ["SSL_CERT_FILE", "AWS_CA_BUNDLE"] {
@@ -174,19 +187,7 @@ impl Http {
             };
             proxies.push(proxy.map_err(|_| invalid(format!("{name} is not a URL")))?.no_proxy(exceptions.clone()));
         }
-        let builder = || {
-            let builder = Client::builder()
-                .user_agent(concat!("causeway/", env!("CARGO_PKG_VERSION")))
-                .connect_timeout(CONNECT_TIMEOUT)
-                // The header would carry a signed URL to the next host.
-                .referer(false)
-                .redirect(redirect::Policy::custom(|attempt| match check_redirect(attempt.previous(), attempt.url()) {
-                    Ok(()) => attempt.follow(),
-                    Err(refusal) => attempt.error(refusal),
-                }))
-                .no_proxy();
-            proxies.iter().cloned().fold(builder, reqwest::ClientBuilder::proxy)
-        };
+        let builder = || proxies.iter().cloned().fold(client_builder().no_proxy(), reqwest::ClientBuilder::proxy);
         // A machine without certificates can still use `http://`.
         let client = builder().tls_certs_merge(certificates.clone()).build();
         let client = client.or_else(|_| builder().tls_certs_only(certificates).build());
@@ -210,47 +211,19 @@ impl Http {
 
     /// Calls `attempt` until it succeeds, fails permanently, or has failed too often.
     pub async fn retry<T>(&self, mut attempt: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Reason> {
-        let (mut failures, mut first_failure) = (0, None);
+        let mut retries = Retries::default();
         loop {
             match attempt().await {
                 Ok(value) => return Ok(value),
-                Err(Failure::Transient { retry_after, .. })
-                    if first_failure.get_or_insert_with(Instant::now).elapsed() < scaled(self.retry_for.get()) =>
-                {
-                    failures += 1;
-                    pause(failures, retry_after).await;
-                }
-                Err(failure) => self.back_off(failure, &mut failures).await?,
+                Err(failure) => retries.after(failure, self.retry_policy()).await?,
             }
         }
     }
 
-    /// Counts a failure and waits for the next attempt, or returns the reason if there will be none.
-    pub async fn back_off(&self, failure: Failure, failures: &mut u32) -> Result<(), Reason> {
-        *failures += 1;
+    pub fn retry_policy(&self) -> RetryPolicy {
         let attempts = if self.has_responded.get() { ATTEMPTS } else { FIRST_ATTEMPTS };
-        match failure {
-            Failure::Permanent(reason) => Err(reason),
-            Failure::Transient { reason, .. } if *failures >= attempts => {
-                Err(Reason::new(reason.code, format!("{} ({failures} attempts)", reason.detail)))
-            }
-            Failure::Transient { retry_after, .. } => {
-                pause(*failures, retry_after).await;
-                Ok(())
-            }
-        }
+        RetryPolicy { attempts, outage_max: self.retry_for.get(), rate_limited_max: self.retry_for.get() }
     }
-}
-
-/// Waits after this many failures in a row: with exponential backoff, and at least as long as the server asked.
-async fn pause(failures: u32, retry_after: Duration) {
-    let delay = BACK_OFF.0.saturating_mul(2_u32.saturating_pow(failures - 1)).min(BACK_OFF.1);
-    tokio::time::sleep(scaled(delay.max(retry_after.min(RETRY_AFTER_MAX)))).await;
-}
-
-/// Shortens waits in unit tests.
-fn scaled(duration: Duration) -> Duration {
-    if cfg!(test) { duration / 100 } else { duration }
 }
 
 /// Whether a redirect may be followed. The client itself drops `Authorization` when the host or port changes.
@@ -269,7 +242,7 @@ fn stalled() -> Failure {
 }
 
 /// Returns the next piece of a response's body.
-pub(super) async fn next_piece(response: &mut Response) -> Result<Option<impl AsRef<[u8]> + use<>>, Failure> {
+pub(crate) async fn next_piece(response: &mut Response) -> Result<Option<impl AsRef<[u8]> + use<>>, Failure> {
     Ok(tokio::time::timeout(STALL_TIMEOUT, response.chunk()).await.map_err(|_| stalled())??)
 }
 

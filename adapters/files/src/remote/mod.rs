@@ -6,12 +6,24 @@
 mod checksum;
 mod download;
 mod fetch;
-mod http;
-mod s3;
+pub(crate) mod http;
+mod retry;
+pub(crate) mod s3;
+mod source;
 #[cfg(test)]
 mod tests;
 mod upload;
 mod walk;
+
+/// The downloader, for the clients of hubs.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::checksum::Checksum;
+    pub use super::fetch::{Expected, Headers, OUTAGE_MAX, Source, fetch};
+    pub use super::http::{Failure, client_builder, disk_failure};
+    pub use super::retry::{Retries, RetryPolicy};
+    pub use super::source::is_expired_redirect;
+}
 
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{Download, Upload};

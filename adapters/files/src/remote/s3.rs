@@ -11,13 +11,13 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// How long a signature is valid. Each attempt is signed again; this allows for a slow clock.
-pub(super) const SIGNED_FOR: Duration = Duration::from_secs(3600);
+pub(crate) const SIGNED_FOR: Duration = Duration::from_secs(3600);
 /// Services that expect the bucket in the host name. Other endpoints get it in the path.
 const VIRTUAL_HOST_DOMAINS: [&str; 6] =
     [".amazonaws.com", ".amazonaws.com.cn", ".aliyuncs.com", ".myqcloud.com", ".myhuaweicloud.com", ".volces.com"];
 
 /// A page of a listing.
-pub(super) struct Page {
+pub(crate) struct Page {
     pub listing: ListObjectsV2Response,
     /// `None` on the last page.
     pub next: Option<Cursor>,
@@ -25,14 +25,14 @@ pub(super) struct Page {
 
 /// Where a listing continues.
 #[derive(Clone, PartialEq)]
-pub(super) enum Cursor {
+pub(crate) enum Cursor {
     /// The continuation token of `ListObjectsV2`.
     Token(String),
     /// The last key so far, for a server that responds with version 1 of `ListObjects`.
     Marker(String),
 }
 
-pub(super) struct Store<'a> {
+pub(crate) struct Store<'a> {
     settings: &'a Settings,
     /// Replaced if the server names another region.
     bucket: RefCell<Bucket>,
@@ -100,20 +100,10 @@ impl<'a> Store<'a> {
     }
 
     /// Returns a page of the keys that start with `prefix`.
-    pub async fn list(&self, http: &Http, prefix: &str, cursor: Option<&Cursor>) -> Result<Page, Reason> {
+    pub(super) async fn list(&self, http: &Http, prefix: &str, cursor: Option<&Cursor>) -> Result<Page, Reason> {
         http.retry(async || {
-            let bucket = self.bucket();
-            let mut action = bucket.list_objects_v2(self.credentials.as_ref());
-            action.with_prefix(prefix);
-            match cursor {
-                Some(Cursor::Token(token)) => action.with_continuation_token(token),
-                Some(Cursor::Marker(key)) => {
-                    action.query_mut().remove("list-type");
-                    action.query_mut().insert("marker", key);
-                }
-                None => {}
-            }
-            let response = http.send(http.client.get(action.sign(SIGNED_FOR)), &AtomicU64::new(0)).await?;
+            let url = list_url(&self.bucket(), self.credentials.as_ref(), prefix, cursor);
+            let response = http.send(http.client.get(url), &AtomicU64::new(0)).await?;
             let text = http::text(self.successful(response).await?).await?;
             parse_page(&text).ok_or_else(not_s3)
         })
@@ -121,8 +111,28 @@ impl<'a> Store<'a> {
     }
 }
 
+/// The signed request for a page of the keys that start with `prefix`.
+pub(crate) fn list_url(
+    bucket: &Bucket,
+    credentials: Option<&Credentials>,
+    prefix: &str,
+    cursor: Option<&Cursor>,
+) -> Url {
+    let mut action = bucket.list_objects_v2(credentials);
+    action.with_prefix(prefix);
+    match cursor {
+        Some(Cursor::Token(token)) => action.with_continuation_token(token),
+        Some(Cursor::Marker(key)) => {
+            action.query_mut().remove("list-type");
+            action.query_mut().insert("marker", key);
+        }
+        None => {}
+    }
+    action.sign(SIGNED_FOR)
+}
+
 /// Parses a page of either version of `ListObjects`.
-fn parse_page(text: &str) -> Option<Page> {
+pub(crate) fn parse_page(text: &str) -> Option<Page> {
     const TRUNCATED: &str = "<IsTruncated>true</IsTruncated>";
     let text = with_namespace(text, "ListBucketResult");
     // The parser refuses a truncated page without a continuation token, which version 1 never has.

@@ -108,8 +108,40 @@ fn a_broken_download_resumes_and_starts_over_if_the_content_has_changed() {
     });
     assert_eq!(fetch(&server.url, Some("abcdef"), &Settings::default()).unwrap(), "abcdef");
     let requests = server.requests();
-    assert!(requests[2].contains("range: bytes=4-") && requests[2].contains("if-match: \"a\""), "{requests:?}");
-    assert!(requests[3].contains("range: bytes=8-") && !requests[4].contains("range"), "{requests:?}");
+    assert!(requests[2].contains("range: bytes=4-9") && requests[2].contains("if-match: \"a\""), "{requests:?}");
+    assert!(requests[3].contains("range: bytes=8-9") && !requests[4].contains("range"), "{requests:?}");
+}
+
+#[test]
+fn a_file_that_is_served_only_in_ranges_is_read_from_renewed_addresses() {
+    // Each address serves one request, and at most four bytes. The third has expired before it is used.
+    let cdn = Server::start(|number, head| {
+        let range = head.lines().find_map(|line| line.strip_prefix("range: bytes=")?.split_once('-'));
+        match range {
+            _ if number == 2 || !head.contains(&format!("signature={number} ")) => response(403, "", ""),
+            None | Some((_, "")) => response(400, "", ""),
+            Some((first, _)) => {
+                let first: usize = first.parse().unwrap();
+                let last = (first + 3).min(9);
+                response(206, &format!("content-range: bytes {first}-{last}/10\r\n"), &"0123456789"[first..=last])
+            }
+        }
+    });
+    let hub =
+        Server::start(move |number, _| response(302, &format!("location: {}/?signature={number}\r\n", cdn.url), ""));
+
+    assert_eq!(fetch(&hub.url, None, &Settings::default()).unwrap(), "0123456789");
+    assert_eq!(hub.requests().len(), 5);
+}
+
+#[test]
+fn a_download_that_has_begun_outlasts_an_outage() {
+    let server = Server::start(|number, _| match number {
+        0 => broken(response(200, "etag: \"a\"\r\n", "abcdef"), 3),
+        1..12 => response(503, "", ""),
+        _ => response(206, "content-range: bytes 3-5/6\r\n", "def"),
+    });
+    assert_eq!(fetch(&server.url, None, &Settings::default()).unwrap(), "abcdef");
 }
 
 #[test]
@@ -143,7 +175,7 @@ fn credentials_reach_neither_another_host_nor_a_reason() {
     let first = Server::start(move |_, _| response(302, &location, ""));
     let url = format!("{}/data?token=private", first.url.replace("://", "://user:password@"));
     let reason = fetch(&url, None, &Settings::default()).unwrap_err();
-    let expected = format!("{}/data: the server responded with 403 Forbidden, AccessDenied", first.url);
+    let expected = format!("{}/data: the server responded with 403 Forbidden, AccessDenied (8 attempts)", first.url);
     assert_eq!(reason, Reason::new(ReasonCode::ObjectMissing, expected));
     assert!(first.requests()[0].contains("authorization"));
     assert!(!other.requests()[0].contains("authorization") && !other.requests()[0].contains("private"));

@@ -1,6 +1,6 @@
 //! The job features that a task needs and that a backend supports.
 
-use super::{Hub, TaskDocument};
+use super::{Hub, ModelInput, ModelSource, TaskDocument};
 use serde::{Deserialize, Serialize};
 
 /// A set of job features.
@@ -46,6 +46,12 @@ impl JobFeatures {
     /// The restart of a stalled run. The node provides this on every backend.
     #[doc(hidden)]
     pub const STALL_TIMEOUT: Self = Self(1 << 14);
+    /// A number of copies of the task's choice. The node provides this on every backend.
+    #[doc(hidden)]
+    pub const COPIES: Self = Self(1 << 18);
+    /// Datasets from Hugging Face. The node provides this with [`Self::HUGGING_FACE`].
+    #[doc(hidden)]
+    pub const HUB_DATASETS: Self = Self(1 << 19);
 
     const NAMES: &[(Self, &str)] = &[
         (Self::FOLDERS, "folders"),
@@ -62,8 +68,10 @@ impl JobFeatures {
         (Self::DATASETS, "datasets"),
         (Self::LASTING_VOLUMES, "lasting volumes"),
         (Self::HUGGING_FACE, "hf:// inputs"),
+        (Self::HUB_DATASETS, "hf://datasets/ inputs"),
         (Self::MODELSCOPE, "modelscope:// inputs"),
         (Self::STALL_TIMEOUT, "stall_timeout"),
+        (Self::COPIES, "copies"),
     ];
 
     /// The union.
@@ -96,11 +104,13 @@ impl TaskDocument {
         let is_many = |path: &str| path.ends_with('/') || path.contains(['*', '?']);
         let has_folders = !job.folders.is_empty() || self.outputs.iter().any(|output| is_many(&output.path));
         let uses = |hub: Hub| job.models.iter().any(|model| Hub::of(&model.from).is_some_and(|(of, _)| of == hub));
+        let is_dataset = |input: &ModelInput| input.from.parse::<ModelSource>().is_ok_and(|source| source.is_dataset);
         [
             (has_folders, JobFeatures::FOLDERS),
             (!job.datasets.is_empty() || !job.dataset_outputs.is_empty(), JobFeatures::DATASETS),
             (!job.downloads.is_empty() || !job.uploads.is_empty(), JobFeatures::URLS),
             (uses(Hub::HuggingFace), JobFeatures::HUGGING_FACE),
+            (job.models.iter().any(is_dataset), JobFeatures::HUB_DATASETS),
             (uses(Hub::ModelScope), JobFeatures::MODELSCOPE),
             (!job.lasting_volumes.is_empty(), JobFeatures::LASTING_VOLUMES),
             (!job.secrets.is_empty(), JobFeatures::SECRETS),
@@ -108,6 +118,7 @@ impl TaskDocument {
             (job.capacity == Some(super::CapacityKind::Spot), JobFeatures::SPOT),
             (job.grace_period.is_some(), JobFeatures::GRACE_PERIOD),
             (job.stall_timeout.is_some(), JobFeatures::STALL_TIMEOUT),
+            (job.copies.is_some(), JobFeatures::COPIES),
             (job.image_pull_secret.is_some(), JobFeatures::IMAGE_PULL_SECRET),
             (job.args.is_some(), JobFeatures::ARGS),
             (job.user.is_some(), JobFeatures::ROOT),

@@ -1,4 +1,4 @@
-//! Inputs that are model repositories: `hf://OWNER/NAME[@REVISION]` and `modelscope://OWNER/NAME[@REVISION]`.
+//! Inputs that are hubs' repositories: `hf://[datasets/]OWNER/NAME[@REVISION]` and `modelscope://OWNER/NAME[@REVISION]`.
 
 use super::JobFeatures;
 use crate::ids::ContentDigest;
@@ -60,6 +60,18 @@ pub struct ModelSource {
     pub repository: String,
     /// `None` for the default branch.
     pub revision: Option<String>,
+    /// Whether it is one of the hub's datasets.
+    #[doc(hidden)]
+    pub is_dataset: bool,
+}
+
+impl ModelSource {
+    /// Its URL without the revision.
+    #[doc(hidden)]
+    pub fn name(&self) -> String {
+        let kind = if self.is_dataset { "datasets/" } else { "" };
+        format!("{}://{kind}{}", self.hub.scheme(), self.repository)
+    }
 }
 
 impl FromStr for ModelSource {
@@ -73,11 +85,19 @@ impl FromStr for ModelSource {
                 && !name.starts_with('.')
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
         };
-        let (repository, form) =
-            (repository.trim_end_matches('/'), format!("{}://OWNER/NAME[@REVISION]", hub.scheme()));
+
+        let repository = repository.trim_end_matches('/');
+        let dataset = repository.strip_prefix("datasets/").filter(|name| hub == Hub::HuggingFace && name.contains('/'));
+        let is_dataset = dataset.is_some();
+        let repository = dataset.unwrap_or(repository);
+
+        let kind = if is_dataset { "datasets/" } else { "" };
+        let form = format!("{}://{kind}OWNER/NAME[@REVISION]", hub.scheme());
         match repository.split('/').collect::<Vec<_>>()[..] {
             [owner, name] if is_name(owner) && is_name(name) => {}
-            ["datasets" | "spaces", _, _, ..] => return Err(format!("only models are supported: write {form}")),
+            ["datasets" | "spaces", _, _, ..] => {
+                return Err(format!("only models and hf://datasets/ are supported: write {form}"));
+            }
             [_, _, _, ..] => return Err(format!("write {form}, and choose files with `include`")),
             _ => return Err(format!("write {form}; the names have letters, digits, `-`, `_` and `.`")),
         }
@@ -89,13 +109,13 @@ impl FromStr for ModelSource {
         if !revision.is_none_or(is_revision) {
             return Err("after `@`, write a branch, a tag or a commit".to_owned());
         }
-        Ok(Self { hub, repository: repository.to_owned(), revision: revision.map(str::to_owned) })
+        Ok(Self { hub, repository: repository.to_owned(), revision: revision.map(str::to_owned), is_dataset })
     }
 }
 
 impl fmt::Display for ModelSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", self.hub.scheme(), self.repository)?;
+        f.write_str(&self.name())?;
         self.revision.iter().try_for_each(|revision| write!(f, "@{revision}"))
     }
 }
@@ -136,7 +156,7 @@ impl super::JobOptions {
         self.lasting_volumes.iter_mut().for_each(|volume| volume.site = None);
         for model in &mut self.models {
             if let Ok(source) = model.from.parse::<ModelSource>() {
-                model.from = ModelSource { revision: None, ..source }.to_string();
+                model.from = source.name();
             }
             (model.token_secret, model.digest, model.size_bytes) = (None, None, None);
         }
@@ -149,7 +169,8 @@ mod tests {
 
     #[test]
     fn sources_are_parsed_and_printed() {
-        for text in ["hf://Qwen/Qwen3-8B", "hf://a/b.c@refs/pr/1", "modelscope://iic/m_1@v1.0"] {
+        for text in ["hf://Qwen/Qwen3-8B", "hf://datasets/a/b@v1", "hf://a/b.c@refs/pr/1", "modelscope://iic/m_1@v1.0"]
+        {
             assert_eq!(text.parse::<ModelSource>().unwrap().to_string(), text);
         }
         assert_eq!("HF://a/b/".parse::<ModelSource>().unwrap().to_string(), "hf://a/b");
@@ -158,7 +179,9 @@ mod tests {
             ("hf://../b", "OWNER/NAME"),
             ("hf://a/b?x", "OWNER/NAME"),
             ("hf://a/b/model.gguf", "`include`"),
-            ("hf://datasets/a/b", "only models"),
+            ("hf://datasets/a/b/train.csv", "`include`"),
+            ("hf://spaces/a/b", "only models"),
+            ("modelscope://datasets/a/b", "only models"),
             ("hf://a/b@", "a branch"),
             ("hf://a/b@..", "a branch"),
         ] {

@@ -12,7 +12,7 @@ use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// By the hash of repository and token, and by revision.
+/// By the hash of repository and token, and by revision and listed folder.
 const MODEL_SNAPSHOTS: Table<([u8; 32], String), Row> =
     Table::versioned::<1>(tables::MODEL_SNAPSHOTS).skipping_damaged();
 /// How long a lookup may take if there is a row to fall back on.
@@ -33,7 +33,7 @@ pub(crate) struct Catalog {
 }
 
 fn caller(repository: &Repository<'_>) -> [u8; 32] {
-    let name = format!("{}://{}\n", repository.source.hub.scheme(), repository.source.repository);
+    let name = format!("{}\n", repository.source.name());
     ContentDigest::of(&[name.as_bytes(), repository.token.map_or(&[][..], Secret::expose)].concat()).0
 }
 
@@ -41,10 +41,18 @@ fn revision(repository: &Repository<'_>) -> String {
     repository.source.revision.clone().unwrap_or_default()
 }
 
+/// The key of the listing at `revision`. No revision contains a space.
+fn key(repository: &Repository<'_>, revision: &str) -> ([u8; 32], String) {
+    match repository.folder {
+        "" => (caller(repository), revision.to_owned()),
+        folder => (caller(repository), format!("{revision} {folder}")),
+    }
+}
+
 impl Catalog {
     /// The remembered snapshot, and when the hub last confirmed it.
     fn remembered(&self, repository: &Repository<'_>) -> Option<(Snapshot, u64)> {
-        let get = |revision: String| MODEL_SNAPSHOTS.get(&self.records, &(caller(repository), revision)).ok().flatten();
+        let get = |revision: String| MODEL_SNAPSHOTS.get(&self.records, &key(repository, &revision)).ok().flatten();
         let row = get(revision(repository))?;
         let Row { commit, files, confirmed_ms } = if row.files.is_empty() { get(row.commit)? } else { row };
         Some((Snapshot { commit, files }, confirmed_ms))
@@ -78,12 +86,12 @@ impl Catalog {
             Ok(Snapshot { commit, files }) => {
                 let row = |files| Row { commit: commit.clone(), files, confirmed_ms: now_ms() };
                 if revision != *commit {
-                    MODEL_SNAPSHOTS.put(&mut batch, &(caller, revision), &row(Vec::new()));
+                    MODEL_SNAPSHOTS.put(&mut batch, &key(repository, &revision), &row(Vec::new()));
                 }
-                MODEL_SNAPSHOTS.put(&mut batch, &(caller, commit.clone()), &row(files.clone()));
+                MODEL_SNAPSHOTS.put(&mut batch, &key(repository, commit), &row(files.clone()));
             }
             Err(Failure::Denied(_)) => MODEL_SNAPSHOTS.delete_within(&mut batch, &caller),
-            Err(Failure::Invalid(_)) => MODEL_SNAPSHOTS.delete(&mut batch, &(caller, revision)),
+            Err(Failure::Invalid(_)) => MODEL_SNAPSHOTS.delete(&mut batch, &key(repository, &revision)),
             Err(Failure::Transient(why, _)) => {
                 let Some(snapshot) = remembered else { return found };
                 tracing::warn!(model = %repository.source, why = why.as_str(), "the hub is unavailable; using its last response");

@@ -6,17 +6,21 @@ use crate::snapshot::{File, Snapshot};
 use crate::{hugging_face, modelscope};
 use adapter_contract::sync::lock;
 use adapter_contract::vault::Secret;
+use adapter_files::remote::internal::{self as remote, Headers, RetryPolicy, client_builder, is_expired_redirect};
+use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{Hub, ModelSource};
-use reqwest::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderValue, RANGE};
-use reqwest::{Client, Response, StatusCode, Url, redirect};
+use reqwest::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderValue};
+use reqwest::{Client, Response, Url};
 use serde::de::DeserializeOwned;
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A request that moves no byte for this long has failed.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
-const REDIRECTS_MAX: usize = 10;
+/// How long a hub may keep asking for a later attempt.
+const RATE_LIMITED_MAX: Duration = Duration::from_secs(6 * 3600);
+/// How often the check of access asks for a new address if the hub's CDN refuses one.
+const RENEWALS_MAX: usize = 3;
 /// The longest `Retry-After` that is obeyed in full.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// The longest response that is read into memory.
@@ -42,13 +46,32 @@ impl From<reqwest::Error> for Failure {
     }
 }
 
+impl From<Failure> for remote::Failure {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Denied(why) | Failure::Invalid(why) => {
+                Self::Permanent(Reason::new(ReasonCode::ObjectMissing, why))
+            }
+            Failure::Transient(why, wait) => Self::Transient {
+                reason: Reason::new(ReasonCode::TransferFailed, why),
+                retry_after: wait.unwrap_or_default(),
+            },
+        }
+    }
+}
+
+pub(crate) fn retry_policy(outage_max: Duration) -> RetryPolicy {
+    RetryPolicy { attempts: 1, outage_max, rate_limited_max: RATE_LIMITED_MAX }
+}
+
+#[derive(Clone)]
 pub(crate) struct HubClient {
     hub: Hub,
     /// The hub or its mirror.
     endpoint: Url,
-    client: OnceLock<Client>,
+    client: Arc<OnceLock<Client>>,
     /// The hub has asked this region to send nothing before this time.
-    paused_until: Mutex<Instant>,
+    paused_until: Arc<Mutex<Instant>>,
 }
 
 /// A repository as one caller sees it.
@@ -57,29 +80,13 @@ pub(crate) struct Repository<'a> {
     pub client: &'a HubClient,
     pub source: &'a ModelSource,
     pub token: Option<&'a Secret>,
+    /// The only folder that is listed; empty for the whole repository.
+    pub folder: &'a str,
 }
 
 fn build_client() -> Client {
-    // Fails only if the program has installed a provider already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     // The client drops `Authorization` and `Cookie` when a redirect changes the host or port.
-    let policy = |attempt: redirect::Attempt<'_>| {
-        if attempt.previous().len() > REDIRECTS_MAX {
-            attempt.error("too many redirects")
-        } else if attempt.url().scheme() != "https" && attempt.previous().iter().any(|url| url.scheme() == "https") {
-            attempt.error("a redirect from https to http is not followed")
-        } else {
-            attempt.follow()
-        }
-    };
-    let builder = || {
-        Client::builder()
-            .user_agent(concat!("causeway/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(STALL_TIMEOUT)
-            .referer(false)
-            .redirect(redirect::Policy::custom(policy))
-    };
+    let builder = || client_builder().read_timeout(STALL_TIMEOUT);
     // Building fails on a system without CA certificates. A mirror with plain HTTP must still work there.
     let client = builder().build().or_else(|_| builder().tls_certs_only([]).build());
     client.expect("a client that trusts no CA needs nothing from the system")
@@ -104,7 +111,7 @@ pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 
 impl HubClient {
     pub fn new(hub: Hub, endpoint: Url) -> Self {
-        Self { hub, endpoint, client: OnceLock::new(), paused_until: Mutex::new(Instant::now()) }
+        Self { hub, endpoint, client: Arc::default(), paused_until: Arc::new(Mutex::new(Instant::now())) }
     }
 
     /// The name of its server, for messages.
@@ -126,7 +133,7 @@ impl HubClient {
         let responded = format!("{} responded with {status}", self.host());
         match (status.as_u16(), code) {
             (_, Some("RevisionNotFound")) => Failure::Invalid("it has no such branch, tag or commit".to_owned()),
-            (_, Some("EntryNotFound")) => Failure::Invalid(format!("{responded} for a file that it lists")),
+            (_, Some("EntryNotFound")) => Failure::Invalid(format!("it has no such file or folder ({responded})")),
             (_, Some("GatedRepo")) => Failure::Denied("it is gated: its terms must be accepted at the hub".to_owned()),
             (401 | 403 | 404, _) => {
                 Failure::Denied(format!("it is private, or it or its revision does not exist ({responded})"))
@@ -140,18 +147,27 @@ impl HubClient {
             _ => Failure::Invalid(responded),
         }
     }
-}
 
-impl Repository<'_> {
-    /// Sends one GET request, for the bytes in `range` if it is given.
-    pub async fn get(&self, url: Url, range: Option<String>) -> Result<Response, Failure> {
-        let hub = self.client;
-        let wait = lock(&hub.paused_until).saturating_duration_since(Instant::now());
-        if !wait.is_zero() {
-            return Err(Failure::Transient(format!("{} limits the rate of requests", hub.host()), Some(wait)));
+    /// Explains an unsuccessful response to the request for a file. Only the hub decides about access, not its CDN.
+    pub fn file_failure(&self, requested: &Url, response: &Response) -> Failure {
+        if is_refused_by_cdn(requested, response) {
+            let host = response.url().host_str().unwrap_or_default();
+            return Failure::Transient(
+                format!("the download server {host} responded with {}", response.status()),
+                None,
+            );
         }
-        let mut request = hub.client.get_or_init(build_client).get(url).header("accept-encoding", "identity");
-        if let Some(token) = self.token {
+        self.failure(response)
+    }
+
+    /// Sends one GET request, and returns the response whatever its status.
+    pub async fn send(&self, url: Url, token: Option<&Secret>, headers: Headers) -> Result<Response, Failure> {
+        let wait = lock(&self.paused_until).saturating_duration_since(Instant::now());
+        if !wait.is_zero() {
+            return Err(Failure::Transient(format!("{} limits the rate of requests", self.host()), Some(wait)));
+        }
+        let mut request = self.client.get_or_init(build_client).get(url);
+        if let Some(token) = token {
             let value = |prefix: &[u8]| {
                 let value = HeaderValue::from_bytes(&[prefix, token.expose().trim_ascii()].concat());
                 let mut value = value.map_err(|_| Failure::Denied("the token is not a single line".to_owned()))?;
@@ -159,27 +175,51 @@ impl Repository<'_> {
                 Ok::<_, Failure>(value)
             };
             request = request.header(AUTHORIZATION, value(b"Bearer ")?);
-            if hub.hub == Hub::ModelScope {
+            if self.hub == Hub::ModelScope {
                 // Its older routes read only the cookie.
                 request = request.header(COOKIE, value(b"m_session_id=")?);
             }
         }
-        if let Some(range) = range {
-            request = request.header(RANGE, format!("bytes={range}"));
+        for (name, value) in headers {
+            request = request.header(name, value);
         }
-        let response = request.send().await.map_err(|error| match Failure::from(error) {
-            Failure::Transient(why, wait) => Failure::Transient(format!("{}: {why}", hub.host()), wait),
+        request.send().await.map_err(|error| match Failure::from(error) {
+            Failure::Transient(why, wait) => Failure::Transient(format!("{}: {why}", self.host()), wait),
             other => other,
-        })?;
-        match response.status() {
-            StatusCode::OK | StatusCode::PARTIAL_CONTENT => Ok(response),
-            _ => Err(hub.failure(&response)),
+        })
+    }
+}
+
+/// A mirror may redirect to the hub itself, whose refusals have an error code.
+fn is_refused_by_cdn(requested: &Url, response: &Response) -> bool {
+    let is_missing_there = response.status() == 404 && response.url().origin() != requested.origin();
+    (is_missing_there || is_expired_redirect(requested, response)) && !response.headers().contains_key("x-error-code")
+}
+
+impl Repository<'_> {
+    /// Requests the first byte of a file.
+    async fn check_access(&self, url: Url) -> Result<(), Failure> {
+        let mut renewals = 0;
+        loop {
+            let response = self.client.send(url.clone(), self.token, vec![("range", "bytes=0-0".to_owned())]).await?;
+            if response.status().is_success() {
+                return Ok(());
+            }
+            if renewals == RENEWALS_MAX || !is_refused_by_cdn(&url, &response) {
+                return Err(self.client.file_failure(&url, &response));
+            }
+            renewals += 1;
         }
     }
 
     /// Reads a JSON response, and returns it with its headers.
     pub async fn json<T: DeserializeOwned>(&self, url: Url) -> Result<(T, HeaderMap), Failure> {
-        let (mut response, mut bytes) = (self.get(url, None).await?, Vec::new());
+        let mut response = self.client.send(url, self.token, vec![("accept-encoding", "identity".to_owned())]).await?;
+        if !response.status().is_success() {
+            return Err(self.client.failure(&response));
+        }
+
+        let mut bytes = Vec::new();
         while let Some(piece) = response.chunk().await? {
             bytes.extend_from_slice(&piece);
             if bytes.len() > JSON_BYTES_MAX {
@@ -206,7 +246,7 @@ impl Repository<'_> {
         };
         // Anyone may list a gated repository and read its model card, so try a byte of its largest file.
         if let Some(file) = snapshot.files.iter().filter(|it| it.size_bytes > 0).max_by_key(|it| it.size_bytes) {
-            self.get(self.file_url(&snapshot.commit, file), Some("0-0".to_owned())).await?;
+            self.check_access(self.file_url(&snapshot.commit, file)).await?;
         }
         Ok(snapshot)
     }

@@ -21,7 +21,7 @@ pub fn downloads(endpoint: &str, input: &ModelInput, commit: &str, listing: &[u8
     };
     let chosen = Snapshot { commit: commit.to_owned(), files: files.ok()? }.select(input).ok()?;
     let client = HubClient::new(source.hub, Url::parse(endpoint).ok()?);
-    let repository = Repository { client: &client, source: &source, token: None };
+    let repository = Repository { client: &client, source: &source, token: None, folder: "" };
     Some(chosen.files.iter().map(|file| (file.path.clone(), repository.file_url(commit, file).to_string())).collect())
 }
 

@@ -29,13 +29,16 @@ struct LargeFile {
     oid: String,
 }
 
-fn api(repository: &Repository<'_>, route: &str, revision: &str) -> Url {
+fn api(repository: &Repository<'_>, route: &[&str]) -> Url {
+    let kind = if repository.source.is_dataset { "datasets" } else { "models" };
     let name = repository.source.repository.split('/');
-    repository.client.url(["api", "models"].into_iter().chain(name).chain([route, revision]))
+    let route = route.iter().copied().filter(|segment| !segment.is_empty());
+    repository.client.url(["api", kind].into_iter().chain(name).chain(route))
 }
 
 pub(crate) fn file_url(repository: &Repository<'_>, commit: &str, path: &str) -> Url {
-    let name = repository.source.repository.split('/');
+    let kind = repository.source.is_dataset.then_some("datasets");
+    let name = kind.into_iter().chain(repository.source.repository.split('/'));
     repository.client.url(name.chain(["resolve", commit]).chain(path.split('/')))
 }
 
@@ -64,9 +67,9 @@ pub(crate) fn files_of(page: Vec<Entry>) -> Result<Vec<File>, Failure> {
 
 pub(crate) async fn snapshot(repository: &Repository<'_>) -> Result<Snapshot, Failure> {
     let revision = repository.source.revision.as_deref().unwrap_or("main");
-    let (found, _) = repository.json::<Revision>(api(repository, "revision", revision)).await?;
+    let (found, _) = repository.json::<Revision>(api(repository, &["revision", revision])).await?;
     let commit = hex(&found.sha, 40).ok_or_else(|| Failure::Invalid("the hub names no commit".to_owned()))?;
-    let (mut url, mut files) = (api(repository, "tree", &commit), Vec::new());
+    let (mut url, mut files) = (api(repository, &["tree", &commit, repository.folder]), Vec::new());
     url.set_query(Some("recursive=true&expand=false"));
     for _ in 0..PAGES_MAX {
         let (entries, headers) = repository.json::<Vec<Entry>>(url.clone()).await?;
@@ -77,5 +80,7 @@ pub(crate) async fn snapshot(repository: &Repository<'_>) -> Result<Snapshot, Fa
             None => return Ok(Snapshot { commit, files }),
         }
     }
-    Err(Failure::Invalid(format!("it has more than {FILES_MAX} files")))
+
+    let hint = if repository.source.is_dataset { "; choose one of its folders with `include`" } else { "" };
+    Err(Failure::Invalid(format!("it has more than {FILES_MAX} files{hint}")))
 }

@@ -1,4 +1,4 @@
-//! Models as inputs: `hf://` and `modelscope://`.
+//! Hubs' repositories as inputs: `hf://`, `hf://datasets/` and `modelscope://`.
 //!
 //! ```text
 //! submission, at the origin:  its hub -> commit, files, access -> the document gets the commit and a digest of the files

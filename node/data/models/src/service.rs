@@ -1,10 +1,11 @@
 //! Pins a task's models at submission, and gives them to its runs.
 
 use crate::catalog::Catalog;
-use crate::client::{Failure, HubClient, Repository};
-use crate::download::{Download, Retries};
-use crate::snapshot::{Snapshot, is_commit};
+use crate::client::{Failure, HubClient, Repository, retry_policy};
+use crate::download::Download;
+use crate::snapshot::{Snapshot, is_commit, listed_folder};
 use adapter_contract::vault::Secret;
+use adapter_files::remote::internal::Retries;
 use async_trait::async_trait;
 use consensus_store::{Records, StoreError};
 use cpi::ids::MemberId;
@@ -60,11 +61,6 @@ pub struct Models {
     modelscope: Option<HubClient>,
 }
 
-/// The repository's name with its hub's scheme.
-fn name_of(source: &ModelSource) -> String {
-    format!("{}://{}", source.hub.scheme(), source.repository)
-}
-
 fn size_text(bytes: u64) -> String {
     if bytes < 1 << 30 {
         format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
@@ -77,7 +73,8 @@ impl Models {
     /// The job features for the hubs that `config` does not turn off.
     pub fn features(config: &ModelsSection) -> JobFeatures {
         let hubs = [Hub::HuggingFace, Hub::ModelScope].into_iter().filter(|hub| config.endpoint(*hub).is_some());
-        hubs.fold(JobFeatures::NONE, |all, hub| all.with(hub.feature()))
+        let features = hubs.fold(JobFeatures::NONE, |all, hub| all.with(hub.feature()));
+        if features.contains(JobFeatures::HUGGING_FACE) { features.with(JobFeatures::HUB_DATASETS) } else { features }
     }
 
     /// Uses the hubs or mirrors in `config`.
@@ -113,7 +110,8 @@ impl Models {
             )
             .into());
         }
-        let public = Repository { client: self.client(source.hub)?, source: &source, token: None };
+        let folder = listed_folder(&source, model);
+        let public = Repository { client: self.client(source.hub)?, source: &source, token: None, folder: &folder };
         let own = Repository { token: token.as_ref(), ..public };
         // The token goes to the region that runs the task only if the model needs it.
         let is_needed =
@@ -140,7 +138,7 @@ impl Models {
             }
         })?;
         let snapshot = snapshot.select(model).map_err(|why| invalid(format!("{source}: {why}")))?;
-        let digest = snapshot.digest(&name_of(&source));
+        let digest = snapshot.digest(&source.name());
         (model.digest, model.size_bytes) = (Some(digest), Some(snapshot.size_bytes()));
         source.revision = Some(snapshot.commit);
         (model.from, model.token_secret) = (source.to_string(), needs_token.then_some(secret));
@@ -150,7 +148,7 @@ impl Models {
 
     /// Checks the run's access with this region's hub, and returns the files that the origin pinned.
     async fn confirm(&self, repository: &Repository<'_>, model: &ModelInput) -> Result<Snapshot, Reason> {
-        let mut retries = Retries::new(UNREACHABLE_MAX);
+        let mut retries = Retries::default();
         let snapshot = loop {
             match self.catalog.lookup(repository, FRESH, LOOKUP_TIMEOUT.1).await {
                 Ok(snapshot) => break snapshot,
@@ -158,11 +156,11 @@ impl Models {
                 Err(Failure::Denied(why) | Failure::Invalid(why)) => {
                     return Err(Reason::new(ReasonCode::TransferFailed, why));
                 }
-                Err(failure) => retries.after(failure).await?,
+                Err(failure) => retries.after(failure.into(), retry_policy(UNREACHABLE_MAX)).await?,
             }
         };
         let is_pinned = |chosen: &Snapshot| {
-            (Some(chosen.digest(&name_of(repository.source))), Some(chosen.size_bytes()))
+            (Some(chosen.digest(&repository.source.name())), Some(chosen.size_bytes()))
                 == (model.digest, model.size_bytes)
         };
         let differs = || format!("{} has other files for this commit than the origin's hub", repository.client.host());
@@ -172,9 +170,10 @@ impl Models {
     async fn deliver(&self, run: &StagingRun, model: &ModelInput, token: Option<&Secret>) -> Result<Delivery, Reason> {
         let source = model.from.parse::<ModelSource>().ok().filter(|it| it.revision.as_deref().is_some_and(is_commit));
         let source = source.ok_or_else(|| Reason::new(ReasonCode::InvalidTask, "the origin has not pinned it"))?;
-        let repository = Repository { client: self.client(source.hub)?, source: &source, token };
+        let listed = listed_folder(&source, model);
+        let repository = Repository { client: self.client(source.hub)?, source: &source, token, folder: &listed };
         let snapshot = self.confirm(&repository, model).await?;
-        let entry = CacheEntry::new(snapshot.digest(&name_of(&source)), source.to_string(), snapshot.size_bytes());
+        let entry = CacheEntry::new(snapshot.digest(&source.name()), source.to_string(), snapshot.size_bytes());
         let progress = self.parts.store.progress(run.lease.key.task);
         progress.show_to(run.lease.readers());
         let fill = |folder| download(run, repository, &snapshot, folder, &progress);
@@ -190,7 +189,7 @@ async fn download(
     folder: PathBuf,
     progress: &Progress,
 ) -> Result<(), Reason> {
-    let (name, total, done) = (name_of(repository.source), snapshot.size_bytes(), AtomicU64::new(0));
+    let (name, total, done) = (repository.source.name(), snapshot.size_bytes(), Arc::new(AtomicU64::new(0)));
     run.report(format!("downloading {name} from {}: {}", repository.client.host(), size_text(total)));
     let download = Download { repository, snapshot, folder: &folder, done: &done };
     let mut all = std::pin::pin!(download.all());

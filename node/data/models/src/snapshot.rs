@@ -3,10 +3,10 @@
 use adapter_files::folder::matches_path;
 use cpi::ids::ContentDigest;
 use cpi::task::is_run_path;
-use cpi::task::job::ModelInput;
+use cpi::task::job::{ModelInput, ModelSource};
 use serde::{Deserialize, Serialize};
 
-/// The most files in a repository.
+/// The most files in a listing.
 pub(crate) const FILES_MAX: usize = 20_000;
 
 /// A hub's hash of a file, in lower-case hexadecimal.
@@ -46,6 +46,16 @@ pub(crate) fn is_commit(revision: &str) -> bool {
 /// As in the hubs' own clients, `*` also matches `/`, and `folder/` stands for everything in it.
 fn matches(pattern: &str, path: &str) -> bool {
     if pattern.ends_with('/') { matches_path(&format!("{pattern}*"), path) } else { matches_path(pattern, path) }
+}
+
+/// The deepest folder of a dataset that holds everything that `input` includes. Large datasets cannot be listed whole.
+pub(crate) fn listed_folder(source: &ModelSource, input: &ModelInput) -> String {
+    let Some(first) = input.include.first().filter(|_| source.is_dataset) else { return String::new() };
+
+    let literal = first.split(['*', '?', '[']).next().unwrap_or_default();
+    let holds_all = |end: &usize| input.include.iter().all(|pattern| pattern.starts_with(&literal[..=*end]));
+    let end = literal.rmatch_indices('/').map(|(end, _)| end).find(holds_all);
+    end.map(|end| &literal[..end]).filter(|folder| is_run_path(folder)).unwrap_or_default().to_owned()
 }
 
 impl Snapshot {
@@ -101,6 +111,20 @@ mod tests {
         assert_eq!(chosen(&paths, json!([]), json!(["onnx/", "*.b?n"])).unwrap(), ".gitattributes config.json");
         assert!(chosen(&paths, json!(["*.json", "*.gguf"]), json!([])).unwrap_err().contains("\"*.gguf\""));
         assert!(chosen(&paths, json!([]), json!(["*"])).unwrap_err().contains("no files"));
+    }
+
+    #[test]
+    fn only_the_included_folder_of_a_dataset_is_listed() {
+        let folder = |from: &str, include: Value| {
+            let input = json!({ "path": "m", "from": from, "include": include });
+            listed_folder(&from.parse().unwrap(), &serde_json::from_value(input).unwrap())
+        };
+
+        assert_eq!(folder("hf://datasets/a/b", json!(["sample/10BT/"])), "sample/10BT");
+        assert_eq!(folder("hf://datasets/a/b", json!(["data/en/*/x", "data/en2/y"])), "data");
+        assert_eq!(folder("hf://datasets/a/b", json!(["data/", "*.md"])), "");
+        assert_eq!(folder("hf://datasets/a/b", json!(["../x"])), "");
+        assert_eq!(folder("hf://a/b", json!(["onnx/"])), "");
     }
 
     #[test]
