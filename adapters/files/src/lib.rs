@@ -7,6 +7,8 @@ pub mod cache;
 #[cfg(target_os = "linux")]
 pub mod checkpoint;
 pub mod chunks;
+#[doc(hidden)]
+pub mod engine;
 pub mod folder;
 pub mod limits;
 pub mod log;
@@ -14,5 +16,9 @@ pub mod mirror;
 pub mod outputs;
 pub mod ranks;
 pub mod remote;
+#[doc(hidden)]
+pub mod space;
 pub mod start;
+#[doc(hidden)]
+pub mod store;
 pub mod volume;

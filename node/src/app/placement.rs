@@ -19,6 +19,7 @@ use cpi::dictionary::Dictionary;
 use cpi::identifier::Cpi;
 use cpi::ids::{ContentDigest, MemberId, StableKey};
 use ed25519_dalek::SigningKey;
+use node_artifacts::internal::Engine;
 use node_artifacts::port::Artifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, Retention};
 use node_config::internal::Config;
@@ -155,6 +156,8 @@ pub struct Placement {
     pub members: KnownMembers,
     /// The datasets, and the backends whose pools they name.
     pub(super) datasets: (Arc<Datasets>, Backends),
+    /// The storage engine, if the region has one.
+    pub(super) engine: Option<Arc<Engine>>,
     /// Secrets and checkpoints.
     pub(super) run_services: RunServices,
     /// The executor's limit on a run's inputs.
@@ -204,6 +207,12 @@ impl Placement {
         let store =
             ArtifactStore::open(config.artifacts_dir(), &config.artifacts_key_file(), config.data.free_bytes_min)?
                 .bounded(config.artifacts.object_bytes_max, config.artifacts.total_bytes_max);
+        let vault = Arc::clone(plugins.vault());
+        let engine = Engine::open(&config.artifacts_dir(), &config.storage, &owner_of(parts.federation, *me), vault)
+            .map_err(|source| OpenStoreError::Folder { path: config.artifacts_dir(), source })?;
+        if let Some(engine) = &engine {
+            store.set_engine(engine.clone());
+        }
         let fetcher =
             ArtifactFetcher::new(*me, store.clone(), Arc::new(mesh.clone())).bounded(config.artifacts.total_bytes_max);
         store.set_transfers(config.transfers.clone());
@@ -426,6 +435,7 @@ impl Placement {
             evidence,
             members,
             datasets,
+            engine,
             run_services,
             input_bytes_max,
         })

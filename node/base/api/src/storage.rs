@@ -7,6 +7,26 @@ use utoipa::ToSchema;
 pub const FULL_STORE_ADVICE: &str = "Delete results that are no longer needed (`causeway result list`, `causeway result \
     delete TASK`), or have the operator free disk space or raise `artifacts.total_bytes_max`.";
 
+/// What to do about a failing storage engine.
+#[doc(hidden)]
+pub const ENGINE_ADVICE: &str = "Bring the store back, give it more space, or correct `[storage]` or its credentials. \
+    New data waits on the node's disk meanwhile. If a store is gone for good, add its id to `storage.lost`.";
+
+/// The S3 bucket or shared file system that holds the region's chunks.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct EngineView {
+    /// `storage.url`. Empty if the chunks return to the node's disk.
+    #[schema(example = "s3://causeway/chunks")]
+    pub url: String,
+    /// Earlier stores that still hold chunks.
+    #[schema(example = json!(["/mnt/lustre/causeway"]))]
+    pub moving_from: Vec<String>,
+    /// Why it takes no chunks, or why an earlier store cannot be emptied. Null if it works.
+    #[schema(example = "the storage engine does not respond")]
+    pub problem: Option<String>,
+}
+
 /// This node's artifact store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
@@ -23,6 +43,10 @@ pub struct StorageView {
     /// The number of damaged rows that the node has found in each table of its records since it started, up to 100.
     #[serde(default)]
     pub damaged_rows: std::collections::BTreeMap<String, u64>,
+    /// The storage engine. Absent if the region uses only the node's disk.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub engine: Option<EngineView>,
 }
 
 /// A task or array that has files at this node.

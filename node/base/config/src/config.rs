@@ -3,6 +3,7 @@
 use crate::adapters::AdaptersSection;
 use crate::paths::paths;
 use crate::pool::Pool;
+use crate::storage::StorageSection;
 use crate::{
     AlertsSection, ArtifactsConfig, AuditSection, BillingSection, DataConfig, HttpConfig, IdentifiersSection,
     LogConfig, MailSection, MeshConfig, ModelsSection, NegotiationSection, NodeSection, OidcSection, OrdersSection,
@@ -65,6 +66,8 @@ pub struct Config {
     pub identifiers: IdentifiersSection,
     /// Transfers of files between regions.
     pub transfers: TransfersSection,
+    /// The storage engine.
+    pub storage: StorageSection,
     /// Model hubs.
     pub models: ModelsSection,
     /// Requests to services.

@@ -56,6 +56,7 @@ pub(crate) const SECTIONS: &[(&str, SectionDoc)] = &[
     ("audit", crate::AuditSection::REFERENCE),
     ("identifiers", crate::IdentifiersSection::REFERENCE),
     ("transfers", crate::TransfersSection::REFERENCE),
+    ("storage", crate::storage::StorageSection::REFERENCE),
     ("models", crate::ModelsSection::REFERENCE),
     ("gateway", crate::ServiceGatewaySection::REFERENCE),
     ("standby", crate::StandbySection::REFERENCE),

@@ -37,6 +37,7 @@ mod probes;
 mod section;
 mod sections;
 mod standby;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -86,4 +87,5 @@ pub mod internal {
     pub use crate::load::{Loaded, load, load_from};
     pub use crate::pool::Pool;
     pub use crate::print::print;
+    pub use crate::storage::StorageSection;
 }

@@ -34,7 +34,7 @@ impl Check {
     }
 }
 
-fn is_plain_url(text: &str) -> bool {
+pub(crate) fn is_plain_url(text: &str) -> bool {
     let Ok(url) = reqwest::Url::parse(text) else { return false };
     matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().or(url.query()).is_none()
 }

@@ -34,6 +34,7 @@ pub(crate) fn validate(config: &Config) -> Vec<ConfigProblem> {
     check.chip_names(config);
     check.identifiers(config);
     check.transfers(&config.transfers);
+    check.storage(&config.storage, &config.data.dir);
     check.model_hubs(&config.models);
     check.service_gateway(&config.gateway);
     check.standby(&config.standby);

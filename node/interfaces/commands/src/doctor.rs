@@ -15,7 +15,7 @@ use clap::Args;
 use node_api::adapters::AdapterView;
 use node_api::identifiers::RegistryStatusView;
 use node_api::members::MemberView;
-use node_api::storage::{FULL_STORE_ADVICE, StorageView};
+use node_api::storage::{ENGINE_ADVICE, EngineView, FULL_STORE_ADVICE, StorageView};
 use node_api::system::{Readiness, Version};
 use node_config::internal::Config;
 use serde::Serialize;
@@ -234,6 +234,20 @@ fn check_files(findings: &mut Findings, folder: &Path, config: Option<&Config>) 
     }
 }
 
+fn check_engine(findings: &mut Findings, engine: &EngineView) {
+    const CHECK: &str = "storage engine";
+    let place = if engine.url.is_empty() { "the node's disk" } else { engine.url.as_str() };
+
+    if let Some(problem) = &engine.problem {
+        findings.add(CHECK, Some(false), problem, ENGINE_ADVICE);
+    } else if engine.moving_from.is_empty() {
+        findings.add(CHECK, Some(true), place, "");
+    } else {
+        let facts = format!("chunks are moving from {} to {place}", engine.moving_from.join(" and "));
+        findings.add(CHECK, None, facts, "keep the earlier store until this warning is gone");
+    }
+}
+
 fn check_ports(findings: &mut Findings, config: &Config) {
     let mut one = |name: &str, address: Result<SocketAddr, String>, udp: bool| match address {
         Ok(address) => {
@@ -298,6 +312,9 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
     }
     if let Ok(store) = client.get_as::<StorageView>("/v1/storage", Vec::new()).await {
         findings.add("artifact store", Some(store.full.is_none()), crate::results::describe(&store), FULL_STORE_ADVICE);
+        if let Some(engine) = &store.engine {
+            check_engine(findings, engine);
+        }
         for (table, count) in &store.damaged_rows {
             let fix = "the node's log names each row; see \"A row is damaged\" in docs/recovery.md";
             findings.add("records", Some(false), format!("damaged rows in table {table}: {count}"), fix);

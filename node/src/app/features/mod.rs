@@ -1,6 +1,7 @@
 //! The list of the node's features. A feature's function opens its service, provides it to handlers and later features,
 //! and registers its peer endpoints, background tasks and readiness checks.
 
+mod engine;
 mod federation;
 mod money;
 mod operator;
@@ -34,6 +35,7 @@ features! {
     federation::dictionary,
     federation::epochs,
     federation::key_rotation,
+    operator::alerts => node_alerts::routes::router,
     restore::tasks,
     work::placement => node_tasks::routes::router,
     super::standby::announce,
@@ -47,10 +49,11 @@ features! {
     operator::audit => node_audit::routes::router,
     operator::backup => node_backup::routes::router,
     operator::access => node_access::routes::router,
-    operator::alerts => node_alerts::routes::router,
+    operator::webhooks,
     operator::mail => node_mail::routes::router,
     operator::task_messages,
     operator::health_alerts,
+    engine::start,
     operator::guard,
     work::tickets,
     work::quotas,

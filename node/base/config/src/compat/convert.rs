@@ -100,6 +100,7 @@ impl Config {
         AddedKeys {
             allow_root: self.pool_names(|pool| pool.allow_root),
             transfers: self.transfers.clone(),
+            storage: self.storage.clone(),
             models: self.models.clone(),
             gateway: self.gateway.clone(),
             standby: self.standby.clone(),
@@ -111,13 +112,14 @@ impl Config {
     /// Replaces every value that `added` has a field for.
     #[must_use]
     pub fn with_added_keys(mut self, added: &AddedKeys) -> Self {
-        let AddedKeys { allow_root, transfers, models, gateway, standby, require_chips, local_devices } = added.clone();
+        let AddedKeys { allow_root, transfers, storage, models, gateway, standby, require_chips, local_devices } =
+            added.clone();
 
         self.adapters.local.devices = local_devices;
         for pool in &mut self.pools {
             pool.allow_root = allow_root.contains(&pool.name);
             pool.require_chips = require_chips.contains(&pool.name);
         }
-        Self { transfers, models, gateway, standby, ..self }
+        Self { transfers, storage, models, gateway, standby, ..self }
     }
 }

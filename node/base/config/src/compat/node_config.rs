@@ -86,6 +86,7 @@ pub struct AddedKeys {
     pub allow_root: BTreeSet<String>,
     /// `[transfers]`.
     pub transfers: crate::TransfersSection,
+    pub(crate) storage: crate::storage::StorageSection,
     /// `[models]`.
     pub models: crate::ModelsSection,
     /// `[gateway]`.

@@ -6,6 +6,7 @@ use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::storage::{DeletedResults, StorageView, StoredTaskView};
 use node_artifacts::Deletion;
+use node_artifacts::internal::Engine;
 use node_http::audited;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
@@ -19,9 +20,14 @@ type Tasks = Result<Service<Arc<TaskService>>, ApiError>;
 /// Returns the size of this node's artifact store, whether it is full, and whether records are damaged.
 #[utoipa::path(get, path = "/v1/storage", tag = "artifacts",
     responses((status = 200, description = "The store", body = StorageView)))]
-pub async fn storage(service: Tasks) -> Result<Json<StorageView>, ApiError> {
-    let view = |service: &TaskService| {
+pub async fn storage(
+    service: Tasks,
+    engine: Result<Service<Arc<Engine>>, ApiError>,
+) -> Result<Json<StorageView>, ApiError> {
+    let engine = engine.ok().map(|engine| engine.0.status());
+    let view = move |service: &TaskService| {
         let mut view = service.parts.store.status();
+        view.engine = engine;
         for row in service.read_model().records().records().damaged_rows() {
             *view.damaged_rows.entry(node_storage::tables::name(row.table).to_owned()).or_default() += 1;
         }
