@@ -45,7 +45,7 @@ PYTHON ?= python3.12
 PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tools build release runner package ring test unit check fix bench bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby sdk backends \
+.PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby sdk backends \
 	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
 	test-build test-docs test-nodes test-rust test-simulator test-soak test-marathon test-browser release-tools profiling e2e quick check-slow check-scripts \
 	check-portal
@@ -142,7 +142,7 @@ e2e: build ## end-to-end tests: TEST=part_of_a_name
 
 LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
 	$(wildcard adapters/entry/src/ranks/*.sh tests/e2e/jobs/entering/*.sh tests/e2e/jobs/serving/*.sh tests/e2e/jobs/gateway/*.sh) \
-	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
+	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/restic.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh examples/run.sh examples/serve/run.sh examples/elastic/node.sh packaging/postinst packaging/prerm \
 	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/packages/host/*.sh) \
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh \
@@ -191,6 +191,9 @@ bench: release-tools ## the default benchmarks of BENCHMARKS.md (about 40 minute
 
 bench-transfers: release-tools ## the benchmarks of large files; needs root, sshd and rsync
 	for one in input distance rsync 'rsync 1024 117 1000' change transfer-latency; do $(RELEASE)/bench $$one || exit; done
+
+bench-checkpoint: release-tools ## checkpoints of MIB (2048) MiB in FILES (4) files, compared with restic; needs root
+	$(RELEASE)/bench checkpoint $(or $(MIB),2048) $(or $(FILES),4)
 
 bench-exec: release-tools ## the benchmarks of exec and scp; needs root and sshd
 	$(CARGO) test --release --workspace --test e2e -- --ignored --nocapture entering::measure

@@ -56,7 +56,11 @@ NEEDS = [
         'command -v "${CHROMIUM:-chromium}" chromium-headless-shell && fc-list :lang=zh | grep .',
         stages="browser",
     ),
-    Need("SeaweedFS, from conda-forge or CAUSEWAY_WEED", "scripts/seaweedfs.sh", "jobs::object_storage::"),
+    Need(
+        "SeaweedFS, from conda-forge or CAUSEWAY_WEED",
+        "scripts/seaweedfs.sh",
+        "jobs::object_storage:: jobs::storage_engine::",
+    ),
     Need(
         "podman, runc, a static busybox and docker-registry",
         "hash podman runc busybox && ! ldd /bin/busybox && scripts/registry.sh",

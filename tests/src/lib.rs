@@ -7,5 +7,7 @@ pub mod openapi;
 pub mod ports;
 pub mod registry;
 pub mod ring;
+pub mod s3;
+pub mod saving;
 pub mod soak;
 pub mod standby;

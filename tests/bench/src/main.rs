@@ -3,8 +3,8 @@
 use cpi::task::Durability;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
-    access, array, available, billing, etcd, fifty, files, flood, gossip, idle, inventory, lists, memory, million,
-    overload, place, plugins, predict, reads, receipts, resolve, standby, thirty, transfers, workers, writes,
+    access, array, available, billing, checkpoint, etcd, fifty, files, flood, gossip, idle, inventory, lists, memory,
+    million, overload, place, plugins, predict, reads, receipts, resolve, standby, thirty, transfers, workers, writes,
 };
 use std::process::ExitCode;
 
@@ -26,6 +26,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench input [MIB]                      staging of one input in another region, compared with curl plus sha256sum
        bench folder [FILES]                   staging of a folder of small files in another region
        bench dataset [FILES] [KIB] [DISTINCT]  the upload of a dataset, its first run in another region, and cached runs
+       bench checkpoint [MIB] [FILES]         saves of four ranks on disk and in S3, compared with restic; needs root
        bench distance [MIB] [RTT_MS]          one input through the lab's relay, compared with loopback
        bench rsync [MIB] [RTT_MS] [LOSS_PER_MILLION]  one input on a long link, compared with rsync over ssh; needs root
        bench change [MIB]                     bytes sent again after an insertion; needs root
@@ -115,6 +116,7 @@ fn main() -> ExitCode {
             Some("input") => files::large(or(1, 2048)).await.map(Some),
             Some("folder") => files::small(or(1, 10_000).max(1)).await.map(Some),
             Some("dataset") => files::dataset(or(1, 160).max(1), or(2, 65_536), or(3, u64::MAX).max(1)).await.map(Some),
+            Some("checkpoint") => checkpoint::run(or(1, 2048), or(2, 4)).await.map(Some),
             Some("distance") => transfers::distance(or(1, 2048), or(2, 117)).await.map(Some),
             Some("rsync") => transfers::rsync(or(1, 1024), or(2, 117), or(3, 0)).await.map(Some),
             Some("change") => transfers::change(or(1, 1024)).await.map(Some),

@@ -26,5 +26,6 @@ mod secrets;
 mod serving;
 mod sizing;
 mod storage;
+mod storage_engine;
 mod transfers;
 mod usage;

@@ -1,18 +1,16 @@
 //! URL inputs and S3 outputs, against SeaweedFS. The test reads and writes objects through its filer, not through S3.
 
 use cpi::ids::ContentDigest;
-use e2e::ports::Port;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, history, output, shell_task, submit, until};
+use e2e::s3::{S3Server, SECRET};
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-const SECRET: &str = "canary-storage-4e1d";
 const ODD_KEYS: [&str; 4] = ["语料/第一 章.txt", "a+b &c=100%.txt", "what?#;[x].txt", "deep/er/empty"];
 /// More than one page of a listing.
 const SHARDS: usize = 1010;
@@ -29,69 +27,6 @@ cpu_model = "INX8480P"
 servers = 1
 per_server = { cpu_milli = 8000, memory_bytes = 34359738368, storage_bytes = 214748364800, chip_milli = 0 }
 "#;
-
-struct S3Server {
-    process: Child,
-    ports: [Port; 8],
-    http: reqwest::Client,
-    _folder: tempfile::TempDir,
-}
-
-impl S3Server {
-    fn start() -> Self {
-        let found =
-            Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/seaweedfs.sh")).output().unwrap();
-        assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
-        let folder = tempfile::tempdir().unwrap();
-        let credentials = [json!({ "accessKey": "test-key", "secretKey": SECRET })];
-        let identities = [
-            json!({ "name": "test", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"] }),
-            json!({ "name": "anonymous", "actions": ["Read:public"] }),
-        ];
-        std::fs::write(folder.path().join("s3.json"), json!({ "identities": identities }).to_string()).unwrap();
-        let ports = [(); 8].map(|()| Port::take().unwrap());
-        let names =
-            ["s3", "filer", "master", "volume"].map(|name| [format!("{name}.port"), format!("{name}.port.grpc")]);
-        let process = Command::new(String::from_utf8(found.stdout).unwrap().trim())
-            .args("-logtostderr server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false".split(' '))
-            .arg("-filer.saveToFilerLimit=1024")
-            .args("-s3 -s3.port.iceberg=0 -s3.config=s3.json -master.volumeSizeLimitMB=64 -volume.max=100".split(' '))
-            .args(names.iter().flatten().zip(&ports).map(|(name, port)| format!("-{name}={}", port.number)))
-            .current_dir(folder.path())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
-        Self { process, ports, http, _folder: folder }
-    }
-
-    fn url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.ports[0].number)
-    }
-
-    fn filer(&self, path: &str) -> reqwest::Url {
-        let mut url = reqwest::Url::parse(&format!("http://127.0.0.1:{}/buckets", self.ports[2].number)).unwrap();
-        url.path_segments_mut().unwrap().extend(path.split('/'));
-        url
-    }
-
-    async fn put(&self, path: &str, content: Vec<u8>) -> bool {
-        self.http.put(self.filer(path)).body(content).send().await.is_ok_and(|response| response.status().is_success())
-    }
-
-    async fn get(&self, path: &str) -> Vec<u8> {
-        self.http.get(self.filer(path)).send().await.unwrap().error_for_status().unwrap().bytes().await.unwrap().into()
-    }
-}
-
-impl Drop for S3Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
 
 /// Forwards to a port, and breaks each connection after 7 MB in either direction, `breaks` times. Returns its URL.
 fn flaky_proxy(port: u16, breaks: &Arc<AtomicU32>) -> String {
@@ -159,7 +94,7 @@ async fn assert_ends(ring: &Ring, task: Value, start: &str, part: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
-    let server = S3Server::start();
+    let server = S3Server::start().unwrap();
     let pools = vec![Some(OFFLINE_POOL.replace("{identifier}", &e2e::ring::identifier(0, 0)))];
     let ring = Ring::start(RingOptions { nodes: 2, pools, ..RingOptions::default() }).await.unwrap();
     until(WAIT_TIMEOUT, || server.put("public/hello", b"hello".into())).await.unwrap();
@@ -198,7 +133,7 @@ async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
 
     // A prefix in and a folder out, through connections that break.
     let breaks = Arc::new(AtomicU32::new(2));
-    set_secret(&ring, "AWS_ENDPOINT_URL", &flaky_proxy(server.ports[0].number, &breaks));
+    set_secret(&ring, "AWS_ENDPOINT_URL", &flaky_proxy(server.port(), &breaks));
     set_secret(&ring, "AWS_ACCESS_KEY_ID", "test-key");
     set_secret(&ring, "AWS_SECRET_ACCESS_KEY", SECRET);
     let script =
@@ -208,10 +143,10 @@ async fn objects_move_between_the_store_and_a_run_with_the_runs_own_rights() {
     let shard_bytes: usize = (0..SHARDS).map(|shard| format!("shards/{shard}").len()).sum();
     assert_eq!(run(&ring, &copying).await, format!("{shard_bytes}\n"), "the command does not get the credentials");
     for key in ODD_KEYS {
-        assert_eq!(server.get(&format!("corpus/结果/{key}")).await, content(key), "{key}");
+        assert_eq!(server.get(&format!("corpus/结果/{key}")).await.unwrap(), content(key), "{key}");
     }
     let model = ContentDigest::of((1..=3_000_000).map(|line| format!("{line}\n")).collect::<String>().as_bytes());
-    assert_eq!(ContentDigest::of(&server.get("corpus/结果/model").await), model);
+    assert_eq!(ContentDigest::of(&server.get("corpus/结果/model").await.unwrap()), model);
     assert_eq!(breaks.swap(2, Ordering::SeqCst), 0, "the upload was interrupted twice");
     let hashing = task("sha256sum < in > out", json!([{ "path": "in", "from": "s3://corpus/结果/model" }]));
     assert_ends(&ring, hashing, &model.hex(), "").await;

@@ -6,6 +6,7 @@ pub mod access;
 pub mod array;
 pub mod available;
 pub mod billing;
+pub mod checkpoint;
 pub mod cities;
 pub mod etcd;
 pub mod fifty;

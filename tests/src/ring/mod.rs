@@ -16,6 +16,7 @@ pub use self::files::{Disk, files_below, holds};
 pub use self::namespaces::Network;
 pub use self::options::{RingOptions, enterprise, identifier, identifier_of};
 pub use self::polling::poll_promptly;
+pub(crate) use self::programs::with_descendants;
 pub use self::programs::{binary, causeway, command, kill_runs_below, processes_below};
 pub use self::sharing::run_cases;
 pub use self::tasks::{ended, history, input, output, shell_task, submit};

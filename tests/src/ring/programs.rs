@@ -29,7 +29,7 @@ fn parent_of(pid: i32) -> Option<i32> {
 }
 
 /// A sandboxed command sees other paths than we do, so only its ancestry shows where it belongs.
-fn with_descendants(mut pids: Vec<i32>) -> Vec<i32> {
+pub(crate) fn with_descendants(mut pids: Vec<i32>) -> Vec<i32> {
     let parents: Vec<(i32, i32)> = all_pids().filter_map(|pid| Some((pid, parent_of(pid)?))).collect();
 
     let mut next = 0;
