@@ -1,6 +1,8 @@
 //! The providers' calendars with jobs of hours and days: backfill, promises, priorities, shares, predictions, bookings.
 
-use consensus_core::negotiation::{Booking, BookingOrder, BookingQuery, Input, NegotiationConfig, QueuePolicy, Quota};
+use consensus_core::negotiation::{
+    Booking, BookingOrder, BookingQuery, HostInput, Input, NegotiationConfig, QueuePolicy, Quota,
+};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::TaskSpec;
@@ -313,4 +315,15 @@ fn a_booking_begins_and_ends_on_time_and_its_task_continues_on_the_next() {
     cluster.wait(4 * HOUR);
     let facts = &cluster.0.metrics.tasks[3];
     assert!(facts.bindings == 2 && facts.ended_us > 0 && facts.failed.is_none(), "{}", cluster.why(1, task_id(3)));
+}
+
+#[test]
+fn a_booking_avoids_the_workers_that_have_volumes() {
+    let mut cluster = Cluster::new(&[2, 0]);
+    let workers = [0, 1].map(|server| (format!("w{server}"), ("p".to_owned(), "s".to_owned(), server)));
+    let now = cluster.0.nodes[0].clock.now(cluster.0.now_ms * 1000);
+    let seller = cluster.0.nodes[0].machine.as_mut().unwrap();
+    seller.handle_host(now, HostInput::Workers(workers.into()));
+    seller.handle_host(now, HostInput::Volumes([("w0".to_owned(), [MemberId(2)].into())].into()));
+    assert_eq!(Vec::from_iter(cluster.book(1, 1, 0, 14 * DAY).unwrap().servers), [1]);
 }

@@ -21,6 +21,7 @@ use node_cli::drain::WithDeadline;
 use node_cli::program::{self, UserVerb};
 use node_cli::{adapter, config, dict, doctor, id, member, region, resource, vault};
 use node_cli::{block_on, version};
+use node_commands::internal::WithRemovals;
 use std::process::ExitCode;
 
 /// Regional data centres joined into one computing network.
@@ -41,7 +42,7 @@ pub struct Cli {
     #[command(flatten)]
     global: Global,
     #[command(subcommand)]
-    command: Command,
+    command: WithRemovals<Command>,
 }
 
 /// The top-level commands.
@@ -62,7 +63,7 @@ enum Command {
     /// The data dictionary and its releases.
     #[command(subcommand)]
     Dict(dict::DictCommand),
-    /// Members of the federation: invite, approve, list, suspend, expel.
+    /// Members of the federation: invite, approve, list, suspend, expel, leave.
     #[command(subcommand)]
     Member(MemberCommand),
     /// Pools: list, add, change, import, cordon, drain, retire.
@@ -188,8 +189,13 @@ pub fn main() -> ExitCode {
 /// Runs a parsed command line.
 pub fn run(cli: Cli) -> ExitCode {
     let Cli { global, command } = cli;
-    let is_plan = matches!(&command, Command::User(verb) if verb.is_plan());
     let context = Context::new(global);
+    let command = match command {
+        WithRemovals::Removal(removal) => return program::finish(block_on(removal.run(&context)), &context, false),
+        WithRemovals::Other(command) => command,
+    };
+
+    let is_plan = matches!(&command, Command::User(verb) if verb.is_plan());
     program::finish(perform(command, &context), &context, is_plan)
 }
 

@@ -162,12 +162,12 @@ async fn members_read_only_their_own_quota_and_a_removed_project_leaves_none() {
     assert_eq!(refusal(member.call(Method::DELETE, "/v1/quotas/projects/vision", Default::default()).await).0, 403);
 
     let id = id_of(submit(&admin, &sleeper(1, &[]), "last").await);
-    for project in ["speech", "vision"] {
-        admin.call(Method::DELETE, &format!("/v1/projects/{project}"), Default::default()).await.unwrap();
-    }
+    admin.call(Method::DELETE, "/v1/projects/vision", Default::default()).await.unwrap();
+    assert_eq!(refusal(admin.call(Method::DELETE, "/v1/projects/speech", Default::default()).await).0, 409);
     let names = |page: &Value| items(page).iter().map(|quota| quota["name"].clone()).collect::<Vec<_>>();
     wait_for(&admin, "/v1/quotas", |page| names(page) == ["r0", "speech"]).await;
-    admin.post(&format!("/v1/tasks/{id}/cancel"), json!({})).await.unwrap();
+    ok(&ring, 0, "project remove speech --cascade --yes");
+    wait_for(&admin, &format!("/v1/tasks/{id}"), |task| task["state"] == "cancelled").await;
     wait_for(&admin, "/v1/quotas", |page| names(page) == ["r0"]).await;
 }
 

@@ -7,8 +7,10 @@ use node_cli::Extra;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
 
-/// Prints a file, and what tells one copy of it from another. Fails if the folder is writable.
-const READ: &str = "(cat in/text; stat -c ' %i %z' in/text) > out; test -s in/deep/large && ! touch in/new";
+/// Prints a file, and what tells one copy of it from another. Fails unless it can write beside the data, if it can
+/// change the data, or if it sees what an earlier run wrote.
+const READ: &str = "(cat in/text; stat -c ' %i %z' in/text) > out; test -s in/deep/large && \
+    mkdir in/deep/cache && ! truncate -s 0 in/text";
 
 /// Writes the folder `name`, with `text` in a small file and a large file that is a part of its own.
 fn folder(ring: &Ring, name: &str, text: &str) {
@@ -78,7 +80,7 @@ async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() 
     folder(&ring, "words", "two");
     assert_eq!(ok(&ring, "data put words words -o name"), "words@2\n");
     assert_eq!(start(&client, &later).await, waiting, "a repeated submission");
-    refused(&ring, "data delete words@1 -y", "has not ended");
+    refused(&ring, "data delete words@1 -y", "has dependants: task");
 
     crate::money::budgets::wait_for(&client, &format!("/v1/tasks/{sleeper}"), |task| task["state"] == "running").await;
     let provider = ring.client(1).unwrap();

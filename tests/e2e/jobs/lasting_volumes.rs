@@ -154,8 +154,29 @@ async fn a_task_waits_for_the_worker_that_has_its_volume() {
     assert_eq!(ended(&ring.client(0).unwrap(), &waiting, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
     assert_eq!(run(&ring, "default", &count, WAIT_TIMEOUT).await, "5\n");
 
-    prints(&ring, 0, "worker remove b --yes", 5, "the only copy of 2 lasting volumes");
+    prints(&ring, 0, "worker remove b --yes", 5, "volume data (ends)");
     prints(&ring, 0, "worker remove b --yes --force", 0, "");
     prints(&ring, 0, "volume get data", 0, "lost");
     assert_says(&ring, "default", &count, "has the state lost").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_volume_moves_to_another_worker_and_outlives_it_in_a_snapshot() {
+    let (ring, _port) = one_node().await;
+    let _a = Machine::join(&ring, "a", &invite(&ring));
+    let mut b = Machine::join(&ring, "b", &invite(&ring));
+    expect(&ring, "a:ready:0 b:ready:0", 2).await;
+    prints(&ring, 0, "volume create home --size 4MiB --pool workers --host a", 0, "ready");
+    let write = task("umask 077; echo one > h/key; ln -s /bin/sh h/sh; echo ok > out", &["home:h"]);
+    assert_says(&ring, "default", &write, "ok").await;
+
+    prints(&ring, 0, "volume move home --host b", 0, "volume.home@1");
+    let read = task("mkdir h/later && echo $(cat h/key; stat -c %a h/key; readlink h/sh) > out", &["home:h"]);
+    assert_says(&ring, "default", &read, "one 600 /bin/sh").await;
+
+    b.kill();
+    expect(&ring, "a:ready:0 b:offline:0", 1).await;
+    prints(&ring, 0, "volume move home --host a", 5, "worker b is offline");
+    prints(&ring, 0, "volume move home --host a --snapshot 1 -y", 0, "ready");
+    assert_says(&ring, "default", &read, "one 600 /bin/sh").await;
 }

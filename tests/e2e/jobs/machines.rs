@@ -145,7 +145,7 @@ async fn two_machines_form_one_pool_and_their_runs_survive_restarts() {
     let content: Vec<u8> = (0..2_500_000_u32).map(|n| (n % 251) as u8).collect();
     let ids = [start(&ring, "first", &content).await, start(&ring, "second", &content).await];
     until(WAIT_TIMEOUT, || async { a.runs().len() == 1 && b.runs().len() == 1 }).await.unwrap();
-    assert!(refusal(cli(&ring, "worker remove a --yes")).contains("has 1 runs"));
+    assert!(refusal(cli(&ring, "worker remove a --yes")).contains("has dependants: task"));
 
     // One run ends while both its worker's process and the node are down.
     a.kill();

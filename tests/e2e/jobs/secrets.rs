@@ -109,7 +109,9 @@ async fn secrets_reach_only_the_run_and_wait_for_their_origin() {
     // A secret is deleted while its task waits.
     ok(&ring, 1, "pool cordon main");
     let late = start(&ring, &task("late", "r1")).await;
-    ok(&ring, 0, "secret delete HF_TOKEN --yes");
+    let (code, text) = run(&ring, 0, "secret delete HF_TOKEN --yes", "");
+    assert!(code == 5 && text.contains(&late), "{text}");
+    ok(&ring, 0, "secret delete HF_TOKEN --force --yes");
     ok(&ring, 1, "pool uncordon main");
     let failed = ended(&ring.client(0).unwrap(), &late, WAIT_TIMEOUT).await.unwrap();
     assert_eq!((&failed["reason"]["code"], &failed["runs"]), (&json!("secret_missing"), &json!(1)), "{failed}");

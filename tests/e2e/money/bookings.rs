@@ -95,3 +95,31 @@ async fn only_its_tasks_run_on_a_booking_and_only_the_booking_is_charged() {
     let receipts = buyer.get(&format!("/v1/receipts?task={task}"), vec![]).await.unwrap();
     assert!(items(&receipts).iter().all(|receipt| receipt["amount_micro"] == 0), "{receipts}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_booking_ends_with_its_pool_its_project_or_its_buyers_membership() {
+    let ring = Ring::start(RingOptions { nodes: 2, servers: 1, ..RingOptions::default() }).await.unwrap();
+    let buyer = ring.client(1).unwrap();
+    let pool =
+        "pool add old --backend local --servers 1 --cores 1 --memory 1G --storage 1G --currency CNY --core-price 1";
+    prints(&ring, 0, pool, 0, "");
+    prints(&ring, 1, "project create p", 0, "");
+    prints(&ring, 1, "booking create first --provider r0 --pool old --for 14d --project p -y", 0, "active");
+
+    prints(&ring, 0, "pool retire old -y", 5, "of r1 (ends)");
+    prints(&ring, 0, "pool retire old --dry-run", 0, "booking");
+    prints(&ring, 0, "pool retire old --cascade -y", 0, "");
+    wait_for(&buyer, "/v1/alerts", |page| page.to_string().contains("booking_cancelled")).await;
+    prints(&ring, 1, "alert list --project p", 0, "booking first of project p");
+    assert!(!cli(&ring, 1, "alert list --project default").1.contains("booking"));
+
+    prints(&ring, 1, "booking create second --provider r0 --for 14d --project p -y", 0, "active");
+    prints(&ring, 1, "project remove p -y", 5, "booking second (ends)");
+    prints(&ring, 1, "project remove p --cascade -y", 0, "");
+
+    // The only server is for sale again.
+    prints(&ring, 1, "booking create third --provider r0 --for 14d -y", 0, "active");
+    prints(&ring, 1, "member leave -y", 5, "booking third (ends)");
+    prints(&ring, 0, "member expel r1 -y", 0, "");
+    wait_for(&ring.client(0).unwrap(), "/v1/bookings", |page| !page.to_string().contains("active")).await;
+}

@@ -27,7 +27,7 @@ async fn a_pool_is_added_changed_deactivated_and_retired_while_the_node_runs() {
 
     // An inactive pool keeps its run and gets no other, even after a crash and an `uncordon`.
     cli.ok("pool deactivate big");
-    cli.fails("pool retire big -y", 5, "still runs");
+    cli.fails("pool retire big -y", 5, "has dependants: task");
     ring.kill_and_restart(0).await.unwrap();
     let (cli, own) = (Cli(&ring, None), ring.client(0).unwrap());
     assert_eq!(cli.ok("pool uncordon big")["cordoned"], true);

@@ -174,7 +174,8 @@ impl Negotiator {
         self.provider.set_bookings(now, bookings);
     }
 
-    /// Gives bookings free servers in place of those that are out of service, and returns the bookings that changed.
+    /// Gives bookings free servers in place of those that are out of service, or to let a waiting task reach its volumes.
+    /// Returns the bookings that changed.
     pub fn repair_bookings(&mut self, now: Now) -> Vec<Booking> {
         self.provider.repair_bookings(now)
     }

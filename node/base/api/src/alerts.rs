@@ -101,6 +101,9 @@ pub struct AlertDetails {
     pub closed_at: Option<String>,
     /// Why the latest request to the webhook failed.
     pub delivery_error: Option<String>,
+    /// The project that owns the affected object, and whose members see the alert too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
 }
 
 /// A task that a fault affects.

@@ -83,6 +83,9 @@ pub struct BookingView {
     pub state: BookingState,
     /// Why a request is refused, or has not reached the provider.
     pub problem: Option<String>,
+    /// At its buyer: the names of its servers, if they are workers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub workers: Vec<String>,
     /// Whether the provider has yet to respond to an order, extension or cancellation.
     pub unconfirmed: bool,
     /// Its servers, time and price.

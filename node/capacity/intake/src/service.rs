@@ -6,11 +6,12 @@ use consensus_core::negotiation::LeasePhase;
 use consensus_store::{RecordBatch, Records};
 use node_alerts::Alerts;
 use node_api::problem::{ApiError, Code};
+use node_dependencies::internal::Dependencies;
 use node_registry::dictionary::DictionaryService;
 use node_supply::plugins::Plugins;
 use node_tasks::negotiation::NegotiationHandle;
 use node_telemetry::internal::spawn_task;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio_util::sync::CancellationToken;
@@ -44,6 +45,7 @@ pub struct Intake {
     writing: Arc<Mutex<()>>,
     /// Held while a spreadsheet is read, which bounds the memory of all imports together.
     pub(crate) reading: Arc<Mutex<()>>,
+    pub(crate) dependencies: Arc<OnceLock<Weak<Dependencies>>>,
 }
 
 /// A change in the making. No other change starts until it is committed or dropped.
@@ -68,7 +70,13 @@ impl Intake {
     /// Loads the pools and partners.
     pub fn open(parts: IntakeParts) -> Result<Self, RestoreError> {
         let state = Shared::new(watch::Sender::new(Arc::new(State::load(&parts.records, &parts.plugins)?)));
-        Ok(Self { parts: Shared::new(parts), state, writing: Arc::default(), reading: Arc::default() })
+        Ok(Self {
+            parts: Shared::new(parts),
+            state,
+            writing: Arc::default(),
+            reading: Arc::default(),
+            dependencies: Arc::default(),
+        })
     }
 
     /// Closes the pools of partners as they expire and raises reminders, until `stop` is cancelled.
@@ -100,7 +108,7 @@ impl Intake {
         Draft { state: State::clone(&self.state()), batch: RecordBatch::default(), _writing }
     }
 
-    /// Fails if the draft takes a pool or a server class away from a run, or gives it to another backend or owner.
+    /// Fails if the draft takes a pool or a server class away from a dependant, or gives a run's pool to another owner.
     pub(crate) async fn check_runs(&self, after: &State) -> Result<(), ApiError> {
         let before = self.state();
         for run in self.parts.negotiation.runs().await?.iter().filter(|run| run.phase != LeasePhase::Ended) {
@@ -114,7 +122,7 @@ impl Intake {
                 return Err(conflict(detail).hint("Deactivate the pool or class, and wait until its runs have ended."));
             }
         }
-        Ok(())
+        self.check_dependants(&before, after).await
     }
 
     /// Applies and stores a draft, even if the caller stops waiting. A failure changes nothing.

@@ -14,12 +14,14 @@
 
 mod catalogue;
 mod copies;
+mod dependants;
 mod outputs;
 mod protocol;
 mod rent;
 pub mod routes;
 mod rows;
 mod settings;
+mod snapshots;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -115,6 +117,7 @@ impl Datasets {
         let _ = self.tasks.set(Arc::downgrade(tasks));
         tasks.use_datasets(self.clone());
         self.serve_peers();
+        self.serve_evacuations();
         self.start_upkeep();
     }
 

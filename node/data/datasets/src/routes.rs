@@ -15,6 +15,7 @@ use node_api::datasets::{DatasetCacheSettings, DatasetCacheView, DatasetView, Ne
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_artifacts::projects::may_read;
+use node_dependencies::internal::{Kind, Mode, Removal};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
@@ -264,6 +265,9 @@ struct DeleteQuery {
     /// Delete it even if an open task reads it. A run that has started keeps its files.
     #[serde(default)]
     force: bool,
+    /// End the dependants that can neither move nor wait. Repeat the request while it fails with `busy`.
+    #[serde(default)]
+    cascade: bool,
 }
 
 /// Deletes a dataset or one version, with its copies in all regions.
@@ -271,6 +275,7 @@ struct DeleteQuery {
     params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for all versions"), DeleteQuery),
     responses((status = 204, description = "Done")))]
 async fn delete(
+    removal: Removal,
     State(state): State<AppState>,
     datasets: Served,
     creator: Creator,
@@ -284,7 +289,9 @@ async fn delete(
             "give the version's number, or only the name to delete all versions",
         ));
     }
-    let is_deleted = datasets?.0.delete(project, &dataset, query.force).await?;
+
+    removal.prepare(Kind::Dataset.in_project(project, &dataset), Mode::new(query.cascade, query.force)).await?;
+    let is_deleted = datasets?.0.delete(project, &dataset, true).await?;
     if is_deleted { Ok(StatusCode::NO_CONTENT) } else { Err(missing(project, &dataset)) }
 }
 

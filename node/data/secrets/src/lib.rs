@@ -7,9 +7,12 @@
 //! PUT /v1/secrets/NAME -> records, under the vault's key -> Envelope, for one region and one run -> RunOptions, in memory
 //! ```
 
+mod dependants;
 mod envelope;
 pub mod routes;
 mod store;
 
+#[doc(hidden)]
+pub use dependants::names_used_by;
 pub use envelope::Envelope;
 pub use store::{Secrets, check_available};

@@ -8,6 +8,7 @@ use node_api::access::Permission;
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, FieldError};
 use node_api::secrets::{SecretValue, SecretView, check_name, check_value};
+use node_dependencies::internal::{Kind, Mode, Removal};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
@@ -50,11 +51,26 @@ async fn set(
     Ok(Json(secrets?.0.set(&owner, &name, Secret::new(value.into_bytes())).await?))
 }
 
-/// Deletes a project's secret. Runs that have started keep it; tasks that still need it fail with `secret_missing`.
+/// Options for deleting a secret.
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct DeleteQuery {
+    /// End the dependants that can neither move nor wait. Repeat the request while it fails with `busy`.
+    #[serde(default)]
+    cascade: bool,
+    /// Leave its dependants. Runs that have started keep it; tasks that still need it fail with `secret_missing`.
+    #[serde(default)]
+    force: bool,
+}
+
+/// Deletes a project's secret. Refused while an open task, a service or a workspace uses it.
 #[utoipa::path(delete, path = "/v1/secrets/{secret}", tag = "secrets",
-    params(("secret" = String, Path, description = "The secret's name, such as `HF_TOKEN`")),
+    params(("secret" = String, Path, description = "The secret's name, such as `HF_TOKEN`"), DeleteQuery),
     responses((status = 204, description = "Done")))]
 async fn delete(
+    removal: Removal,
+    Query(query): Query<DeleteQuery>,
     State(state): State<AppState>,
     Service(secrets): Service<Secrets>,
     creator: Creator,
@@ -62,6 +78,8 @@ async fn delete(
 ) -> Result<StatusCode, ApiError> {
     let project = creator.owner(&state, Permission::Secrets)?.project;
     check_name(&name).map_err(|problem| ApiError::parameter("secret", problem))?;
+
+    removal.prepare(Kind::Secret.in_project(project, &name), Mode::new(query.cascade, query.force)).await?;
     secrets.delete(project, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -20,7 +20,7 @@ const SECRETS_MAX: usize = 256;
 /// Maximum total size of the secrets that a task names. With the storage secrets, they fit in one peer message.
 const TASK_BYTES_MAX: usize = 512 << 10;
 /// The secrets that a task with an `s3://` URL gets for its transfers, if they exist.
-const STORAGE: [&str; 5] =
+pub(crate) const STORAGE: [&str; 5] =
     ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_ENDPOINT_URL"];
 
 #[derive(Serialize, Deserialize)]
@@ -55,6 +55,11 @@ fn set_command(project: &str, name: &str) -> String {
     format!("`causeway secret set {name}{flag}`")
 }
 
+pub(crate) fn uses_s3(task: &TaskDocument) -> bool {
+    let sources = task.job.downloads.iter().map(|input| &input.from);
+    sources.chain(task.job.uploads.iter().map(|output| &output.to)).any(|url| url.starts_with("s3://"))
+}
+
 /// Checks that `project` has every secret that a task names, and that together they are within the limit.
 pub fn check_available(records: &Records, project: &str, task: &TaskDocument) -> Result<(), Reason> {
     let (mut missing, mut bytes) = (Vec::new(), 0);
@@ -79,7 +84,7 @@ pub fn check_available(records: &Records, project: &str, task: &TaskDocument) ->
 /// The secrets of this region's projects. Clones share them.
 #[derive(Clone)]
 pub struct Secrets {
-    records: Records,
+    pub(crate) records: Records,
     vault: Arc<Vault>,
     /// Serialises writes, so that the limit per project holds.
     writing: Arc<Mutex<()>>,
@@ -149,8 +154,7 @@ impl Secrets {
             secrets.env.insert(name.clone(), required(name)?);
         }
         secrets.registry = job.image_pull_secret.as_deref().map(required).transpose()?;
-        let mut urls = job.downloads.iter().map(|input| &input.from).chain(job.uploads.iter().map(|output| &output.to));
-        if urls.any(|url| url.starts_with("s3://")) {
+        if uses_s3(task) {
             for name in STORAGE {
                 secrets.storage.extend(self.value(project, name)?.map(|value| (name.to_owned(), value)));
             }

@@ -21,6 +21,8 @@ use tokio::sync::Mutex;
 pub(crate) const HOSTED_VOLUMES: Table<TaskId, Hosted> = Table::versioned::<1>(tables::HOSTED_VOLUMES);
 /// How long a deleted volume is remembered, so that its owner learns of the deletion.
 const REMEMBERED_MS: u64 = 30 * 86_400_000;
+/// How long the volume of a former member is kept.
+const ABANDONED_MS: u64 = 30 * 86_400_000;
 /// The pause between attempts to delete a volume's files.
 const DELETE_EVERY_MS: u64 = 30_000;
 
@@ -31,11 +33,14 @@ pub(crate) struct Hosted {
     /// Its folder, as the backend reported it.
     pub source: String,
     pub status: Status,
-    backend: String,
+    pub backend: String,
     rent: Rent,
     created_at: Timestamp,
     /// When the backend was last asked to delete it.
     deleted_at: Timestamp,
+    /// When its owner was found to have left the federation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    abandoned_at: Option<Timestamp>,
 }
 
 pub(crate) struct Hosting {
@@ -146,6 +151,7 @@ impl Hosting {
             rent: Rent::default(),
             created_at: now(),
             deleted_at: Timestamp(0),
+            abandoned_at: None,
         };
         // A volume that has had a period was lost from this node's records, and its backend may still have it.
         let action = if order.periods == 0 { VolumeAction::Check } else { VolumeAction::Inspect };
@@ -160,8 +166,15 @@ impl Hosting {
         Ok(hosted)
     }
 
+    /// The existing pools whose runs can use a volume.
+    pub fn pools_of(&self, hosted: &Hosted) -> Vec<String> {
+        let mut pools = self.parts.backends.pools_of(&hosted.backend);
+        pools.retain(|pool| hosted.status.host.is_none() || *pool == hosted.status.pool);
+        pools
+    }
+
     async fn manage(&self, id: TaskId, hosted: &Hosted, action: VolumeAction) -> Result<VolumeReport, AdapterError> {
-        let is_removed = self.parts.backends.pools_of(&hosted.backend).is_empty();
+        let is_removed = self.pools_of(hosted).is_empty();
         if is_removed && action == VolumeAction::Inspect {
             // No task can use it, so it counts as lost and is not charged.
             return Ok(VolumeReport::default());
@@ -201,6 +214,8 @@ impl Hosting {
     /// Stores a volume, and then passes its periods to billing.
     async fn store(&self, id: TaskId, hosted: &mut Hosted) -> Result<(), Reason> {
         let at = now();
+        let ended = hosted.rent.ended_by(&hosted.status);
+        hosted.status.ended_periods.extend(ended);
         hosted.rent.follow(&hosted.status, at, at);
         HOSTED_VOLUMES.store(&self.parts.records, &id, hosted).await.map_err(failed)?;
         if hosted.rent.report(self.parts.accounts.as_ref(), id, Rental::To(hosted.owner)).await {
@@ -221,6 +236,8 @@ impl Hosting {
                 hosted
             }
         };
+        hosted.status.ended_periods.retain(|period| period.number > order.periods);
+
         if hosted.status.state == VolumeState::Ready && order.size_bytes > hosted.status.size_bytes {
             let _admitting = self.admitting.lock().await;
             hosted.status = Status { period: None, ..self.resized(from, &hosted.status, order.size_bytes).await? };
@@ -256,6 +273,28 @@ impl Hosting {
             tracing::info!(volume = %id, owner = %hosted.owner, "deleting a volume");
         }
         Ok(hosted.status)
+    }
+
+    /// Ends the charge for a volume whose region has left. Its files stay for a while, in case their owners ask for them.
+    pub async fn abandon(&self, id: TaskId) -> Result<(), Reason> {
+        let turn = self.turns.take(id).await;
+        let Some(mut hosted) = self.find(None, id)?.filter(|hosted| hosted.status.is_kept()) else { return Ok(()) };
+
+        match hosted.abandoned_at {
+            Some(at) if now().0.saturating_sub(at.0) < ABANDONED_MS => Ok(()),
+            Some(_) => {
+                drop(turn);
+                self.delete(None, id).await.map(drop)
+            }
+            None => {
+                hosted.abandoned_at = Some(now());
+                hosted.status.state = VolumeState::Lost;
+                hosted.status.period = None;
+                hosted.status.problem =
+                    Some("its owner has left the federation; it is deleted after 30 days".to_owned());
+                self.store(id, &mut hosted).await
+            }
+        }
     }
 
     /// Repeats what is unfinished: reports to billing, and deletions. After a start, reports every volume again.

@@ -9,12 +9,16 @@
 //! Each side stores its intent before it acts, and repeats the step until it is confirmed. A charged period begins only
 //! in response to the owner's request, so the owner always knows the earliest time at which it can have begun.
 
+mod dependants;
 mod hosting;
+mod losses;
 mod owned;
 mod protocol;
 mod quotas;
 mod rent;
 pub mod routes;
+#[doc(hidden)]
+pub mod snapshots;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -61,6 +65,17 @@ impl Turns {
 
     async fn take(&self, volume: TaskId) -> MutexGuard<'_, ()> {
         self.0[usize::from(volume.0[15]) % self.0.len()].lock().await
+    }
+
+    /// Takes the locks in one order, and a shared one only once.
+    async fn take_all(&self, volumes: &[TaskId]) -> Vec<MutexGuard<'_, ()>> {
+        let mut guards = Vec::new();
+        for (index, turn) in self.0.iter().enumerate() {
+            if volumes.iter().any(|volume| usize::from(volume.0[15]) % self.0.len() == index) {
+                guards.push(turn.lock().await);
+            }
+        }
+        guards
     }
 }
 

@@ -8,6 +8,7 @@ use crate::{SIZES, Turns, VolumeParts, failed};
 use consensus_billing::rental::Rental;
 use consensus_core::internal::Shared;
 use consensus_core::time::Timestamp;
+use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::is_volume_name;
@@ -51,9 +52,12 @@ pub(crate) struct Owned {
     wanted_bytes: u64,
     /// When the first request that is still unanswered was sent.
     asked_at: Option<Timestamp>,
+    /// The same for requests that were followed by a refusal, which names no period that they may have begun.
+    #[serde(default)]
+    unconfirmed_since: Option<Timestamp>,
     synced_at: Timestamp,
     rent: Rent,
-    created_by: String,
+    pub created_by: String,
     created_at: Timestamp,
 }
 
@@ -174,6 +178,12 @@ impl Volumes {
         Ok(self.of_project(project)?.iter().map(|(key, owned)| self.view(key, owned)).collect())
     }
 
+    /// The region that keeps a volume.
+    #[doc(hidden)]
+    pub fn region_of(&self, project: &str, name: &str) -> Option<String> {
+        self.find(project, name).ok()?.map(|owned| self.parts.members.region(owned.member))
+    }
+
     /// Asks the regions of a project's volumes for their use, unless that is recent. Does not wait for a slow region.
     pub(crate) async fn refresh(&self, project: &str) -> Result<(), Reason> {
         let is_old =
@@ -266,6 +276,7 @@ impl Volumes {
             is_deleting: false,
             wanted_bytes: new.size_bytes,
             asked_at: Some(now()),
+            unconfirmed_since: None,
             synced_at: now(),
             rent: Rent::default(),
             created_by: owner.user.to_owned(),
@@ -357,6 +368,45 @@ impl Volumes {
         result.map_err(SyncError::into_api)
     }
 
+    /// Has a volume deleted in the background, as soon as no run uses it.
+    pub(crate) async fn discard(&self, key: &Key) -> Result<(), ApiError> {
+        let (mut owned, _turn) = self.lock(key).await?;
+        owned.is_deleting = true;
+        Ok(self.store(key, &owned).await?)
+    }
+
+    /// Gives the volume `successor` the name `key`, and discards the one that had it. `batch` is written with that.
+    pub(crate) async fn replace(&self, key: &Key, successor: &Key, mut batch: RecordBatch) -> Result<(), ApiError> {
+        let gone = || ApiError::new(Code::Conflict, "the volume or its new copy was deleted or lost");
+        let read = |key: &Key| -> Result<Owned, ApiError> {
+            self.find(&key.0, &key.1)?.filter(|owned| !owned.is_deleting).ok_or_else(gone)
+        };
+        let ids = [read(key)?.id, read(successor)?.id];
+        let _turns = self.turns.take_all(&ids).await;
+
+        let mut old = read(key)?;
+        let mut new = read(successor)?;
+        if [old.id, new.id] != ids || new.status.state != VolumeState::Ready {
+            return Err(gone());
+        }
+        if let Some(accounts) = &self.parts.accounts {
+            accounts.label_volume(new.id, &key.1, &old.created_by).await?;
+        }
+
+        new.created_by.clone_from(&old.created_by);
+        new.created_at = old.created_at;
+        new.wanted_bytes = new.wanted_bytes.max(old.wanted_bytes);
+        old.is_deleting = true;
+        // Both are due for a call to their regions.
+        new.synced_at = Timestamp(0);
+        old.synced_at = Timestamp(0);
+
+        VOLUMES.put(&mut batch, key, &new);
+        VOLUMES.put(&mut batch, successor, &old);
+        self.parts.records.commit(batch).await.map_err(failed)?;
+        Ok(())
+    }
+
     /// The outer error means that there was no response.
     async fn call(&self, member: MemberId, request: &Request) -> Result<Result<Status, Reason>, Reason> {
         self.parts.mesh.call(MANAGE, member, request).await.map_err(|error| {
@@ -371,8 +421,8 @@ impl Volumes {
         })
     }
 
-    /// Asks for the period that an unanswered creation or growth may have begun. The response to a deletion does not name
-    /// it, and billing never countersigns a period that it does not know.
+    /// Asks for the period that an unanswered creation or growth may have begun. A host of release 0.3.0 reports no
+    /// ended periods, and billing never countersigns a period that it does not know.
     async fn learn_missed_period(&self, owned: &mut Owned, order: &Order, asked_at: Timestamp) {
         let size_bytes = owned.status.size_bytes;
         let is_unconfirmed = owned.status.state == VolumeState::Creating || owned.wanted_bytes > size_bytes;
@@ -392,6 +442,7 @@ impl Volumes {
     async fn sync(&self, key: &Key, owned: &mut Owned) -> Result<(), SyncError> {
         let was_unanswered = owned.asked_at.is_some();
         let asked_at = *owned.asked_at.get_or_insert_with(now);
+        let asked_at = owned.unconfirmed_since.unwrap_or(asked_at);
         self.store(key, owned).await.map_err(SyncError::Unanswered)?;
         let (id, periods) = (owned.id, owned.rent.last_number());
         let (pool, host) = (Some(owned.status.pool.clone()), owned.status.host.clone());
@@ -411,10 +462,12 @@ impl Volumes {
             Ok(Ok(status)) => {
                 owned.rent.follow(&status, asked_at, owned.synced_at);
                 (owned.status, owned.asked_at) = (status, None);
+                owned.unconfirmed_since = None;
                 Ok(())
             }
             Ok(Err(reason)) => {
                 (owned.wanted_bytes, owned.asked_at) = (owned.status.size_bytes, None);
+                owned.unconfirmed_since = Some(asked_at);
                 owned.status.problem = Some(reason.to_string());
                 Err(SyncError::Refused(reason))
             }

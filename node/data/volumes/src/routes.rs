@@ -10,6 +10,7 @@ use node_api::access::{DEFAULT_PROJECT, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::volumes::{NewVolume, VolumeQuotaChange, VolumeQuotaView, VolumeSize, VolumeView};
+use node_dependencies::internal::{Kind, Removal, RemovalQuery};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
@@ -108,11 +109,13 @@ async fn resize(
     Ok(Json(volumes?.0.resize(project, &name, size.size_bytes).await?))
 }
 
-/// Deletes a volume and its files, unless a run uses it.
+/// Deletes a volume and its files. Refused while an open task, a service or a workspace uses it.
 #[utoipa::path(delete, path = "/v1/volumes/{volume}", tag = "volumes",
-    params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`")),
+    params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`"), RemovalQuery),
     responses((status = 204, description = "Done")))]
 async fn delete(
+    removal: Removal,
+    Query(query): Query<RemovalQuery>,
     State(state): State<AppState>,
     Service(volumes): Service<Volumes>,
     creator: Creator,
@@ -120,6 +123,8 @@ async fn delete(
 ) -> Result<StatusCode, ApiError> {
     let project = creator.owner(&state, Permission::Cancel)?.project;
     volumes.deletion_guard.get().map_or(Ok(()), |guard| guard(project, &name))?;
+    removal.prepare(Kind::Volume.in_project(project, &name), query.mode()).await?;
+
     volumes.delete(project, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -138,12 +143,19 @@ async fn list_hosted(
 
 /// Deletes a volume that this region keeps, whoever owns it, unless a run uses it.
 #[utoipa::path(delete, path = "/v1/hosted-volumes/{volume}", tag = "volumes",
-    params(("volume" = String, Path, description = "The volume's id")),
+    params(("volume" = String, Path, description = "The volume's id"), RemovalQuery),
     responses((status = 204, description = "Done")))]
-async fn delete_hosted(Service(volumes): Service<Volumes>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+async fn delete_hosted(
+    removal: Removal,
+    Query(query): Query<RemovalQuery>,
+    Service(volumes): Service<Volumes>,
+    Path(id): Path<String>,
+) -> Result<StatusCode, ApiError> {
     let missing =
         || ApiError::not_found(format!("hosted volume {id:?}")).hint("`causeway volume list --hosted` shows the ids.");
     let volume: TaskId = id.parse().map_err(|_| missing())?;
+    removal.prepare(Kind::Volume.named(volume), query.mode()).await?;
+
     let deleted = volumes.hosting.delete(None, volume).await;
     let status = deleted.map_err(|reason| ApiError::new(Code::Conflict, reason.detail))?;
     if status.size_bytes == 0 { Err(missing()) } else { Ok(StatusCode::NO_CONTENT) }

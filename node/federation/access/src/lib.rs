@@ -7,6 +7,7 @@
 //! `node-http` decides which permission a route needs. This crate adds the rules of delegation: nobody gives, takes or
 //! borrows a permission that they do not hold, and only the node's API key can remove the last administrator.
 
+mod dependants;
 mod directory;
 mod grants;
 mod groups;

@@ -1,6 +1,6 @@
 //! Projects.
 
-use crate::directory::{Change, Project};
+use crate::directory::{Change, Directory, Project};
 use crate::service::{Access, check_holds, check_name, check_text, exists, missing, now};
 use node_api::access::{DEFAULT_PROJECT, NewProject, Permission, ProjectView};
 use node_api::problem::{ApiError, Code};
@@ -11,6 +11,22 @@ fn view(name: &str, project: &Project) -> ProjectView {
         name: name.to_owned(),
         description: project.description.clone(),
         created_at: project.created.to_string(),
+    }
+}
+
+impl Directory {
+    /// Returns a project that the caller may remove.
+    pub fn removable_project(&self, caller: &Caller, name: &str) -> Result<&Project, ApiError> {
+        if name == DEFAULT_PROJECT {
+            return Err(ApiError::new(Code::Conflict, "the default project cannot be removed")
+                .hint("Revoke its grants instead."));
+        }
+
+        let project = self.projects.get(name).filter(|project| !project.removed);
+        let project = project.ok_or_else(|| missing("project", name))?;
+        let grants = self.grants.iter().filter(|(_, grant)| grant.project.as_deref() == Some(name));
+        check_holds(caller, &self.rights_from(grants), "remove this project")?;
+        Ok(project)
     }
 }
 
@@ -48,36 +64,12 @@ impl Access {
         .await
     }
 
-    /// Removes a project, its grants and its secrets. Its tasks continue, and stay visible to region-wide roles.
+    /// Removes a project, its grants and its secrets. Its ended tasks stay visible to region-wide roles.
     pub(crate) async fn remove_project(&self, caller: &Caller, name: &str) -> Result<(), ApiError> {
-        if name == DEFAULT_PROJECT {
-            return Err(ApiError::new(Code::Conflict, "the default project cannot be removed")
-                .hint("Revoke its grants instead."));
-        }
-        if self.has_volumes(name) {
-            return Err(ApiError::new(
-                Code::Conflict,
-                format!("project {name} has lasting volumes, which are still charged"),
-            )
-            .hint(format!("Delete them first; see `causeway volume list --project {name}`.")));
-        }
-        if self.has_services(name) {
-            return Err(ApiError::new(
-                Code::Conflict,
-                format!("project {name} has services, which keep starting replicas"),
-            )
-            .hint(format!("Take them down first; see `causeway service list --project {name}`.")));
-        }
-        if self.has_datasets(name) {
-            return Err(ApiError::new(Code::Conflict, format!("project {name} has datasets, which never expire"))
-                .hint(format!("Delete them first; see `causeway data list --project {name}`.")));
-        }
         self.change(caller, |directory| {
-            let project = directory.projects.get(name).filter(|project| !project.removed);
-            let removed = Project { removed: true, ..project.ok_or_else(|| missing("project", name))?.clone() };
-            let grants = || directory.grants.iter().filter(|(_, grant)| grant.project.as_deref() == Some(name));
-            check_holds(caller, &directory.rights_from(grants()), "remove this project")?;
-            let mut changes: Vec<Change> = grants().map(|(id, _)| Change::Grant(id.clone(), None)).collect();
+            let removed = Project { removed: true, ..directory.removable_project(caller, name)?.clone() };
+            let grants = directory.grants.iter().filter(|(_, grant)| grant.project.as_deref() == Some(name));
+            let mut changes: Vec<Change> = grants.map(|(id, _)| Change::Grant(id.clone(), None)).collect();
             let tokens = directory.tokens.iter().filter(|(_, token)| token.project.as_deref() == Some(name));
             changes.extend(tokens.filter_map(|(id, token)| token.revoke(id)));
             changes.extend(directory.cancel_invitations(|invitation| invitation.project == name));

@@ -23,10 +23,6 @@ const DIRECTORY: Table<String, Change> = Table::json(tables::ACCESS);
 const INVITATIONS: Table<String, Invitation> = Table::versioned::<1>(tables::PROJECT_INVITATIONS).skipping_damaged();
 /// By project and name. This crate only deletes them.
 const SECRETS: Table<(String, String), Vec<u8>> = Table::plain(tables::PROJECT_SECRETS);
-/// By project and name. This crate only checks whether a project has any.
-const VOLUMES: Table<(String, String), Vec<u8>> = Table::plain(tables::VOLUMES);
-const DATASETS: Table<(String, (String, u32)), Vec<u8>> = Table::plain(tables::DATASETS);
-const SERVICES: Table<(String, String), Vec<u8>> = Table::plain(tables::SERVICES);
 /// With a separator, a user's and a project's name fit the 128 bytes of a task's principal.
 const NAME_BYTES_MAX: usize = 63;
 const TEXT_CHARS_MAX: usize = 256;
@@ -103,18 +99,6 @@ impl Access {
 
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, Directory> {
         self.0.directory.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn has_volumes(&self, project: &str) -> bool {
-        self.0.records.as_ref().is_some_and(|records| VOLUMES.rows(records).within(project).next().is_some())
-    }
-
-    pub(crate) fn has_datasets(&self, project: &str) -> bool {
-        self.0.records.as_ref().is_some_and(|records| DATASETS.rows(records).within(project).next().is_some())
-    }
-
-    pub(crate) fn has_services(&self, project: &str) -> bool {
-        self.0.records.as_ref().is_some_and(|records| SERVICES.rows(records).within(project).next().is_some())
     }
 
     pub(crate) fn hasher(&self) -> &Hasher {

@@ -1,6 +1,7 @@
 //! Membership of the federation: founding and joining, votes on proposals, the roster that the mesh admits, and recovery of the
 //! registry after a lost quorum.
 
+mod dependants;
 pub mod epochs;
 pub mod first_start;
 pub mod join;
@@ -13,3 +14,11 @@ pub mod rotation;
 pub mod routes;
 pub mod service;
 pub mod witness;
+
+/// Plumbing between the node's crates. This is no API: any release may change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::epochs::superseded::check_not_superseded;
+    pub use crate::recovery::canvass::{CanvassError, recover_with_members};
+    pub use crate::recovery::consent::ConsentHandler;
+}

@@ -1,7 +1,7 @@
 //! The client-only program, which the Python wheel installs as `causeway`. It has no node, and nothing that sets one up.
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use node_commands::internal::Draining;
+use node_commands::internal::{Draining, WithRemovals};
 use node_commands::program::{self, UserVerb};
 use node_commands::{CliError, Context, Exit, Global, block_on};
 use std::process::ExitCode;
@@ -29,7 +29,7 @@ struct Cli {
     #[command(flatten)]
     global: Global,
     #[command(subcommand)]
-    command: Command,
+    command: WithRemovals<Command>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -43,6 +43,9 @@ enum Command {
     /// Members of the federation: list, get.
     #[command(subcommand)]
     Member(node_commands::member::MemberCommand),
+    /// Alerts about your project's volumes, datasets, services, bookings and tasks: list, show.
+    #[command(subcommand)]
+    Alert(node_commands::alert::AlertCommand),
     /// The data dictionary and its releases.
     #[command(subcommand)]
     Dict(node_commands::dict::DictCommand),
@@ -70,12 +73,20 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(code) => return code,
     };
-    let is_plan = matches!(&command, Command::User(verb) if verb.is_plan());
     let context = Context::new(global);
+    let command = match command {
+        WithRemovals::Removal(removal) => {
+            return program::finish(block_on(removal.run(&context)).map_err(for_client), &context, false);
+        }
+        WithRemovals::Other(command) => command,
+    };
+
+    let is_plan = matches!(&command, Command::User(verb) if verb.is_plan());
     let result = match command {
         Command::User(verb) => verb.run(&context),
         Command::Pool(command) => block_on(command.run(&context)),
         Command::Member(command) => block_on(node_commands::member::run(command, &context)),
+        Command::Alert(command) => block_on(node_commands::alert::run(command, &context)),
         Command::Dict(command) => block_on(node_commands::dict::run(command, &context)),
         Command::Completion { shell } => {
             let mut text = Vec::new();

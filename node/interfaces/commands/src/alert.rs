@@ -8,6 +8,8 @@ use node_api::alerts::AffectedTask;
 use reqwest::Method;
 use serde_json::Value;
 
+const PROJECT_ALERTS: &str = "/v1/project-alerts";
+
 pub(crate) const COLUMNS: &[Column] = &[
     column("ID", "id", Kind::Text),
     column("KIND", "kind", Kind::Text),
@@ -46,7 +48,7 @@ fn prepare(output: &Output, alert: &mut Value) {
 /// The `alert` subcommands.
 #[derive(Debug, Subcommand)]
 pub enum AlertCommand {
-    /// Lists alerts, newest first.
+    /// Lists alerts, newest first. With --project, or without the permission `alerts`, those of one project.
     #[command(after_help = "Example:\n  causeway alert list --state open --kind password_guessing")]
     List {
         /// Only alerts in this state.
@@ -91,14 +93,23 @@ pub async fn run(command: AlertCommand, context: &Context) -> Result<Exit, CliEr
     match command {
         AlertCommand::List { state, kind, user, list } => {
             let query = [vec![("state", state), ("kind", kind), ("user", user)], list.query()].concat();
-            let mut page = client.list("/v1/alerts", query, list.all).await?;
+            let path = if context.project_flag().is_some() { PROJECT_ALERTS } else { "/v1/alerts" };
+            let mut page = match client.list(path, query.clone(), list.all).await {
+                Err(error) if error.exit() == Exit::Denied => client.list(PROJECT_ALERTS, query, list.all).await?,
+                page => page?,
+            };
             page["items"].as_array_mut().into_iter().flatten().for_each(|alert| prepare(output, alert));
             output.list(&page, COLUMNS, "id")?;
         }
         AlertCommand::Show { id } => {
             let every: Vec<Column> =
                 COLUMNS.iter().map(|column| Column { wide: false, ..*column }).chain(DETAILS).collect();
-            let mut alert = client.get(&format!("/v1/alerts/{id}"), Vec::new()).await?;
+            let mut alert = match client.get(&format!("/v1/alerts/{id}"), Vec::new()).await {
+                Err(error) if error.exit() == Exit::Denied => {
+                    client.get(&format!("{PROJECT_ALERTS}/{id}"), Vec::new()).await?
+                }
+                alert => alert?,
+            };
             prepare(output, &mut alert);
             output.one(&alert, &every, "id")?;
         }

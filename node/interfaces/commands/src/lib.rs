@@ -48,6 +48,7 @@ pub mod quota;
 mod rate_limit;
 pub mod region;
 pub mod registry;
+mod removal;
 mod reply;
 pub mod report;
 pub mod resource;

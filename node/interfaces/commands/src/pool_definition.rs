@@ -108,7 +108,7 @@ pub enum DefinitionCommand {
     Deactivate(Selection),
     /// Lets a deactivated pool or server class accept new work again.
     Activate(Selection),
-    /// Removes a pool or server class that has no runs, and retires its identifiers.
+    /// Removes a pool or server class that nothing needs, and retires its identifiers.
     Retire {
         #[command(flatten)]
         selection: Selection,

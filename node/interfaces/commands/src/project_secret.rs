@@ -50,7 +50,7 @@ pub enum SecretCommand {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Deletes a secret. Runs that have started keep it; tasks that still need it fail.
+    /// Deletes a secret, unless an open task, a service or a workspace uses it.
     #[command(visible_alias = "remove", after_help = "Example:\n  causeway secret delete HF_TOKEN")]
     Delete {
         /// The secret's name.

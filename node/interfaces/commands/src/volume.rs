@@ -1,5 +1,7 @@
 //! `volume`: manages a project's lasting volumes, and the volumes and limits of a region.
 
+mod snapshots;
+
 use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, wide};
@@ -59,7 +61,26 @@ fn size(text: &str) -> Result<u64, String> {
     text.parse::<ByteSize>().map(|size| size.0).map_err(|_| "expected a size such as 500MB or 10GiB".to_owned())
 }
 
-/// The `volume` subcommands.
+/// All `volume` subcommands.
+#[doc(hidden)]
+#[derive(Debug, Subcommand)]
+pub enum VolumeVerb {
+    #[command(flatten)]
+    Other(VolumeCommand),
+    #[command(flatten)]
+    Snapshot(snapshots::SnapshotCommand),
+}
+
+impl VolumeVerb {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, CliError> {
+        match self {
+            Self::Other(command) => run(command, context).await,
+            Self::Snapshot(command) => command.run(context).await,
+        }
+    }
+}
+
+/// The `volume` subcommands, without those for snapshots.
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
     /// Creates a volume. Its whole size is charged until it is deleted.
@@ -122,7 +143,7 @@ pub enum VolumeCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Deletes a volume and its files, unless a run uses it.
+    /// Deletes a volume and its files, unless an open task, a service or a workspace uses it.
     #[command(visible_alias = "remove", after_help = "Example:\n  causeway volume delete pip-cache")]
     Delete {
         /// The volume's name or, with --hosted, its id.

@@ -22,6 +22,7 @@ mod index;
 #[doc(hidden)]
 pub mod internal;
 mod labels;
+mod machines;
 mod planned_stop;
 mod recovery;
 mod rentals;
@@ -38,6 +39,8 @@ pub use credit_notes::CreditNotes;
 pub use driver::{BillingParts, start};
 pub use inbox::Inbox;
 pub use labels::user_of;
+#[doc(hidden)] // for the program
+pub use machines::Machines;
 pub use planned_stop::store_extended_leases;
 pub use recovery::Recovered;
 pub use service::Accounts;

@@ -27,12 +27,21 @@ pub struct Fault {
     pub next_step: String,
     /// The tasks that it affects now.
     pub tasks: Vec<AffectedTask>,
+    project: Option<String>,
+    user: Option<String>,
 }
 
 impl Fault {
     /// Describes a fault.
     pub fn new(subject: &str, summary: String, next_step: &str, tasks: Vec<AffectedTask>) -> Self {
-        Self { subject: subject.to_owned(), summary, next_step: next_step.to_owned(), tasks }
+        Self { subject: subject.to_owned(), summary, next_step: next_step.to_owned(), tasks, project: None, user: None }
+    }
+
+    /// Makes its alert reach a project, whose members must be allowed to see all of it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn owned_by(self, project: &str, user: Option<&str>) -> Self {
+        Self { project: Some(project.to_owned()), user: user.map(str::to_owned), ..self }
     }
 }
 
@@ -78,7 +87,7 @@ impl Table {
             let is_recurrent = newest.is_some_and(|(_, history)| {
                 history.closed_at.as_ref().map_or(history.is_recurrent, |at| age(at, now) < QUIET)
             });
-            let Some(Fault { subject, mut summary, next_step, tasks }) = faults.remove(subject) else {
+            let Some(Fault { subject, mut summary, next_step, tasks, project, user }) = faults.remove(subject) else {
                 timer.healthy += elapsed;
                 let is_over = timer.healthy >= close_after && (!is_recurrent || timer.healthy >= RECURRENT_CLOSE_AFTER);
                 if let Some(row) = active.filter(|_| is_over).and_then(|id| self.row_mut(id)) {
@@ -105,7 +114,7 @@ impl Table {
             let id = match active {
                 Some(id) if timer.tasks.len() > known => id,
                 None if timer.faulty >= open_after => {
-                    let id = self.record(NewAlert { kind, subject, next_step, ..NewAlert::default() }, now).id;
+                    let id = self.record(NewAlert { kind, subject, next_step, user, ..NewAlert::default() }, now).id;
                     changed.push(id);
                     id
                 }
@@ -113,6 +122,7 @@ impl Table {
             };
             if let Some(row) = self.row_mut(id) {
                 row.alert.summary = summary;
+                row.project = project;
                 row.fault = Some(History { tasks: timer.tasks.clone(), closed_at: None, is_recurrent });
             }
             true

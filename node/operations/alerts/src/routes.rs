@@ -1,10 +1,11 @@
-//! `/v1/alerts`, and the tests of webhooks.
+//! `/v1/alerts`, `/v1/project-alerts`, and the tests of webhooks.
 
 use crate::service::missing;
 use crate::table::Row;
 use crate::{Alerts, Webhook};
 use axum::extract::State;
 use axum::http::StatusCode;
+use node_api::access::Permission;
 use node_api::alerts::{AlertDetails, AlertState};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, FieldError};
@@ -22,6 +23,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         get => Region(Alerts),
         remove => Region(Alerts),
         acknowledge => Region(Alerts),
+        list_owned => AnyProject(View),
+        get_owned => AnyProject(View),
     ]
 }
 
@@ -55,6 +58,15 @@ async fn list(
     Service(alerts): Service<Alerts>,
     Query(query): Query<AlertQuery>,
 ) -> Result<Json<Page<AlertDetails>>, ApiError> {
+    search(&alerts, query, &|row| Some(row.details()))
+}
+
+/// A page of the alerts that match `query` and that `view` shows.
+fn search(
+    alerts: &Alerts,
+    query: AlertQuery,
+    view: &dyn Fn(&Row) -> Option<AlertDetails>,
+) -> Result<Json<Page<AlertDetails>>, ApiError> {
     let AlertQuery { state, kind, user, limit, page_token } = query;
     let page = PageRequest::new(limit, page_token.as_deref(), &format!("alerts {state:?} {kind:?} {user:?}"))?;
     let wanted = |Row { alert, .. }: &&Row| {
@@ -62,8 +74,43 @@ async fn list(
             && kind.as_ref().is_none_or(|kind| alert.kind == *kind)
             && (user.is_none() || alert.user == user)
     };
-    let found = alerts.table().all().rev().filter(wanted).map(Row::details).collect();
+    let found = alerts.table().all().rev().filter(wanted).filter_map(view).collect();
     Ok(Json(page.cut(found, |one: &AlertDetails| format!("{:016x}", !one.alert.id))))
+}
+
+/// An alert without the state of the operator's webhook.
+fn for_owner(mut details: AlertDetails) -> AlertDetails {
+    details.alert.delivery = None;
+    details.delivery_error = None;
+    details
+}
+
+/// Lists the alerts about the objects of the project that `X-Project` names, newest first.
+#[utoipa::path(get, path = "/v1/project-alerts", tag = "alerts",
+    params(AlertQuery),
+    responses((status = 200, description = "A page", body = Page<AlertDetails>)))]
+async fn list_owned(
+    State(state): State<AppState>,
+    Service(alerts): Service<Alerts>,
+    creator: Creator,
+    Query(query): Query<AlertQuery>,
+) -> Result<Json<Page<AlertDetails>>, ApiError> {
+    let project = creator.owner(&state, Permission::View)?.project;
+    search(&alerts, query, &|row| (row.project.as_deref() == Some(project)).then(|| for_owner(row.details())))
+}
+
+/// Returns an alert about an object in one of the caller's projects.
+#[utoipa::path(get, path = "/v1/project-alerts/{id}", tag = "alerts",
+    params(("id" = u64, Path, description = "Its number")),
+    responses((status = 200, description = "The alert", body = AlertDetails)))]
+async fn get_owned(
+    Service(alerts): Service<Alerts>,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<AlertDetails>, ApiError> {
+    let id = number(&id)?;
+    let is_visible = |it: &AlertDetails| it.project.as_ref().is_some_and(|name| caller.may(Permission::View, name));
+    alerts.table().details(id).filter(is_visible).map(for_owner).map(Json).ok_or_else(|| missing(id))
 }
 
 /// Returns an alert.
@@ -139,7 +186,7 @@ async fn test_notification(
     creator: Creator,
     Json(WebhookTest { webhook }): Json<WebhookTest>,
 ) -> Result<Json<WebhookTestResult>, ApiError> {
-    let owner = creator.owner(&state, node_api::access::Permission::Submit)?;
+    let owner = creator.owner(&state, Permission::Submit)?;
     node_api::secrets::check_name(&webhook).map_err(|why| ApiError::field(FieldError::new("webhook", why)))?;
     let target = Webhook::Named(owner.project.to_owned(), webhook.clone());
     let format = alerts?.0.test(&target, owner.user).await?.to_owned();

@@ -2,7 +2,7 @@
 
 use crate::table::Table;
 use crate::webhooks::Transport;
-use crate::{Fault, Webhook};
+use crate::{Fault, OwnerChannels, Webhook};
 use adapter_contract::vault::Vault;
 use consensus_core::internal::Shared;
 use consensus_store::{RecordBatch, Records, StoreError};
@@ -30,13 +30,15 @@ pub(crate) struct Inner {
     pub webhook: Notify,
     pub orders_webhook: Notify,
     pub transport: OnceLock<Transport>,
+    pub owner_channels: OnceLock<OwnerChannels>,
     pub records: Records,
     table: Mutex<Table>,
     raised: Family<[(&'static str, &'static str); 1], Counter>,
+    faults: Family<[(&'static str, &'static str); 1], Gauge>,
 }
 
 /// The text for a chat.
-fn text_of(AlertDetails { alert, tasks, closed_at, .. }: &AlertDetails) -> String {
+pub(crate) fn text_of(AlertDetails { alert, tasks, closed_at, .. }: &AlertDetails) -> String {
     let AlertView { id, kind, summary, next_step, first_at, .. } = alert;
     if let Some(at) = closed_at {
         return format!("Resolved: alert {id} ({kind}), from {first_at} to {at}\nIt was: {summary}");
@@ -66,11 +68,14 @@ impl Alerts {
             table: Mutex::new(table),
             records,
             raised: Family::default(),
+            faults: Family::default(),
+            owner_channels: OnceLock::new(),
         }));
         unsent.into_iter().for_each(|id| alerts.publish(&mut alerts.table(), id));
         let (open, scraped) = (Gauge::<i64>::default(), alerts.clone());
         metrics.with_registry(|registry| {
             registry.register("alerts", "Alerts raised, by kind", alerts.0.raised.clone());
+            registry.register("faults", "Current faults, by the kind of their alert", alerts.0.faults.clone());
             registry.register("alerts_open", "Alerts that are not acknowledged", open.clone());
         });
         metrics.on_scrape(move |_| {
@@ -91,6 +96,8 @@ impl Alerts {
     /// Reports all current faults of `kind`; call it every `period`. An alert opens once its fault has lasted for the
     /// first of `delays`, and closes once it has been over for the second.
     pub fn observe(&self, kind: &'static str, delays: (Duration, Duration), period: Duration, faults: Vec<Fault>) {
+        self.0.faults.get_or_create(&[("kind", kind)]).set(faults.len() as i64);
+
         let mut table = self.table();
         for id in table.observe(kind, delays, faults, period, Timestamp::now()) {
             self.report(&mut table, kind, id);
@@ -98,7 +105,7 @@ impl Alerts {
     }
 
     /// Logs, counts and publishes an alert that has opened or closed.
-    fn report(&self, table: &mut Table, kind: &'static str, id: u64) {
+    pub(crate) fn report(&self, table: &mut Table, kind: &'static str, id: u64) {
         let Some(AlertView { state, summary, address, .. }) = table.get(id).cloned() else { return };
         if state == AlertState::Open {
             tracing::warn!(id, kind, summary, address, "alert raised");
@@ -118,6 +125,7 @@ impl Alerts {
             (row.alert.delivery, row.was_queued) = (Some(AlertDelivery::Pending), true);
             self.queue_for(Some(id), &mut batch, Webhook::Alerts, &text_of(&alert), &alert);
         }
+        self.queue_for_owner(&mut batch, &alert);
         table.write(&mut batch, id);
         drop(self.0.records.commit(batch));
     }

@@ -29,6 +29,9 @@ pub(crate) struct Row {
     pub was_queued: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivery_error: Option<String>,
+    /// The project that owns its subject.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
 }
 
 impl Row {
@@ -39,6 +42,7 @@ impl Row {
     pub fn details(&self) -> AlertDetails {
         let mut view = AlertDetails::default();
         (view.alert, view.delivery_error) = (self.alert.clone(), self.delivery_error.clone());
+        view.project.clone_from(&self.project);
         if let Some(fault) = &self.fault {
             (view.subject, view.tasks, view.closed_at) =
                 (Some(self.subject.clone()), fault.tasks.clone(), fault.closed_at.clone());

@@ -34,7 +34,7 @@ impl std::fmt::Display for Webhook {
 /// What needs the vault.
 pub(crate) struct Transport {
     vault: Arc<Vault>,
-    secrets: Secrets,
+    pub secrets: Secrets,
     pub sender: Sender,
 }
 

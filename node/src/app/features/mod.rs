@@ -1,11 +1,13 @@
 //! The list of the node's features. A feature's function opens its service, provides it to handlers and later features,
 //! and registers its peer endpoints, background tasks and readiness checks.
 
+mod dependencies;
 mod engine;
 mod federation;
 mod money;
 mod operator;
 mod restore;
+mod snapshots;
 mod supply;
 mod work;
 
@@ -36,6 +38,7 @@ features! {
     federation::epochs,
     federation::key_rotation,
     operator::alerts => node_alerts::routes::router,
+    restore::escrow,
     restore::tasks,
     work::placement => node_tasks::routes::router,
     super::standby::announce,
@@ -70,9 +73,12 @@ features! {
     supply::elastic,
     work::workspaces => node_workspaces::routes::router,
     work::services => node_services::routes::router,
+    dependencies::record => node_dependencies::internal::router,
     money::reports => node_reports::routes::router,
     money::credit => node_credit::routes::router,
     restore::accounts,
+    restore::backups,
+    snapshots::start => node_volumes::snapshots::router,
     super::standby::feature => node_standby::routes::router,
     operator::health => node_http::system::router,
     operator::portal => node_http::watch::router,

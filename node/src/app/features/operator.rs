@@ -46,9 +46,13 @@ pub(super) async fn access(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn alerts(app: &mut App) -> anyhow::Result<()> {
+    app.provide(Alerts::open(&app.config.released(), app.records.clone(), &app.metrics).context("reading alerts")?);
+    Ok(())
+}
+
+pub(super) async fn webhooks(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
-    let alerts =
-        app.provide(Alerts::open(&app.config.released(), app.records.clone(), &app.metrics).context("reading alerts")?);
+    let alerts: Alerts = app.get()?;
     alerts.use_vault(placement.plugins.vault());
     background::spawn("alerts", alerts.run(Arc::clone(placement.plugins.vault()), app.stop.clone()));
     Ok(())

@@ -375,6 +375,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/region/cordon",
     "/v1/region/uncordon",
     "/v1/region/drain",
+    "/v1/region/leave",
     "/v1/adapters/{adapter}/reset",
     "/v1/adapters/{adapter}/test",
     "/v1/adapters/{adapter}/addition",
@@ -410,6 +411,10 @@ const REPEATABLE: &[&str] = &[
     "/v1/volume-quotas/partners/{region}",
     "/v1/volume-quotas/projects/{project}",
     "/v1/volumes/{volume}",
+    "/v1/volumes/{volume}/snapshot-settings",
+    // While one is in progress, a second request gets 409.
+    "/v1/volumes/{volume}/move",
+    "/v1/volumes/{volume}/snapshots",
     "/v1/artifacts",
     "/v1/artifacts/{digest}",
     "/v1/artifacts/{digest}/chunks",

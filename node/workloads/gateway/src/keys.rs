@@ -134,6 +134,12 @@ impl Keys {
         rows.map(|row| row.map(|row| row.view).map_err(storage_failed)).collect()
     }
 
+    /// The keys of all services, each with its service.
+    pub fn all(&self) -> Result<Vec<(String, ServiceKeyView)>, ApiError> {
+        let rows = KEYS.rows(&self.records);
+        rows.map(|row| row.map(|((service, _), row)| (service, row.view)).map_err(storage_failed)).collect()
+    }
+
     /// Returns the new key. `check_service` runs once no removal of the service can miss the key.
     pub async fn create(
         &self,

@@ -10,6 +10,7 @@
 
 mod call;
 mod connection;
+mod dependants;
 mod forward;
 #[doc(hidden)] // for the fuzz targets
 pub mod fuzzing;

@@ -10,6 +10,7 @@
 //! the requests. A service exists only at its origin.
 
 mod controller;
+mod dependants;
 mod driver;
 pub mod routes;
 mod service;

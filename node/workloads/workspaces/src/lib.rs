@@ -7,6 +7,7 @@
 //!
 //! Placement, billing and entering treat the task like any other. A workspace exists only at its origin.
 
+mod dependants;
 mod idle;
 mod names;
 pub mod routes;

@@ -1,4 +1,4 @@
-//! A workspace owns its name and its home. Otherwise `scp` to its name could write into a newer task's scratch folder.
+//! A workspace owns its name. Otherwise `scp` to its name could write into a newer task's scratch folder.
 
 use crate::service::{WORKSPACES, failed};
 use crate::task::volume_of;
@@ -13,17 +13,6 @@ pub(crate) struct Names(pub Records);
 impl Names {
     fn exists(&self, project: &str, name: &str) -> Result<bool, ApiError> {
         Ok(WORKSPACES.get(&self.0, &(project.to_owned(), name.to_owned())).map_err(failed)?.is_some())
-    }
-
-    /// Refuses to delete a volume that is a workspace's home.
-    pub fn check_deletion(&self, project: &str, volume: &str) -> Result<(), ApiError> {
-        match volume.strip_suffix(&volume_of("")) {
-            Some(name) if self.exists(project, name)? => {
-                let error = ApiError::new(Code::Conflict, format!("volume {volume} is the home of workspace {name}"));
-                Err(error.hint(format!("`causeway workspace delete {name}` deletes both.")))
-            }
-            _ => Ok(()),
-        }
     }
 }
 

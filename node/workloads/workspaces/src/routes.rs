@@ -10,6 +10,7 @@ use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::volumes::NewVolume;
 use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceState, WorkspaceView};
+use node_dependencies::internal::{Kind, Removal, RemovalQuery};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
@@ -197,15 +198,19 @@ async fn stop(
 
 /// Deletes a stopped workspace, its home volume and the files in it.
 #[utoipa::path(delete, path = "/v1/workspaces/{workspace}", tag = "workspaces",
-    params(("workspace" = String, Path, description = "The workspace's name")),
+    params(("workspace" = String, Path, description = "The workspace's name"), RemovalQuery),
     responses((status = 204, description = "Deleted")))]
 async fn delete(
+    removal: Removal,
+    Query(query): Query<RemovalQuery>,
     State(state): State<AppState>,
     Service(workspaces): Service<Workspaces>,
     creator: Creator,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     let key = key_of(&creator.owner(&state, Permission::Cancel)?, name);
+    removal.prepare(Kind::Workspace.in_project(&key.0, &key.1), query.mode()).await?;
+
     workspaces.delete(&key).await?;
     Ok(StatusCode::NO_CONTENT)
 }

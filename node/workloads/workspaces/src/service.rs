@@ -34,7 +34,7 @@ pub(crate) type Key = (String, String);
 pub(crate) struct Row {
     pub spec: WorkspaceSpec,
     region: String,
-    created_by: String,
+    pub created_by: String,
     created_at: String,
     /// The current or last task.
     pub task: Option<TaskId>,
@@ -62,7 +62,7 @@ pub struct Workspaces {
     /// Of the running workspaces that stop when they are idle.
     pub(crate) monitors: Arc<Mutex<BTreeMap<TaskId, Monitor>>>,
     /// Serialises the changes of rows.
-    changing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
 }
 
 pub(crate) fn failed(error: impl std::fmt::Display) -> ApiError {
@@ -89,9 +89,7 @@ impl Workspaces {
         streams: Streams,
         stop: &CancellationToken,
     ) -> Self {
-        let names = Arc::new(Names(records.clone()));
-        tasks.resolve_with(names.clone());
-        volumes.guard_deletions(move |project, volume| names.check_deletion(project, volume));
+        tasks.resolve_with(Arc::new(Names(records.clone())));
         let this = Self { records, tasks, streams, volumes, monitors: Arc::default(), changing: Arc::default() };
         background::every("workspaces", ROUND_EVERY, stop, this.clone(), Self::round);
         this
@@ -124,6 +122,10 @@ impl Workspaces {
         view.stops_in_s = left.filter(|_| view.state == WorkspaceState::Running).map(|left| left.as_secs());
         (view.project, view.name, view.volume) = (key.0.clone(), key.1.clone(), volume_of(&key.1));
         (view.task, view.region, view.spec) = (row.task.map(|id| id.to_string()), row.region, row.spec);
+        // Its volume may have moved.
+        if let Some(region) = self.volumes.region_of(&key.0, &view.volume) {
+            view.region = region;
+        }
         (view.without_chips, view.created_by, view.created_at) = (row.without_chips, row.created_by, row.created_at);
         Ok(view)
     }

@@ -9,6 +9,7 @@ from itertools import chain
 from pathlib import Path
 from urllib.parse import quote
 
+from ._checkout import remove_leftovers
 from ._http import Connection
 from ._inputs import Inputs
 from ._outputs import save
@@ -60,8 +61,13 @@ class DatasetCalls:
         """Returns a version, with the regions that store or cache it."""
         return Dataset.parse(self._connection.call("GET", _path(dataset)))
 
-    def download_dataset(self, dataset: Dataset | str, folder: str | os.PathLike[str]) -> list[Path]:
-        """Verifies and writes a dataset's files into `folder`, over those of the same names. Returns their places."""
+    def download_dataset(
+        self, dataset: Dataset | str, folder: str | os.PathLike[str], *, delete: bool = False
+    ) -> list[Path]:
+        """Verifies and writes a dataset's files into `folder`, over those of the same names. Returns their places.
+
+        Unchanged files that an earlier call left of another version are removed. `delete` removes all other files too.
+        """
         found = Dataset.parse(self._connection.call("POST", _path(dataset) + "/fetch"))
         if found.raw["copying"]:
             self._await_copy(found, found.raw["copying"][0]["region"])
@@ -70,6 +76,7 @@ class DatasetCalls:
             root.mkdir(parents=True, exist_ok=True)
             for part in self._parts(found):
                 written += save(part, self._connection.download(part.digest), root)
+            remove_leftovers(root, f"{found.raw['project']}/{found.name}", written, delete)
         except OSError as error:
             raise CausewayError(f"cannot save the dataset: {error}") from error
         return written
@@ -79,15 +86,17 @@ class DatasetCalls:
         found = Dataset.parse(self._connection.call("PUT", f"{_path(dataset)}/copies/{quote(region, safe='')}"))
         return self._await_copy(found, region) if wait else found
 
-    def delete_dataset(self, dataset: Dataset | str, *, region: str | None = None, force: bool = False) -> None:
+    def delete_dataset(
+        self, dataset: Dataset | str, *, region: str | None = None, force: bool = False, cascade: bool = False
+    ) -> None:
         """Deletes a version, all versions of a plain name, or only the copy in `region`.
 
-        `force` deletes it even if a task that has not ended reads it.
+        `force` deletes it even if an open task or a service reads it; `cascade` ends those first.
         """
         if region:
             self._connection.call("DELETE", f"{_path(dataset)}/copies/{quote(region, safe='')}")
         else:
-            self._connection.call("DELETE", _path(dataset), params={"force": force})
+            self._connection.remove(_path(dataset), force=force, cascade=cascade)
 
     def _await_copy(self, dataset: Dataset, region: str) -> Dataset:
         while found := self.datasets(dataset.reference):

@@ -153,6 +153,17 @@ class Connection:
                     raise
                 time.sleep(1)
 
+    def remove(self, path: str, **flags: bool) -> None:
+        """Deletes an object, and waits while a cascade ends its dependants."""
+        while True:
+            try:
+                self.call("DELETE", path, params={name: True for name, is_set in flags.items() if is_set})
+                return
+            except ApiError as error:
+                if not flags.get("cascade") or error.problem.get("code") != "busy":
+                    raise
+                time.sleep(1)
+
     def download(self, digest: str) -> Iterator[bytes]:
         """Yields an artifact, and resumes after a broken connection."""
         offset, outage = 0, Outage()

@@ -1,10 +1,14 @@
 """A project's lasting volumes."""
 
-from collections.abc import Iterator
+import time
+from collections.abc import Iterator, Sequence
 from urllib.parse import quote
 
 from ._http import Connection
-from .models import Json, Volume
+from .errors import CausewayError
+from .models import Dataset, Json, Volume
+
+POLL_SECONDS = 0.5
 
 
 class Volumes:
@@ -44,10 +48,58 @@ class Volumes:
         """Grows a volume, which then has its pool's current price."""
         return Volume.parse(self._connection.call("PATCH", _path(name), json={"size_bytes": _bytes(size_gib)}))
 
-    def delete(self, name: str) -> None:
-        """Deletes a volume and its files. Raises `ApiError` while a run uses it."""
-        with self._connection.open("DELETE", _path(name)):
-            pass
+    def delete(self, name: str, *, cascade: bool = False) -> None:
+        """Deletes a volume and its files. Raises `ApiError` while something needs it, unless `cascade` ends that."""
+        self._connection.remove(_path(name), cascade=cascade)
+
+    def snapshots(self, name: str) -> list[Dataset]:
+        """Lists a volume's snapshots, oldest first. `Client.delete_dataset` deletes one."""
+        return list(map(Dataset.parse, self._connection.call("GET", _path(name) + "/snapshots")["snapshots"]))
+
+    def snapshot(self, name: str) -> Dataset:
+        """Takes a snapshot that no schedule deletes, and waits for it."""
+        self._follow(name, self._connection.call("POST", _path(name) + "/snapshots"))
+        return self.snapshots(name)[-1]
+
+    def configure_snapshots(
+        self,
+        name: str,
+        *,
+        every_s: int | None = None,
+        keep: int | None = None,
+        copies: int | None = None,
+        residency: str | Sequence[str] | None = None,
+        classification: str | None = None,
+        image: str | None = None,
+    ) -> None:
+        """Changes the given settings of a volume's snapshots. `every_s=0` ends their schedule."""
+        schedule = {"every_s": every_s, "keep": keep, "copies": copies, "image": image}
+        areas = [residency] if isinstance(residency, str) else residency
+        body = {**schedule, "residency": areas, "classification": classification}
+        self._connection.call("PATCH", _path(name) + "/snapshot-settings", json=body)
+
+    def move(
+        self,
+        name: str,
+        *,
+        region: str | None = None,
+        pool: str | None = None,
+        host: str | None = None,
+        snapshot: int | None = None,
+    ) -> Volume:
+        """Moves a volume that no task uses, and waits. With `snapshot`, that version replaces all its files."""
+        body = {"region": region, "pool": pool, "host": host, "snapshot": snapshot}
+        self._follow(name, self._connection.call("POST", _path(name) + "/move", json=body))
+        return self.get(name)
+
+    def _follow(self, name: str, status: Json) -> None:
+        activity = status["activity"]
+        while status["activity"] == activity != "idle":
+            time.sleep(POLL_SECONDS)
+            status = self._connection.call("GET", _path(name) + "/snapshots")
+
+        if status.get("problem"):
+            raise CausewayError(f"volume {name} is unchanged: {status['problem']}")
 
 
 def _path(name: str) -> str:

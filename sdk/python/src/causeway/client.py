@@ -297,12 +297,7 @@ class Client(DatasetCalls):
 
     def bookings(self) -> Iterator[Booking]:
         """Yields the bookings that you may view."""
-        token = None
-        while True:
-            page = self._connection.call("GET", "/v1/bookings", params=_given(page_token=token))
-            yield from map(Booking.parse, page["items"])
-            if not (token := page.get("next_page_token")):
-                return
+        yield from map(Booking.parse, self._items("/v1/bookings"))
 
     def extend_booking(self, name: str, end: datetime, *, price_hour_micro_max: int | None = None) -> Booking:
         """Keeps the servers until `end`. By default, the added time may cost no more per hour than the booking."""
@@ -312,6 +307,22 @@ class Client(DatasetCalls):
     def cancel_booking(self, name: str) -> Booking:
         """Ends a booking now and stops its runs. Only the time so far is charged."""
         return Booking.parse(self._connection.call("POST", f"/v1/bookings/{quote(name, safe='')}/cancel"))
+
+    def dependants(self, kind: str, name: str) -> Iterator[Json]:
+        """Yields what depends on a volume, dataset, secret or other object, each with the `effect` of its removal."""
+        return self._items("/v1/dependants", kind=kind, name=name)
+
+    def alerts(self) -> Iterator[Json]:
+        """Yields the open alerts about the project's objects, newest first."""
+        return self._items("/v1/project-alerts", state="open")
+
+    def _items(self, path: str, **params: str) -> Iterator[Json]:
+        token = None
+        while True:
+            page = self._connection.call("GET", path, params=_given(page_token=token, **params))
+            yield from page["items"]
+            if not (token := page.get("next_page_token")):
+                return
 
     def warnings(self, task: Task | str) -> list[str]:
         """Returns what needs attention: a full store, a stall, an unsaved checkpoint, and what ended runs reported."""

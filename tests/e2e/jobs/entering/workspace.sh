@@ -14,7 +14,7 @@ fails 5 'name of a workspace' causeway run --name lab --no-workdir --detach -- t
 causeway run --name taken --no-workdir --detach --memory 64M -- sleep 300
 fails 5 'has not ended' create taken
 causeway cancel taken --yes
-fails 5 'home of workspace lab' causeway volume delete lab-home --yes
+fails 5 'has dependants: workspace lab' causeway volume delete lab-home --yes
 fails 7 'Nothing is kept' create huge --cpu 64
 fails 3 huge-home causeway volume get huge-home
 prints 1 causeway exec lab -- sh -c 'echo kept > notes; echo $CAUSEWAY_CHIPS'

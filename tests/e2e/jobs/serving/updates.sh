@@ -38,7 +38,7 @@ prints 'from one' ask
 
 causeway project create team
 sed 's/replicas: 0..2/replicas: 0/' smol.yaml | causeway --project team service up -
-fails 5 'has services' causeway project remove team --yes
+fails 5 'has dependants: service' causeway project remove team --yes
 
 causeway service scale smol 0
 fails 22 503 ask

@@ -63,6 +63,9 @@ pub enum HostInput {
     /// A run's checkpoints are numbered after this one.
     #[doc(hidden)]
     CheckpointBase(Attempt, u64),
+    /// Replaces the regions that have lasting volumes on each worker, by the worker's name.
+    #[doc(hidden)]
+    Volumes(BTreeMap<String, BTreeSet<MemberId>>),
     /// A run continues after a freeze that was long enough to harm it.
     #[doc(hidden)]
     Thawed(Attempt),
@@ -71,7 +74,10 @@ pub enum HostInput {
 #[derive(Debug, Default)]
 pub(super) struct Hosts {
     pub(super) withheld: WithheldChips,
-    workers: BTreeMap<HostKey, (String, String, u32)>,
+    pub(super) workers: BTreeMap<HostKey, (String, String, u32)>,
+    /// The name of each worker, by its pool, class and server number.
+    pub(super) names: BTreeMap<(String, String, u32), String>,
+    pub(super) volume_owners: BTreeMap<String, BTreeSet<MemberId>>,
     faulty_in_use: BTreeMap<Attempt, u32>,
     unreachable_since: BTreeMap<Attempt, Monotonic>,
 }
@@ -141,7 +147,9 @@ impl Provider {
                 self.note_fetching(now, attempt, left_ms, is_waiting, out);
             }
             HostInput::Fetched(attempt) => self.note_fetched(attempt, out),
+            HostInput::Volumes(owners) => self.hosts.volume_owners = owners,
             HostInput::Workers(workers) => {
+                self.hosts.names = workers.iter().map(|(name, server)| (server.clone(), name.clone())).collect();
                 self.hosts.workers = workers.into_iter().map(|(name, server)| (host_key(&name), server)).collect();
                 self.changes += 1;
             }

@@ -6,6 +6,7 @@ mod import;
 mod import_review;
 mod proposal;
 mod provenance;
+mod removal;
 mod review;
 mod settings;
 mod values;

@@ -11,6 +11,7 @@ use node_api::page::{Page, PageRequest};
 use node_api::pool_definitions::{DefinePool, ImportResult, PoolDefinitionView, PoolLifeCycle, PoolTransition};
 use node_api::prices::PoolSettings;
 use node_api::problem::ApiError;
+use node_dependencies::internal::{Removal, RemovalQuery};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 
@@ -116,17 +117,19 @@ pub(super) async fn deactivate(
     intake?.0.transition(&caller, &pool, PoolLifeCycle::Inactive, what).await.map(Json)
 }
 
-/// Removes a pool or one of its server classes, and retires its identifiers. It must have no runs.
+/// Removes a pool or one of its server classes, and retires its identifiers. Refused while something needs it.
 #[utoipa::path(post, path = "/v1/pool-definitions/{pool}/retire", tag = "pools", request_body = PoolTransition,
-    params(("pool" = String, Path, description = "The pool's name")),
+    params(("pool" = String, Path, description = "The pool's name"), RemovalQuery),
     responses((status = 200, description = "The pool", body = PoolDefinitionView)))]
 pub(super) async fn retire(
+    removal: Removal,
+    Query(query): Query<RemovalQuery>,
     intake: Late,
     caller: Caller,
     Path(pool): Path<String>,
     Json(what): Json<PoolTransition>,
 ) -> Answer {
-    intake?.0.transition(&caller, &pool, PoolLifeCycle::Retired, what).await.map(Json)
+    intake?.0.retire(&caller, &pool, what, removal, query.mode()).await.map(Json)
 }
 
 /// Imports pools from a CSV or xlsx file: all rows or none. `field_errors` names the row and column of each problem.

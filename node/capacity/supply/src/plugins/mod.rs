@@ -15,6 +15,7 @@
 mod added;
 mod added_gateway;
 mod builtin;
+mod dependants;
 mod discovery;
 mod inventories;
 mod inventory_state;

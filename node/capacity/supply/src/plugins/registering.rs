@@ -109,15 +109,7 @@ impl Plugins {
     /// Fails if the plugin is unknown, is defined in the configuration file, or has pools with runs.
     pub async fn deregister(&self, name: &str, negotiation: &NegotiationHandle) -> Result<(), RegisterError> {
         let _one = self.registering.lock().await;
-        if self.configured.contains(name) {
-            return Err(RegisterError::Configured(name.to_owned()));
-        }
-        if !self.is_registered(name) {
-            return Err(RegisterError::Unknown(name.to_owned()));
-        }
-        if let Some(pool) = self.stored().pools.values().find(|pool| pool.backend == name) {
-            return Err(RegisterError::HasPools { plugin: name.to_owned(), pool: pool.name.clone() });
-        }
+        self.check_removable(name)?;
         let pools = self.backends.pools_of(name);
         let runs = negotiation.runs().await?.iter().filter(|run| pools.contains(&run.pool)).count();
         if runs > 0 {

@@ -1,5 +1,6 @@
 //! `/v1/adapters`: the backends of this region's pools, and plugin management.
 
+use crate::plugins::Plugins;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use node_api::adapters::{
@@ -8,13 +9,16 @@ use node_api::adapters::{
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::platforms::{ServerView, VolumeView};
 use node_api::problem::ApiError;
+use node_dependencies::internal::{Kind, Removal, RemovalQuery};
 use node_http::extract::{Json, Path, Query};
 use node_http::idempotency::answer_once;
 use node_http::state::AppState;
 use node_registry::routes::identifiers::Nothing;
+use node_tasks::negotiation::NegotiationHandle;
 use node_telemetry::metrics::{Metrics, Outcome};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use utoipa::IntoParams;
 
 /// Default and maximum number of log lines.
@@ -88,12 +92,40 @@ pub async fn register(
     answer_once(state.repeats(), &headers, "register-plugin", &body, StatusCode::CREATED, register).await
 }
 
-/// Removes a plugin that was registered at runtime, and its pools. Refused while the pools have runs.
+async fn cordon(state: &AppState, pools: &[String], is_cordoned: bool) -> Result<(), ApiError> {
+    let Some(negotiation) = state.extension::<NegotiationHandle>() else { return Ok(()) };
+    for pool in pools {
+        negotiation.cordon(pool, is_cordoned).await?;
+    }
+    Ok(())
+}
+
+/// Removes a plugin that was registered at runtime, and its pools. Refused while something needs those.
 #[utoipa::path(delete, path = "/v1/adapters/{adapter}", tag = "adapters",
-    params(("adapter" = String, Path, description = "The adapter's name")),
+    params(("adapter" = String, Path, description = "The adapter's name"), RemovalQuery),
     responses((status = 204, description = "Removed")))]
-pub async fn remove(State(state): State<AppState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
-    state.services().adapters()?.remove(&name).await?;
+pub async fn remove(
+    removal: Removal,
+    Query(query): Query<RemovalQuery>,
+    State(state): State<AppState>,
+    Path(name): Path<String>,
+) -> Result<StatusCode, ApiError> {
+    let adapters = state.services().adapters()?;
+    let mut pools = Vec::new();
+    if let Some(plugins) = state.extension::<Arc<Plugins>>() {
+        plugins.check_removable(&name)?;
+        pools = plugins.backends().pools_of(&name);
+    }
+
+    let plan = removal.plan(Kind::Adapter.named(&name), query.mode()).await?;
+    if plan.is_cascade() {
+        cordon(&state, &pools, true).await?;
+    }
+    plan.carry_out().await?;
+
+    adapters.remove(&name).await?;
+    // A later pool of the same name must not inherit a cordon.
+    cordon(&state, &pools, false).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -6,6 +6,7 @@ mod chip_names;
 mod elastic;
 mod guests;
 mod hosts;
+mod leaving;
 mod market;
 mod operations;
 mod pools;
@@ -62,6 +63,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         workers::invite => Region(Adapters),
         workers::show => Region(Inspect),
         workers::remove => Region(Adapters),
+        leaving::leave => Region(Members),
         workers::set_network => Region(Pools),
         workers::drain => Region(Pools),
         workers::uncordon => Region(Pools),

@@ -6,8 +6,9 @@ use crate::plugins::Plugins;
 use axum::http::StatusCode;
 use node_api::hosts::DrainRequest;
 use node_api::page::{Page, PageQuery, PageRequest};
-use node_api::problem::{ApiError, Code};
+use node_api::problem::ApiError;
 use node_api::workers::{InviteWorker, NetworkedWorker, WorkerInvitation, WorkerNetwork, WorkerView};
+use node_dependencies::internal::{Kind, Mode, Removal};
 use node_http::extract::{Json, Path, Query, Service};
 use node_registry::routes::identifiers::Nothing;
 use serde::Deserialize;
@@ -122,24 +123,29 @@ async fn set_drained(plugins: &Plugins, name: &str, is_drained: bool) -> Result<
 pub struct RemoveWorkerQuery {
     /// Give up the worker's runs, so that their tasks are placed again, and its lasting volumes.
     pub force: Option<bool>,
+    /// End the dependants that can neither move nor wait. Repeat the request while it fails with `busy`.
+    #[serde(default)]
+    cascade: bool,
 }
 
-/// Removes a worker and revokes its certificate. Refused while it has runs or lasting volumes, unless `force` is set.
+/// Removes a worker and revokes its certificate. Refused while it has runs, lasting volumes or a booking without a spare.
 #[utoipa::path(delete, path = "/v1/workers/{worker}", tag = "workers",
     params(("worker" = String, Path, description = "The worker's name"), RemoveWorkerQuery),
     responses((status = 204, description = "Removed")))]
 pub async fn remove(
+    removal: Removal,
     plugins: Supply,
     Path(name): Path<String>,
     Query(query): Query<RemoveWorkerQuery>,
 ) -> Result<StatusCode, ApiError> {
     let plugins = plugins?.0;
-    let volumes = plugins.backends().volumes_on(&name);
-    if volumes > 0 && query.force != Some(true) {
-        let detail = format!("worker {name} has the only copy of {volumes} lasting volumes");
-        let hint = "See `causeway volume list --hosted`. Have their owners delete them, or give them up with --force.";
-        return Err(ApiError::new(Code::Conflict, detail).hint(hint));
+    let plan = removal.plan(Kind::Worker.named(&name), Mode::new(query.cascade, query.force == Some(true))).await?;
+    if plan.is_cascade() {
+        plugins.workers().set_drained(&name, true).await?;
+        plugins.announce_workers().await?;
     }
+    plan.carry_out().await?;
+
     crate::adapters::to_its_end(async move {
         plugins.workers().expel(&name, query.force.unwrap_or(false)).await?;
         plugins.announce_workers().await?;

@@ -26,6 +26,10 @@ impl Workers {
         Ok(leases)
     }
 
+    pub(crate) fn pools_by_worker(&self) -> BTreeMap<String, String> {
+        self.all().into_iter().map(|worker| (worker.record.name, worker.record.pool)).collect()
+    }
+
     /// All workers, by name.
     pub(crate) async fn views(&self) -> Result<Vec<WorkerView>, ApiError> {
         let mut by_server = BTreeMap::<u32, Vec<ProviderRun>>::new();

@@ -4,6 +4,7 @@ use super::{Worker, Workers};
 use adapter_contract::contract::{Adapter as _, AdapterError};
 use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
 use cpi::reason::ReasonCode;
+use std::collections::BTreeSet;
 
 impl Workers {
     /// Passes a request to its worker. The volumes of a removed worker do not exist.
@@ -19,14 +20,21 @@ impl Workers {
         }
     }
 
-    /// Finds a worker with space. Those with the most chips come first, and the id spreads volumes among equal ones.
+    async fn booked(&self) -> BTreeSet<String> {
+        let Some(negotiation) = self.negotiation.get() else { return BTreeSet::new() };
+        negotiation.inspect(|machine| machine.provider().booked_workers()).await.unwrap_or_default()
+    }
+
+    /// Finds a worker with space. Those that are not booked come first, then those with the most chips, and the id
+    /// spreads volumes among equal ones.
     async fn choose_for_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
         let mut open = self.all();
         open.retain(|worker| worker.record.pool == request.pool && worker.is_open(&self.hosts));
         let turn = (u128::from_be_bytes(request.id.0) % open.len().max(1) as u128) as usize;
         open.rotate_left(turn);
         let chips = |worker: &Worker| worker.record.slot.as_ref().map(|slot| slot.hardware.capacity.chip_milli);
-        open.sort_by_key(|worker| std::cmp::Reverse(chips(worker)));
+        let booked = self.booked().await;
+        open.sort_by_key(|worker| (booked.contains(&worker.record.name), std::cmp::Reverse(chips(worker))));
         let is_starting = open.is_empty() && self.request_volume_host(&request.pool);
         let starting = if is_starting { "; it is starting one, so try again in a few minutes" } else { "" };
         let mut refusal = AdapterError::passing(

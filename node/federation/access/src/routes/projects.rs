@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use node_api::access::{NewProject, ProjectView};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::ApiError;
+use node_dependencies::internal::{Kind, Removal, RemovalQuery};
 use node_http::audited::hidden_if;
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
@@ -54,15 +55,20 @@ pub(super) async fn get(
     ))
 }
 
-/// Removes a project with its grants, tokens and secrets. Its tasks continue, and stay visible to region-wide roles.
+/// Removes a project with its grants, tokens and secrets. Refused while it has open tasks or other objects.
 #[utoipa::path(delete, path = "/v1/projects/{project}", tag = "projects",
-    params(("project" = String, Path, description = "The project's name")),
+    params(("project" = String, Path, description = "The project's name"), RemovalQuery),
     responses((status = 204, description = "Done")))]
 pub(super) async fn remove(
+    removal: Removal,
+    Query(query): Query<RemovalQuery>,
     Service(access): Service<Access>,
     caller: Caller,
     Path(project): Path<String>,
 ) -> Result<StatusCode, ApiError> {
+    access.read().removable_project(&caller, &project)?;
+    removal.prepare(Kind::Project.named(&project), query.mode()).await?;
+
     access.remove_project(&caller, &project).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use node_api::access::{NewUser, SetPassword, UserChange, UserView};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::ApiError;
+use node_dependencies::internal::{Kind, Removal, RemovalQuery};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::guard::PasswordGate;
@@ -59,15 +60,20 @@ pub(super) async fn change(
     Ok(Json(access.change_user(&caller, &user, request).await?))
 }
 
-/// Removes a user with its grants and tokens. Its tasks stay in their projects.
+/// Removes a user with its grants and tokens. Its tasks stay in their projects. Refused while it has service keys.
 #[utoipa::path(delete, path = "/v1/users/{user}", tag = "users",
-    params(("user" = String, Path, description = "The user's name")),
+    params(("user" = String, Path, description = "The user's name"), RemovalQuery),
     responses((status = 204, description = "Done")))]
 pub(super) async fn remove(
+    removal: Removal,
+    Query(query): Query<RemovalQuery>,
     Service(access): Service<Access>,
     caller: Caller,
     Path(user): Path<String>,
 ) -> Result<StatusCode, ApiError> {
+    access.read().managed_user(&caller, &user, "remove this user")?;
+    removal.prepare(Kind::User.named(&user), query.mode()).await?;
+
     access.remove_user(&caller, &user).await?;
     Ok(StatusCode::NO_CONTENT)
 }

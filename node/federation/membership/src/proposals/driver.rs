@@ -151,6 +151,11 @@ impl ProposalDriver {
         self.table().views(&self.registry().reader())
     }
 
+    /// The persisted votes.
+    pub(crate) fn kept_votes(&self) -> Result<Vec<SignedVote>, StoreError> {
+        kept_votes(&self.0.parts.records, &self.registry().federation())
+    }
+
     /// The name of [`Self::open_proposals`] in release 0.1.0.
     #[deprecated(note = "renamed to `open_proposals`")]
     pub fn open_motions(&self) -> Vec<OpenProposal> {
@@ -171,6 +176,12 @@ impl ProposalDriver {
             }
             differs
         });
+    }
+
+    /// Whether the registry would lose its quorum with `member`.
+    #[doc(hidden)]
+    pub fn needs(&self, member: MemberId) -> bool {
+        is_needed(member, &self.registry().status().voters)
     }
 
     /// Casts this member's vote for `proposal`: persists it, gossips it, and proposes the decision to the registry if

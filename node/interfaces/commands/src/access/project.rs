@@ -41,7 +41,7 @@ pub enum ProjectCommand {
         #[arg(value_parser = name)]
         name: String,
     },
-    /// Removes a project with its grants, tokens and secrets. Its tasks continue, and region-wide roles still see them.
+    /// Removes a project with its grants, tokens and secrets. It must have no open tasks or other objects.
     #[command(alias = "delete")]
     Remove {
         /// The project.

@@ -40,6 +40,7 @@ const COLUMNS: &[Column] = &[
     column("UNTIL", "terms.until", Kind::Text),
     wide("PER HOUR", "terms.price_hour", Kind::Text),
     column("TOTAL", "terms.total", Kind::Text),
+    wide("WORKERS", "workers", Kind::Text),
     wide("PROBLEM", "problem", Kind::Text),
 ];
 

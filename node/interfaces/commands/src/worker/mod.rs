@@ -75,7 +75,7 @@ pub enum ManageCommand {
         /// The worker.
         worker: String,
     },
-    /// Removes a worker that has no runs, and revokes its certificate.
+    /// Removes a worker that nothing needs, and revokes its certificate.
     Remove {
         /// The worker.
         worker: String,

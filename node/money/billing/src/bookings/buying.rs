@@ -1,5 +1,6 @@
 //! The buyer's side. A request is on disk before it is sent, and is repeated until the provider has responded.
 
+use super::delivery::Delivery;
 use super::selling::{CHANGE, Request, Response};
 use super::{Bookings, Rows};
 use crate::inbox::now;
@@ -46,6 +47,12 @@ pub(super) struct Bought {
     pub is_billed: bool,
     #[serde(skip)]
     pub read_at: Timestamp,
+    /// What the provider last reported about its servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delivery: Option<Delivery>,
+    /// Whether it was ended by someone else, and its project has yet to be alerted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_alert_due: bool,
 }
 
 impl Bought {
@@ -63,11 +70,13 @@ impl Bought {
             problem: None,
             is_billed: false,
             read_at: Timestamp::default(),
+            delivery: None,
+            is_alert_due: false,
         }
     }
 
     /// Whether it has, or may yet get, servers.
-    fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.pending.is_some() || self.booking.as_ref().is_some_and(|booking| !booking.is_over(now()))
     }
 
@@ -94,10 +103,10 @@ impl Bought {
     /// Applies the provider's response to `request`.
     pub fn apply(&mut self, request: &Request, response: Result<Response, CallError>) {
         let is_pending = self.pending.as_ref() == Some(request);
-        let Response { booking, refusal, copy } = match response {
+        let Response { booking, refusal, copy, delivery } = match response {
             Ok(response) => response,
             Err(CallError::Unsupported { .. }) if self.booking.is_none() => {
-                Response { booking: None, refusal: Some("the region's release has no bookings".to_owned()), copy: None }
+                Response { refusal: Some("the region's release has no bookings".to_owned()), ..Response::default() }
             }
             Err(error) if is_pending => return self.problem = Some(error.to_string()),
             Err(_) => return,
@@ -107,7 +116,17 @@ impl Bought {
             (self.pending, self.problem) = (None, refusal);
         }
         match booking {
-            Some(sold) if self.covers(&sold) => (self.booking, self.copy) = (Some(sold), copy),
+            Some(sold) if self.covers(&sold) => {
+                let was_open = self.booking.as_ref().is_some_and(|known| !known.is_cancelled);
+                if sold.is_cancelled && was_open && !self.is_cancelled {
+                    self.problem = Some("its provider cancelled it".to_owned());
+                    self.is_alert_due = true;
+                }
+
+                self.booking = Some(sold);
+                self.copy = copy;
+                self.delivery = delivery;
+            }
             // A response that a later one has overtaken is ignored.
             Some(_) if !is_pending => {}
             Some(_) => self.problem = Some("the provider's record differs from the order".to_owned()),
@@ -142,7 +161,7 @@ impl Bookings {
         Ok(())
     }
 
-    async fn publish_purchases(&self, rows: &Rows<Bought>) -> Result<(), ApiError> {
+    pub(super) async fn publish_purchases(&self, rows: &Rows<Bought>) -> Result<(), ApiError> {
         let bookings = by_name(rows);
         self.negotiate(move |machine, now| machine.set_bought(now.wall, bookings)).await
     }
@@ -155,11 +174,12 @@ impl Bookings {
     }
 
     /// Sends a booking's pending request, or reads it, and stores the response.
-    async fn exchange(&self, id: TaskId) -> Result<Bought, ApiError> {
+    pub(super) async fn exchange(&self, id: TaskId) -> Result<Bought, ApiError> {
         let row = self.bought.lock().await.get(&id).cloned();
         let mut row = row.ok_or_else(|| ApiError::not_found("booking"))?;
         let request = row.pending.clone().unwrap_or(Request::Read(id));
-        let record = Bought { pending: None, copy: None, problem: None, is_billed: false, ..row.clone() };
+        let record =
+            Bought { pending: None, copy: None, delivery: None, problem: None, is_billed: false, ..row.clone() };
         let change = (request.clone(), SignedPurchase::new(&self.identity, &record));
         let response = self.mesh.call(CHANGE, row.provider, &change).await;
         let mut rows = self.bought.lock().await;

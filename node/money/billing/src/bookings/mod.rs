@@ -9,6 +9,8 @@
 //! request states its result, so a crash or a partition can neither sell a server twice nor lose a sale.
 
 mod buying;
+mod delivery;
+mod dependants;
 mod recovery;
 pub(crate) mod routes;
 mod selling;

@@ -1,5 +1,6 @@
 //! The provider's side. A sale is on disk before its buyer learns of it.
 
+use super::delivery::Delivery;
 use super::{Bookings, Rows};
 use crate::inbox::now;
 use crate::rows::{detached, unstored};
@@ -39,7 +40,7 @@ pub(super) enum Request {
     Read(TaskId),
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Response {
     /// The booking as it is stored now.
     pub booking: Option<Booking>,
@@ -47,6 +48,9 @@ pub(super) struct Response {
     pub refusal: Option<String>,
     /// The booking again, for the buyer to keep.
     pub copy: Option<SignedBooking>,
+    /// The state of its servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delivery: Option<Delivery>,
 }
 
 /// The row for a later state of a booking.
@@ -70,9 +74,12 @@ impl Bookings {
             CHANGE,
             self.clone(),
             |this, buyer, (request, purchase): (Request, SignedPurchase)| async move {
-                detached(async move { this.respond(Some((buyer, purchase)), request).await })
-                    .await
-                    .map_err(|error| error.detail)
+                let respond = async move {
+                    let mut response = this.respond(Some((buyer, purchase)), request).await?;
+                    response.delivery = this.deliveries(Vec::from_iter(response.booking.clone())).await?.pop();
+                    Ok(response)
+                };
+                detached(respond).await.map_err(|error| error.detail)
             },
         );
     }
@@ -129,7 +136,8 @@ impl Bookings {
     }
 
     pub(super) fn response(&self, booking: Option<Booking>, refusal: Option<String>) -> Response {
-        Response { copy: booking.as_ref().map(|booking| SignedBooking::new(&self.identity, booking)), booking, refusal }
+        let copy = booking.as_ref().map(|booking| SignedBooking::new(&self.identity, booking));
+        Response { booking, refusal, copy, delivery: None }
     }
 
     async fn publish_sales(&self, rows: &Rows<Sold>) -> Result<(), ApiError> {
@@ -137,7 +145,7 @@ impl Bookings {
         self.negotiate(move |machine, now| machine.set_sold(now.wall, bookings)).await
     }
 
-    /// Replaces servers that are out of service, and meters the bookings that have begun.
+    /// Moves bookings to servers that suit them better, and meters the bookings that have begun.
     pub(super) async fn update_sales(&self) -> Result<(), ApiError> {
         let mut rows = self.sold.lock().await;
         if rows.values().all(|row| row.is_billed) {
@@ -145,6 +153,7 @@ impl Bookings {
         }
         self.publish_sales(&rows).await?;
         for booking in self.negotiate(|machine, now| machine.repair_bookings(now)).await? {
+            tracing::info!(booking = %booking.id, servers = ?booking.servers, "moved a booking");
             let (id, row) = (booking.id, replacing(&rows, booking));
             SOLD.store(self.records(), &id, &row).await.map_err(unstored)?;
             rows.insert(id, row);

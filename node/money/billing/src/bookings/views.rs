@@ -64,8 +64,9 @@ impl Bookings {
                 let request = if row.is_cancelled { "cancellation" } else { "order" };
                 Some(format!("the {request} has not reached {}, and is repeated: {why}", view.terms.region))
             }
-            (_, problem) => problem.clone(),
+            (_, problem) => problem.clone().or_else(|| row.shortage()),
         };
+        view.workers = row.delivery.as_ref().map(|delivery| delivery.workers.clone()).unwrap_or_default();
         view
     }
 }

@@ -11,6 +11,8 @@ mod classification;
 pub mod data;
 pub mod datasets;
 pub(crate) mod deferred;
+#[doc(hidden)]
+pub mod dependants;
 mod error;
 pub(crate) mod explain;
 pub(crate) mod inputs;

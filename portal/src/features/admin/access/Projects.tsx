@@ -31,8 +31,8 @@ const t = texts({
   add: ['Add project', '添加项目'],
   reuse: ['If a removed project had this name, take over its tasks and data', '如有已删除的同名项目，接管其任务和数据'],
   removeEffect: [
-    'Its grants and tokens are removed too. Its tasks continue, and stay visible to region-wide roles.',
-    '其授权和令牌将一并删除。任务会继续运行，且对区域级角色仍然可见。',
+    'Its grants and tokens are removed too. It must have no open tasks, bookings, services or data.',
+    '其授权和令牌将一并删除。项目中不得有未结束的任务、预订、服务或数据。',
   ],
   empty: ['You have no role in any project', '你在任何项目中都没有角色'],
 });

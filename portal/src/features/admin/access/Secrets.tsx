@@ -29,7 +29,7 @@ const t = texts({
   ],
   value: ['Value', '值'],
   changed: ['Changed', '修改时间'],
-  removeEffect: ['Tasks that need it fail if they have not started.', '需要该密钥且尚未启动的任务将会失败。'],
+  removeEffect: ['This is refused while something needs it.', '仍被使用的密钥无法删除。'],
   none: ['This project has no secrets', '该项目没有密钥'],
   use: [
     'A task lists their names in secrets, and gets them as environment variables.',

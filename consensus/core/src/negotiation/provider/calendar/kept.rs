@@ -29,7 +29,7 @@ const EXCLUSIVE_MS: u64 = 15 * 60_000;
 /// A waiting gang, and when its servers are released at the latest.
 #[derive(Debug)]
 pub(super) struct GangWait {
-    gang: WaitingGang,
+    pub gang: WaitingGang,
     until: Monotonic,
 }
 

@@ -10,6 +10,7 @@
 //! Source: Lifka, "The ANL/IBM SP Scheduling System", 1995.
 
 mod bookings;
+mod dependants;
 mod forecast;
 mod growth;
 mod kept;

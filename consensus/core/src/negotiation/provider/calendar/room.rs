@@ -310,8 +310,8 @@ impl Provider {
             let servers = if own.spare.len() == 1 { "a server is" } else { "servers are" };
             detail += &format!("; {servers} reserved for this task, and will be free within {within}");
             cause = Cause::Promised;
-        } else if claim.host.is_some() {
-            detail = format!("the worker of {name} that has the task's volumes has no room for it now");
+        } else if let Some(host) = claim.host {
+            detail = format!("the worker of {name} that has the task's volumes {}", self.host_obstacle(host, claim));
         } else if is_free && !self.headroom_servers(claim, &way).is_empty() {
             detail += ", but the last free chips are kept for guaranteed tasks";
             cause = Cause::Reserved;

@@ -1,6 +1,7 @@
 //! Offers and sells whole servers. A server is for sale once every run and firm reservation on it has certainly ended.
 
 use super::Place;
+use super::dependants::Suitability;
 use crate::negotiation::amount::{elapsed_in_words, price_in_words, total_of};
 use crate::negotiation::booking::{BookedPeriod, Booking, BookingOrder, BookingQuery};
 use crate::negotiation::cost::amount_in_words;
@@ -223,7 +224,7 @@ impl Provider {
         };
         let servers: BTreeSet<u32> = match &known {
             Some(known) => known.servers.iter().copied().filter(|server| !is_taken(server)).collect(),
-            None => available.free(from, order.until).take(count as usize).collect(),
+            None => self.choose_servers(place, order, buyer, available.free(from, order.until).collect()),
         };
         if servers.len() < count as usize {
             let detail = format!("{} of the {count} servers are free for that time", servers.len());
@@ -247,29 +248,104 @@ impl Provider {
         Ok(booking)
     }
 
+    /// The most suitable of the `free` servers for an order, within one network domain if one has enough.
+    fn choose_servers(&self, place: Place, order: &BookingOrder, buyer: MemberId, mut free: Vec<u32>) -> BTreeSet<u32> {
+        let count = order.servers.max(1) as usize;
+        let special = self.suitabilities(place, order.id, buyer);
+        free.sort_by_key(|server| special.get(server).copied().unwrap_or(Suitability::Plain));
+
+        let domains = self.domains(place, order.servers).unwrap_or_default();
+        let within = |domain: &BTreeSet<u32>| -> BTreeSet<u32> {
+            free.iter().copied().filter(|server| domain.contains(server)).take(count).collect()
+        };
+        let choices = domains.iter().map(within).filter(|servers| servers.len() == count);
+        let best = choices.min_by_key(|servers| servers.iter().filter(|server| special.contains_key(server)).count());
+        best.unwrap_or_else(|| free.into_iter().take(count).collect())
+    }
+
     pub(in crate::negotiation) fn repair_bookings(&mut self, now: Now) -> Vec<Booking> {
         let mut repaired = Vec::new();
         for mut booking in self.calendar.bookings.values().cloned().collect::<Vec<_>>() {
             let Some(place) = self.place_of(&booking.pool, &booking.class) else { continue };
-            let mut lost: Vec<u32> =
-                booking.servers.iter().copied().filter(|server| !self.is_in_service(place, *server)).collect();
-            if lost.is_empty() {
-                continue;
-            }
-            // A server that is being drained stays while the booking's runs use it.
-            let tenants = self.tenants(now.mono, place);
-            lost.retain(|server| !tenants.iter().any(|tenant| tenant.is_booked && tenant.server == *server));
-            let (available, before) = (self.availability(now, place), booking.servers.clone());
-            for (old, new) in lost.into_iter().zip(available.free(booking.from().max(now.wall), booking.until())) {
-                booking.servers.remove(&old);
-                booking.servers.insert(new);
-            }
-            if booking.servers != before && !booking.is_over(now.wall) {
+            let servers = self.better_servers(now, place, &booking);
+
+            if servers != booking.servers && !booking.is_over(now.wall) {
+                booking.servers = servers;
                 self.calendar.bookings.insert(booking.id, booking.clone());
                 self.note_bookings();
                 repaired.push(booking);
             }
         }
         repaired
+    }
+
+    /// A booking's servers, after exchanging idle ones for free ones that suit it better.
+    fn better_servers(&self, now: Now, place: Place, booking: &Booking) -> BTreeSet<u32> {
+        let special = self.suitabilities(place, booking.id, booking.buyer);
+        let suitability = |server: u32| special.get(&server).copied().unwrap_or(Suitability::Plain);
+        let as_held = |server: u32| match suitability(server) {
+            Suitability::Needed => Suitability::Needed,
+            // The booking stays with its volumes through a reboot, unless a task could use a spare meanwhile.
+            Suitability::HasBuyersVolumes if !self.is_awaited(booking) => Suitability::Plain,
+            _ if !self.is_in_service(place, server) => Suitability::OutOfService,
+            Suitability::NeededByOthers => Suitability::NeededByOthers,
+            _ => Suitability::Plain,
+        };
+
+        let mut servers = booking.servers.clone();
+        let mut held: BTreeSet<(Suitability, u32)> = servers.iter().map(|server| (as_held(*server), *server)).collect();
+        let is_any_needed = special.values().any(|it| *it == Suitability::Needed);
+        if !is_any_needed && held.iter().all(|(it, _)| *it == Suitability::Plain) {
+            return servers;
+        }
+
+        // A server stays while the booking's runs use it, even if it is being drained.
+        let used = self.booked_in_use(now, place);
+        let gangs =
+            self.calendar.gangs.values().map(|wait| &wait.gang).filter(|gang| gang.kept.booking == Some(booking.id));
+        let kept: BTreeSet<u32> = gangs.flat_map(|gang| gang.kept.servers.iter().copied()).collect();
+        held.retain(|(it, server)| {
+            !used.contains(server) && (*it == Suitability::OutOfService || !kept.contains(server))
+        });
+
+        let spares = self.spare_servers(now, booking);
+        let domains = self.domains(place, booking.servers.len() as u32).unwrap_or_default();
+        for (current, old) in held.into_iter().rev() {
+            let is_far = |new: u32| domains.iter().any(|domain| domain.contains(&old) != domain.contains(&new));
+            let better = spares
+                .iter()
+                .copied()
+                .filter(|new| !servers.contains(new) && suitability(*new) < current)
+                .filter(|new| current == Suitability::OutOfService || !is_far(*new))
+                .min_by_key(|new| (is_far(*new), !kept.contains(new), suitability(*new)));
+
+            if let Some(new) = better {
+                servers.remove(&old);
+                servers.insert(new);
+            }
+        }
+        servers
+    }
+
+    /// The servers of a class on which tasks of bookings run.
+    fn booked_in_use(&self, now: Now, place: Place) -> BTreeSet<u32> {
+        self.tenants(now.mono, place).iter().filter(|tenant| tenant.is_booked).map(|tenant| tenant.server).collect()
+    }
+
+    /// The servers that could replace one of a booking's.
+    #[doc(hidden)]
+    pub fn spare_servers(&self, now: Now, booking: &Booking) -> Vec<u32> {
+        let Some(place) = self.place_of(&booking.pool, &booking.class) else { return Vec::new() };
+        self.availability(now, place).free(booking.from().max(now.wall), booking.until()).collect()
+    }
+
+    /// The number of a booking's servers that its tasks cannot use now.
+    #[doc(hidden)]
+    pub fn missing_servers(&self, now: Now, booking: &Booking) -> usize {
+        let Some(place) = self.place_of(&booking.pool, &booking.class) else { return booking.servers.len() };
+
+        // In a closed pool, runs continue and no others start.
+        let usable = if self.is_closed(place) { self.booked_in_use(now, place) } else { booking.servers.clone() };
+        booking.servers.iter().filter(|server| !usable.contains(server) || !self.is_in_service(place, **server)).count()
     }
 }

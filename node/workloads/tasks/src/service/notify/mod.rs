@@ -12,7 +12,7 @@ use consensus_store::{RecordBatch, Records};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::ReasonCode;
 use cpi::task::job::Notification;
-use node_alerts::{Alerts, Webhook};
+use node_alerts::{Alerts, OwnerChannels, Webhook};
 use node_api::problem::{ApiError, FieldError};
 use node_api::tasks::TaskView;
 use node_mail::{Mail, Mailer};
@@ -118,6 +118,7 @@ pub struct TaskNotifier {
 impl TaskNotifier {
     /// Sends through the outboxes of `alerts` and `mailer`.
     pub fn new(service: Arc<TaskService>, alerts: Alerts, mailer: Mailer) -> Self {
+        alerts.reach_owners_with(owner_channels(&service, mailer.clone()));
         Self { service, alerts, mailer }
     }
 
@@ -204,6 +205,21 @@ impl TaskNotifier {
         }
         let subject = format!("[{}] {headline}", task.origin);
         self.mailer.queue(batch, &Mail { to: notify.addresses().cloned().collect(), subject, body });
+    }
+}
+
+/// Lets an alert about a project's object reach the `notify` of the tasks that it affects.
+fn owner_channels(service: &Arc<TaskService>, mailer: Mailer) -> OwnerChannels {
+    let service = Arc::downgrade(service);
+    OwnerChannels {
+        recipients_of: Box::new(move |task| {
+            let notify = service.upgrade().and_then(|service| service.notification(task.id.parse().ok()?));
+            notify.map(|notify| notify.to).unwrap_or_default()
+        }),
+        queue_mail: Box::new(move |batch, to, body| {
+            let subject = body.lines().next().unwrap_or_default().to_owned();
+            mailer.queue(batch, &Mail { to, subject, body });
+        }),
     }
 }
 

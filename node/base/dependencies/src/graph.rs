@@ -1,0 +1,89 @@
+//! Finds the direct and indirect dependants of objects, and describes them.
+
+use crate::object::{Effect, Id, Kind, Object, Use};
+use std::collections::BTreeSet;
+
+/// The most dependants that a message names.
+const NAMED_MAX: usize = 10;
+
+/// An object, and the position of the source that declared it.
+pub(crate) struct Entry {
+    pub object: Object,
+    pub source: usize,
+}
+
+/// An object that a removal affects.
+#[derive(Debug, Clone)]
+pub struct Dependant {
+    /// The object.
+    pub object: Object,
+    /// What happens to it.
+    pub effect: Effect,
+    pub(crate) source: usize,
+}
+
+/// What the removal of `targets` affects, ordered by kind and name.
+pub(crate) fn dependants(entries: &[Entry], targets: &[Id]) -> Vec<Dependant> {
+    let existing: BTreeSet<&Id> = entries.iter().map(|entry| &entry.object.id).collect();
+    let (named, others): (Vec<&Entry>, Vec<&Entry>) =
+        entries.iter().partition(|entry| targets.iter().any(|target| entry.object.is_named(target)));
+    let mut removed: BTreeSet<&Id> = named.iter().map(|entry| &entry.object.id).chain(targets).collect();
+    removed.extend(named.iter().flat_map(|entry| &entry.object.parts));
+
+    // What ends takes its own dependants with it.
+    loop {
+        let known = removed.len();
+        for entry in &others {
+            if effect_on(&entry.object, &removed, &existing).is_some_and(Effect::is_end) {
+                removed.insert(&entry.object.id);
+            }
+        }
+        if removed.len() == known {
+            break;
+        }
+    }
+
+    let mut found = Vec::new();
+    for entry in others {
+        let as_part = removed.contains(&entry.object.id).then_some(Effect::Vanishes);
+        if let Some(effect) = effect_on(&entry.object, &removed, &existing).or(as_part) {
+            found.push(Dependant { object: entry.object.clone(), effect, source: entry.source });
+        }
+    }
+    found.sort_by(|a, b| a.object.id.cmp(&b.object.id));
+    found
+}
+
+fn effect_on(object: &Object, removed: &BTreeSet<&Id>, existing: &BTreeSet<&Id>) -> Option<Effect> {
+    let is_broken = |used: &&Use| {
+        used.any_of.iter().any(|id| removed.contains(id))
+            && used.any_of.iter().all(|id| removed.contains(id) || !existing.contains(id))
+    };
+    object.uses.iter().filter(is_broken).map(|used| used.effect).max()
+}
+
+/// Those of `remaining` that none of the others uses. A run thus saves its work before its volume or booking ends.
+pub(crate) fn unused(remaining: &[Dependant]) -> Vec<&Dependant> {
+    let uses = remaining.iter().flat_map(|dependant| &dependant.object.uses);
+    let used: BTreeSet<&Id> = uses.flat_map(|used| &used.any_of).collect();
+    remaining.iter().filter(|dependant| !used.contains(&dependant.object.id)).collect()
+}
+
+/// Lists dependants in a sentence. Of those that the reader may not see, it gives only the kind.
+pub(crate) fn describe(dependants: &[Dependant], is_visible: &dyn Fn(&Id) -> bool) -> String {
+    let mut parts = Vec::new();
+    for Dependant { object, effect, .. } in dependants.iter().take(NAMED_MAX) {
+        let name = match (&object.origin, &object.alias) {
+            _ if !is_visible(&object.id) => format!("a {}", object.id.kind),
+            (Some(origin), _) => format!("{} of {origin}", object.id),
+            (None, Some(alias)) if object.id.kind == Kind::Task => format!("{} {alias:?}", object.id),
+            (None, _) => object.id.to_string(),
+        };
+        parts.push(format!("{name} ({})", effect.name()));
+    }
+
+    if dependants.len() > NAMED_MAX {
+        parts.push(format!("and {} more", dependants.len() - NAMED_MAX));
+    }
+    parts.join(", ")
+}

@@ -1,0 +1,28 @@
+//! The record of what depends on what, like the owner references and finalizers of Kubernetes.
+//!
+//! ```text
+//! each feature's Source --objects, with owners and uses--> graph: the dependants of a target
+//!          ^                                                  |
+//!          '---- end or move, users before what they use -- Removal: refuse, or cascade
+//! ```
+//!
+//! Nothing is stored here. Features derive their objects from their own rows, so the record cannot differ from those
+//! after a crash or a restore. An object that spans two regions has a row in both, so no check needs a peer.
+
+mod graph;
+mod object;
+mod record;
+mod removal;
+mod routes;
+#[cfg(test)]
+mod tests;
+
+/// Plumbing for the other crates of the workspace. No API: any release may change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::graph::Dependant;
+    pub use crate::object::{Effect, Id, Kind, Object};
+    pub use crate::record::{Dependencies, Source, unreadable};
+    pub use crate::removal::{Mode, Plan, Removal, RemovalQuery};
+    pub use crate::routes::router;
+}

@@ -1,0 +1,138 @@
+//! Declares the versions of datasets and the copies of guests. Before a region leaves, last copies return to their homes.
+
+use crate::Datasets;
+use crate::catalogue::{Entry, reference};
+use crate::rows::{COPIES, ORDERS, VERSIONS, WRITERS};
+use async_trait::async_trait;
+use consensus_store::{Records, StoreError};
+use cpi::ids::{MemberId, TaskId};
+use cpi::task::job::DatasetRef;
+use node_api::access::Owner;
+use node_api::problem::{ApiError, Code};
+use node_dependencies::internal::{Dependant, Effect, Kind, Object, Source, unreadable};
+use node_membership::known::KnownMembers;
+use node_mesh::Endpoint;
+use node_telemetry::internal::spawn_blocking;
+use std::sync::Arc;
+
+/// Asks a home to give up the caller's copy of a version, once it has another. The response is false if the home has no
+/// such version.
+const EVACUATE: Endpoint<TaskId, bool> = Endpoint::new("datasets.evacuate");
+
+/// Blocking.
+fn read_objects(records: &Records, members: &KnownMembers, me: MemberId) -> Result<Vec<Object>, StoreError> {
+    let region = |member: &MemberId| Kind::Member.named(members.region(*member));
+    let mut objects = Vec::new();
+
+    for row in VERSIONS.rows(records) {
+        let (key, version) = row?;
+        let (project, (name, _)) = &key;
+        let mut object = Object::owned(Kind::Dataset, Owner { user: &version.created_by, project }, reference(&key));
+        object.alias = Some(name.clone());
+        object.uses_any(version.pools.iter().map(|pool| Kind::Pool.named(pool)).collect(), Effect::Ends);
+
+        let remote: Vec<_> = version.stored_in.iter().filter(|member| **member != me).map(region).collect();
+        if !remote.is_empty() {
+            object.uses(region(&me), Effect::Evacuates);
+        }
+        if !version.stored_in.contains(&me) {
+            object.uses_any(remote, Effect::Ends);
+        }
+        objects.push(object);
+    }
+
+    // Outputs that are about to become versions.
+    for writer in WRITERS.rows(records).values() {
+        let Some(written) = writer?.result else { continue };
+        let owner = Owner { user: &written.user, project: &written.project };
+        objects.extend(written.outputs.iter().map(|(_, name)| Object::owned(Kind::Dataset, owner, name)));
+    }
+
+    for key in COPIES.rows(records).keys() {
+        let (home, id) = key?;
+        if home != me && members.load().contains_key(&home) {
+            let mut object = Object::guest(Kind::Dataset, members.region(home), id);
+            object.uses(region(&me), Effect::Evacuates);
+            objects.push(object);
+        }
+    }
+    Ok(objects)
+}
+
+impl Datasets {
+    pub(crate) fn serve_evacuations(self: &Arc<Self>) {
+        self.parts.mesh.serve(EVACUATE, Arc::clone(self), |this, from, id| async move {
+            this.give_up_copy(from, id).await.map_err(|error| error.detail)
+        });
+    }
+
+    async fn give_up_copy(&self, member: MemberId, id: TaskId) -> Result<bool, ApiError> {
+        let found = VERSIONS.rows(self.records()).find(|row| !row.as_ref().is_ok_and(|(_, version)| version.id != id));
+        let Some(entry) = found.transpose().map_err(unreadable)? else { return Ok(false) };
+
+        match self.remove_copy(&entry, member).await {
+            Err(error) if error.code == Code::Conflict => self.copy_home(&entry).await?,
+            removed => removed?,
+        }
+        Ok(true)
+    }
+
+    /// Orders a copy in this region, unless one is being made.
+    async fn copy_home(&self, entry: &Entry) -> Result<(), ApiError> {
+        let order = ORDERS.get(self.records(), &(entry.1.id, self.me)).map_err(unreadable)?;
+        if order.is_none_or(|order| order.failure.is_some()) {
+            self.order_copy(entry, self.me).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes the next step towards having a version only in this region.
+    async fn withdraw_copies(&self, entry: &Entry) -> Result<(), ApiError> {
+        if !entry.1.stored_in.contains(&self.me) {
+            return self.copy_home(entry).await;
+        }
+        for &member in &entry.1.stored_in {
+            if member != self.me {
+                self.remove_copy(entry, member).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn return_to_home(&self, id: TaskId) -> Result<(), ApiError> {
+        let found = COPIES.rows(self.records()).flatten().find(|((_, stored), _)| *stored == id);
+        let Some(((home, _), copy)) = found else { return Ok(()) };
+
+        let is_known = self.parts.mesh.call(EVACUATE, home, &id).await.map_err(|error| {
+            ApiError::new(Code::Conflict, format!("{} has not taken its dataset back: {error}", self.region(home)))
+        })?;
+        if !is_known && copy.unclaimed.is_none() {
+            self.drop_copy(home, id, copy.content).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Source for Datasets {
+    async fn objects(&self) -> Result<Vec<Object>, ApiError> {
+        let records = self.records().clone();
+        let members = self.parts.members.clone();
+        let me = self.me;
+        spawn_blocking(move || read_objects(&records, &members, me)).await.map_err(unreadable)?.map_err(unreadable)
+    }
+
+    async fn release(&self, dependant: &Dependant, _: &str) -> Result<(), ApiError> {
+        let id = &dependant.object.id;
+        let Some(project) = &id.project else { return self.return_to_home(id.name.parse().map_err(unreadable)?).await };
+        let dataset: DatasetRef = id.name.parse().map_err(unreadable)?;
+
+        if dependant.effect == Effect::Ends {
+            return self.delete(project, &dataset, true).await.map(drop);
+        }
+        for entry in self.versions(project, &dataset)? {
+            self.withdraw_copies(&entry).await?;
+        }
+        Ok(())
+    }
+}

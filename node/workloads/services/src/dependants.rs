@@ -1,0 +1,77 @@
+//! Declares the services, including those that are scaled to zero, and reports the ones that cannot serve.
+
+use crate::Services;
+use crate::controller::Controller;
+use crate::service::Entry;
+use async_trait::async_trait;
+use node_alerts::Fault;
+use node_api::access::Owner;
+use node_api::problem::ApiError;
+use node_api::services::{ReplicaState, ServiceState, ServiceView};
+use node_api::time::now_ms;
+use node_dependencies::internal::{Dependant, Kind, Object, Source, unreadable};
+use node_tasks::service::dependants::declare_uses;
+
+fn owner_of(entry: &Entry) -> Owner<'_> {
+    Owner::parse(&entry.templates[&entry.controller.state().current].principal)
+}
+
+/// Whether a service is loading its first replica, or one after an idle time. That may take long, and is no fault.
+fn is_cold_start(view: &ServiceView) -> bool {
+    let should_be_warm = view.spec.min_replicas > 0 && view.versions.iter().any(|version| version.served);
+    let mut placed = view.replicas.iter().filter(|replica| replica.region.is_some());
+    !should_be_warm && placed.any(|replica| matches!(replica.state, ReplicaState::Waiting | ReplicaState::Starting))
+}
+
+impl Services {
+    /// The services that should have a ready replica, and have none.
+    #[doc(hidden)]
+    pub async fn faults(&self) -> Vec<Fault> {
+        let mut faults = Vec::new();
+        for (key, entry) in self.all.lock().await.iter() {
+            if !matches!(entry.controller.service_state(now_ms()), ServiceState::Starting | ServiceState::Failed) {
+                continue;
+            }
+            let view = self.view(key, entry);
+            if is_cold_start(&view) || (view.state == ServiceState::Failed && view.ready > 0) {
+                continue;
+            }
+
+            let (project, name) = key;
+            let cause = view.detail.map(|detail| format!(": {detail:.300}")).unwrap_or_default();
+            let summary = format!("service {name} of project {project} has no ready replica{cause}");
+            let next_step = format!("See `causeway service status {name} --project {project}`.");
+            let fault = Fault::new(&format!("{project}/{name}"), summary, &next_step, Vec::new());
+            faults.push(fault.owned_by(project, Some(owner_of(entry).user)));
+        }
+        faults
+    }
+}
+
+#[async_trait]
+impl Source for Services {
+    async fn objects(&self) -> Result<Vec<Object>, ApiError> {
+        let mut objects = Vec::new();
+        for ((project, name), entry) in self.all.lock().await.iter() {
+            let mut object = Object::owned(Kind::Service, owner_of(entry), name);
+
+            // A version that is kept only for a rollback holds nothing.
+            let state = entry.controller.state();
+            for (version, template) in &entry.templates {
+                if *version == state.current || state.replicas.values().any(|replica| replica.version == *version) {
+                    declare_uses(&mut object, project, &template.pinned_document().map_err(unreadable)?);
+                }
+            }
+            objects.push(object);
+        }
+        Ok(objects)
+    }
+
+    async fn release(&self, dependant: &Dependant, _: &str) -> Result<(), ApiError> {
+        let down = |controller: &mut Controller| -> Result<(), ApiError> {
+            controller.down();
+            Ok(())
+        };
+        self.change(&dependant.object.id.key(), down).await.map(drop)
+    }
+}

@@ -1,0 +1,44 @@
+//! Declares the workspaces, whether they run or not.
+
+use crate::Workspaces;
+use crate::service::{WORKSPACES, failed};
+use crate::task::volume_of;
+use async_trait::async_trait;
+use node_api::access::Owner;
+use node_api::problem::ApiError;
+use node_api::workspaces::WorkspaceState;
+use node_dependencies::internal::{Dependant, Effect, Kind, Object, Source};
+
+#[async_trait]
+impl Source for Workspaces {
+    async fn objects(&self) -> Result<Vec<Object>, ApiError> {
+        let mut objects = Vec::new();
+        for row in WORKSPACES.rows(&self.records) {
+            let ((project, name), row) = row.map_err(failed)?;
+            let home = Kind::Volume.in_project(&project, volume_of(&name));
+
+            let mut object = Object::owned(Kind::Workspace, Owner { user: &row.created_by, project: &project }, &name);
+            object.uses(home.clone(), Effect::Ends);
+            for secret in &row.spec.secrets {
+                object.uses(Kind::Secret.in_project(&project, secret), Effect::Stalls);
+            }
+
+            // Deleting a workspace deletes its home, which other tasks and services may use.
+            object.parts.push(home);
+            objects.push(object);
+        }
+        Ok(objects)
+    }
+
+    /// Leaves the home volume, which the same cascade deletes next.
+    async fn release(&self, dependant: &Dependant, user: &str) -> Result<(), ApiError> {
+        let key = dependant.object.id.key();
+        self.stop(user, &key, None).await?;
+
+        let _changing = self.changing.lock().await;
+        if self.get(&key)?.state == WorkspaceState::Stopped {
+            WORKSPACES.remove(&self.records, &key).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+}
