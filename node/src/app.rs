@@ -202,6 +202,7 @@ impl Node {
         tasks: TaskTracker,
     ) -> anyhow::Result<Self> {
         let began = Instant::now();
+        adapter_files::space::manage(Some(config.data.free_bytes_min));
         let disk = DiskSpace::new(&config.data.dir, config.data.free_bytes_min);
         let ballast = Ballast::new(&config.data.dir, config.data.ballast_bytes, disk.clone());
         let first_start = FirstStart::detect(&config.data.dir);
@@ -213,6 +214,7 @@ impl Node {
         };
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
         let mut membership = Membership::load(folder.path())?;
+        node_membership::internal::check_not_superseded(folder.path(), &membership)?;
         first_start.prepare(&membership).context("recording the Raft id in the data folder")?;
         let identity = Identity::load(&config.keys_dir())?;
         let records = Records::open(&config.records_dir()).context("opening the node's records")?;

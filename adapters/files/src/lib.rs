@@ -8,6 +8,8 @@ pub mod cache;
 pub mod checkpoint;
 pub mod chunks;
 #[doc(hidden)]
+pub mod delivery;
+#[doc(hidden)]
 pub mod engine;
 pub mod folder;
 pub mod limits;

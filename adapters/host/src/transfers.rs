@@ -9,6 +9,7 @@ use adapter_contract::contract::{AdapterError, OutputFound, RunEnd, RunEvent, Ru
 use adapter_contract::job::CheckpointFound;
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
+use adapter_files::space::{Claim, Ledger};
 use adapter_protocol::wire::{FILE_PIECE_BYTES_MAX, proto};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
@@ -162,11 +163,13 @@ impl PluginAdapter {
         fs::create_dir_all(path.parent().unwrap_or(path)).await.map_err(disk)?;
         let mut file = File::options().create(true).append(true).open(&part).await.map_err(disk)?;
         let mut offset = file.metadata().await.map_err(disk)?.len();
+        let claim = reserve(part.clone(), wanted.size_bytes.saturating_sub(offset)).await.map_err(disk)?;
         let executable = loop {
             let (key, output) = (Some(key.into()), wanted.path.clone());
             let request = proto::ReadFileRequest { key, digest: digest.0.to_vec(), offset, output };
             let piece = self.call("read_file", request, send_job!(read_file)).await?;
             file.write_all(&piece.bytes).await.map_err(disk)?;
+            claim.written(piece.bytes.len() as u64);
             offset += piece.bytes.len() as u64;
             if piece.bytes.is_empty() || offset >= wanted.size_bytes {
                 break piece.executable;
@@ -181,6 +184,10 @@ impl PluginAdapter {
         }
         fs::rename(&part, path).await.map_err(disk)
     }
+}
+
+async fn reserve(path: PathBuf, bytes: u64) -> io::Result<Claim> {
+    Ok(tokio::task::spawn_blocking(move || Ledger::of(&path).reserve(bytes)).await??)
 }
 
 async fn digest_of(path: PathBuf) -> io::Result<ContentDigest> {

@@ -10,7 +10,7 @@ use super::launcher::Launcher;
 use super::prepare::{check, check_options, disk_error, remove_tree};
 use super::supervisor::LaunchHello;
 use super::uids::UidPool;
-use super::{Network, Warning, folder, mounts, secrets, shutdown, uids};
+use super::{Network, Warning, folder, mounts, secrets, shutdown, space, uids};
 use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
@@ -119,6 +119,7 @@ impl LocalAdapter {
             let runs_dir = File::open(&config.runs_dir).map_err(folder_error(&given))?;
             let socket = listen(&runs_dir).map_err(folder_error(&given))?;
             let secrets = secrets::listen(&runs_dir).map_err(folder_error(&given))?;
+            let claims = adapter_files::space::listen(&runs_dir).map_err(folder_error(&given))?;
             let (notices, notice_rx) = mpsc::unbounded_channel();
             let (events, _) = broadcast::channel(EVENTS_KEPT);
             let cancelled = tokio_util::sync::CancellationToken::new();
@@ -130,6 +131,7 @@ impl LocalAdapter {
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(disk.clone().run(config.runs_dir.clone())));
             let cache = mounts::OwnCache::open(&config.runs_dir, &options).map_err(folder_error(&given))?;
             let inner = Arc::new(Runs {
+                space: space::Space::open(&config.runs_dir),
                 cache,
                 disk,
                 check: OperatorCheck::new(&options.accelerators.devices, &config.runs_dir),
@@ -151,6 +153,9 @@ impl LocalAdapter {
             *lock(&inner.hello) = hello;
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(watch(Arc::clone(&inner), notice_rx)));
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(secrets::serve(Arc::clone(&inner), secrets)));
+            let granting = adapter_files::space::serve(claims, inner.space.runs.clone());
+            tokio::spawn(cancelled.clone().run_until_cancelled_owned(granting));
+            tokio::spawn(cancelled.clone().run_until_cancelled_owned(space::keep_headroom(Arc::clone(&inner))));
             inner.start_due_check();
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&inner).keep_checked()));
             if inner.cache.is_some() {
@@ -376,7 +381,8 @@ impl Adapter for LocalAdapter {
 
     async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
         let runs_dir = self.inner.config.runs_dir.clone();
-        let managed = tokio::task::spawn_blocking(move || super::volumes::manage(&runs_dir, &request));
+        let ledger = self.inner.space.volumes.clone();
+        let managed = tokio::task::spawn_blocking(move || super::volumes::manage(&runs_dir, &ledger, &request));
         match tokio::time::timeout(VOLUME_CALL_MAX, managed).await {
             Ok(done) => done.unwrap_or_else(|error| Err(AdapterError::fatal(ReasonCode::Internal, error.to_string()))),
             Err(_) => Err(AdapterError::passing(ReasonCode::Busy, "the machine's disk is still working on it")),

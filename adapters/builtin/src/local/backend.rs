@@ -146,6 +146,7 @@ impl Backend for LocalBackend {
         options.images.auth_file = config.image_auth_file;
         options.images.registries = config.image_registries;
         options.images.cache_bytes = config.image_cache_bytes.unwrap_or(options.images.cache_bytes);
+        adapter_files::space::manage(None);
         let adapter = LocalAdapter::with_options(local, options).await.map_err(|error| {
             let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
             AdapterError::passing(ReasonCode::AdapterDown, format!("{error}{cause}"))

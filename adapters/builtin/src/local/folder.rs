@@ -16,6 +16,7 @@
 //!   checkpoint*        saved checkpoints
 //!   outputs/           archives of folders and patterns
 //!   image.json overlay/  the id of the run's image, and its changes to it
+//!   layers/            what it has written beside its datasets and models
 //!   exit.json          the result; written once, by rename
 //!   work/ tmp/ var-tmp/  owned by the run
 //! ```

@@ -43,6 +43,7 @@ pub(super) struct Known {
 }
 
 pub(super) struct Runs {
+    pub(super) space: super::space::Space,
     pub(super) config: LocalConfig,
     /// The current pools; at first those of `config`.
     pub(super) pools: Mutex<Vec<cpi::resource::PoolSpec>>,
@@ -276,6 +277,7 @@ impl Runs {
         grant: Grant,
     ) -> Result<(), AdapterError> {
         let draft = self.config.runs_dir.join(format!(".{name}.draft"));
+        let _claim = self.space.admit(&draft, &request, &options)?;
         let made = fill(&draft, request, options, uid, grant).and_then(|()| {
             std::fs::rename(&draft, self.folder(name).0).map_err(|error| disk_error("the run's folder", &error))
         });

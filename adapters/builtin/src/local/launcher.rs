@@ -70,6 +70,10 @@ impl Launcher {
             log_bytes_max: self.config.log_bytes_max,
             processes_max: self.config.processes_max,
             time_limit_grace_ms: self.config.time_limit_grace_ms,
+            region_free_bytes_min: match self.options.plugin_mounts {
+                Some(_) => 0,
+                None => adapter_files::space::Ledger::of(&self.config.runs_dir).floor(),
+            },
             options: self.options.clone(),
         };
         let mut line = serde_json::to_string(&settings).map_err(io::Error::other)?;

@@ -32,6 +32,7 @@ mod prepare;
 mod rank_warning;
 mod secrets;
 pub mod shutdown;
+mod space;
 pub mod supervisor;
 mod uids;
 mod volumes;

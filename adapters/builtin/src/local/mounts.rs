@@ -4,6 +4,7 @@ use super::known::{Runs, lock};
 use adapter_contract::contract::{AdapterError, RunKey};
 use adapter_contract::job::{FolderHold, RunMount};
 use adapter_files::cache::{FolderCache, assemble};
+use adapter_files::space::Ledger;
 use adapter_machine::internal::LocalOptions;
 use cpi::reason::{Reason, ReasonCode};
 use std::io;
@@ -13,7 +14,6 @@ use std::time::Duration;
 
 /// The cache's folder, next to the run folders.
 pub(super) const CACHE: &str = "cache";
-const FREE_BYTES_MIN: u64 = 1 << 30;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// A hold ends after this time if its run was never submitted.
 const UNSUBMITTED_MAX: Duration = Duration::from_secs(7 * 86_400);
@@ -28,7 +28,8 @@ impl OwnCache {
     /// Returns `None` in the node's process, where runs mount the node's cache.
     pub fn open(runs_dir: &Path, options: &LocalOptions) -> io::Result<Option<Self>> {
         let Some(settings) = &options.plugin_mounts else { return Ok(None) };
-        let folders = FolderCache::open(&runs_dir.join(CACHE), FREE_BYTES_MIN)?;
+        let root = runs_dir.join(CACHE);
+        let folders = FolderCache::open(&root, Ledger::of(&root).floor())?;
         folders.set_limit(settings.cache_bytes);
         Ok(Some(Self { folders, filling: Mutex::default() }))
     }

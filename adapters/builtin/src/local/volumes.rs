@@ -12,6 +12,7 @@ use adapter_contract::contract::AdapterError;
 use adapter_contract::job::RunMount;
 use adapter_contract::sync::lock;
 use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
+use adapter_files::space::{Ledger, Occupant};
 use cpi::reason::ReasonCode;
 use cpi::units::ByteSize;
 use std::fs::{self, File};
@@ -75,14 +76,19 @@ pub(super) fn is_volume(runs_dir: &Path, source: &Path) -> bool {
     source.ends_with(FILES) && all.is_some_and(|all| source.ancestors().nth(2) == Some(all.as_path()))
 }
 
-/// Fails unless the disk has `more` bytes besides what the volumes may still write.
-fn check_space(runs_dir: &Path, more: u64) -> Result<(), AdapterError> {
-    let all = runs_dir.join(VOLUMES);
-    let disk = nix::sys::statvfs::statvfs(if all.exists() { all.as_path() } else { runs_dir });
-    let disk = disk.map_err(|error| disk_error(&error.into()))?;
-    let volumes = all.read_dir().into_iter().flatten().flatten().map(|entry| Volume(entry.path()));
-    let promised = volumes.map(|it| it.size().unwrap_or(0).saturating_sub(it.used())).fold(0, u64::saturating_add);
-    let free = (disk.blocks_available() * disk.fragment_size()).saturating_sub(promised);
+/// What the volumes in this folder may still write.
+pub(super) struct PromisedSpace(pub PathBuf);
+
+impl Occupant for PromisedSpace {
+    fn promised_bytes(&self) -> u64 {
+        let volumes = self.0.read_dir().into_iter().flatten().flatten().map(|entry| Volume(entry.path()));
+        volumes.map(|it| it.size().unwrap_or(0).saturating_sub(it.used())).fold(0, u64::saturating_add)
+    }
+}
+
+/// Fails unless `more` bytes can be promised. Caches give way later, when the space is needed.
+fn check_space(ledger: &Ledger, more: u64) -> Result<(), AdapterError> {
+    let free = ledger.available_bytes();
     if more <= free {
         return Ok(());
     }
@@ -95,14 +101,14 @@ fn disk_error(error: &io::Error) -> AdapterError {
 }
 
 /// Carries out a request. Blocking; a deletion lasts until the files are gone.
-pub(super) fn manage(runs_dir: &Path, request: &VolumeRequest) -> Result<VolumeReport, AdapterError> {
+pub(super) fn manage(runs_dir: &Path, ledger: &Ledger, request: &VolumeRequest) -> Result<VolumeReport, AdapterError> {
     let volume = Volume(runs_dir.join(VOLUMES).join(request.id.to_string()));
     let disk = |error: io::Error| disk_error(&error);
     match (request.action, volume.size()) {
-        (VolumeAction::Check, None) => check_space(runs_dir, request.size_bytes)?,
+        (VolumeAction::Check, None) => check_space(ledger, request.size_bytes)?,
         (VolumeAction::Create, size @ None) | (VolumeAction::Grow, size @ Some(_)) => {
             let _reserving = lock(&RESERVING);
-            check_space(runs_dir, request.size_bytes.saturating_sub(size.unwrap_or(0)))?;
+            check_space(ledger, request.size_bytes.saturating_sub(size.unwrap_or(0)))?;
             volume.set_size(request.size_bytes.max(size.unwrap_or(0))).map_err(disk)?;
         }
         (VolumeAction::Delete, _) => {
@@ -132,7 +138,9 @@ mod tests {
     fn a_volume_is_created_once_grows_and_is_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let runs_dir = dir.path().canonicalize().unwrap();
-        let call = |action, bytes| manage(&runs_dir, &VolumeRequest::new(TaskId([1; 16]), action, bytes, "p".into()));
+        let ledger = Ledger::of(&runs_dir);
+        let call =
+            |action, bytes| manage(&runs_dir, &ledger, &VolumeRequest::new(TaskId([1; 16]), action, bytes, "p".into()));
         assert!(!call(VolumeAction::Grow, 1 << 20).unwrap().exists, "only a creation creates it");
         assert_eq!(call(VolumeAction::Check, u64::MAX).unwrap_err().reason.code, ReasonCode::DiskFull);
 
@@ -143,6 +151,8 @@ mod tests {
         call(VolumeAction::Create, 1 << 20).unwrap();
         assert_eq!(Volume::of(&RunMount::writable("v", &source)).unwrap().size(), Some(2 << 20));
         assert!(call(VolumeAction::Inspect, 0).unwrap().used_bytes >= Some(65_536));
+        let promised_bytes = PromisedSpace(runs_dir.join(VOLUMES)).promised_bytes();
+        assert!(((1 << 20)..=(2 << 20) - 65_536).contains(&promised_bytes));
 
         for _ in 0..2 {
             assert!(!call(VolumeAction::Delete, 0).unwrap().exists && !source.exists());

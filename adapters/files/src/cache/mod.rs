@@ -1,5 +1,5 @@
 //! A cache of read-only folders, such as datasets, with least-recently-used eviction. A folder that a run holds is never
-//! evicted. All calls block.
+//! evicted; the others give way to any claim on the disk. All calls block.
 //!
 //! ```text
 //! <random name>/           a complete folder. Others may enter the root but not list it, so the name grants access.
@@ -16,6 +16,7 @@ mod tree;
 
 pub use tree::{assemble, mount_point};
 
+use crate::space::{Claim, Ledger, NoSpace, Occupant};
 use adapter_contract::contract::RunKey;
 use adapter_contract::job::FolderParts;
 use adapter_contract::run_key::{key_of, name_of};
@@ -90,7 +91,7 @@ struct State {
     holds: BTreeSet<(ContentDigest, RunKey)>,
     /// Folders to evict as soon as no run holds them.
     unwanted: BTreeSet<ContentDigest>,
-    /// Space promised to fills in progress.
+    /// What fills in progress will add to the cache's size.
     reserved_bytes: u64,
     bytes_max: Option<u64>,
 }
@@ -101,13 +102,17 @@ impl State {
     }
 }
 
-/// Space that other fills leave alone, until this is dropped.
+/// Space that other writers leave alone, until this is dropped.
 #[derive(Debug)]
-pub struct Reservation(Arc<Mutex<State>>, u64);
+pub struct Reservation {
+    state: Arc<Mutex<State>>,
+    bytes: u64,
+    claim: Claim,
+}
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        lock(&self.0).reserved_bytes -= self.1;
+        lock(&self.state).reserved_bytes -= self.bytes;
     }
 }
 
@@ -115,7 +120,9 @@ impl Drop for Reservation {
 #[derive(Debug, Clone)]
 pub struct FolderCache {
     root: PathBuf,
-    free_bytes_min: u64,
+    ledger: Ledger,
+    /// Keeps the cache registered with the ledger.
+    _occupant: Option<Arc<UnheldFolders>>,
     state: Arc<Mutex<State>>,
     /// Held while the files of an entry are created or removed. `state` is never held during I/O.
     changing: Arc<Mutex<()>>,
@@ -127,8 +134,13 @@ impl FolderCache {
         fs::create_dir_all(root.join(INDEX))?;
         fs::set_permissions(root, Permissions::from_mode(0o711))?;
         fs::set_permissions(root.join(INDEX), Permissions::from_mode(0o700))?;
-        let cache =
-            Self { root: root.canonicalize()?, free_bytes_min, state: Arc::default(), changing: Arc::default() };
+        let cache = Self {
+            root: root.canonicalize()?,
+            ledger: Ledger::of(root).keeping(free_bytes_min),
+            _occupant: None,
+            state: Arc::default(),
+            changing: Arc::default(),
+        };
         let mut state = State::default();
         for (path, key, kind) in cache.index()? {
             if kind == "json" {
@@ -149,7 +161,10 @@ impl FolderCache {
             }
         }
         *lock(&cache.state) = state;
-        Ok(cache)
+
+        let occupant = Arc::new(UnheldFolders(cache.clone()));
+        cache.ledger.register(Arc::<UnheldFolders>::downgrade(&occupant));
+        Ok(Self { _occupant: Some(occupant), ..cache })
     }
 
     /// The folder that holds the cache.
@@ -188,9 +203,7 @@ impl FolderCache {
 
     /// The free and the total bytes of the disk.
     pub fn disk(&self) -> io::Result<(u64, u64)> {
-        let disk = nix::sys::statvfs::statvfs(&self.root)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
-        Ok((bytes(disk.blocks_available()), bytes(disk.blocks())))
+        self.ledger.sizes()
     }
 
     /// The path of a complete folder. It does not block.
@@ -253,22 +266,14 @@ impl FolderCache {
 
     /// Makes room for `bytes` more, and reserves it. The limit is exceeded if runs hold too much.
     pub fn reserve(&self, bytes: u64) -> Result<Reservation, CacheError> {
-        let available = |free: u64, reserved: u64| free.saturating_sub(self.free_bytes_min).saturating_sub(reserved);
-        let full = |available| CacheError::Full { needed: ByteSize(bytes), available: ByteSize(available) };
-        // Evict nothing for a folder that cannot fit.
-        let unheld = self.list().into_iter().filter(|(_, folder)| folder.runs == 0).map(|(_, it)| it.size_bytes);
-        let most = available(unheld.fold(self.disk()?.0, u64::saturating_add), 0);
-        if bytes > most {
-            return Err(full(most));
-        }
+        let claim = self.ledger.reserve(bytes).map_err(|NoSpace { available_bytes, .. }| CacheError::Full {
+            needed: ByteSize(bytes),
+            available: ByteSize(available_bytes),
+        })?;
         self.evict(bytes)?;
-        let (free, _) = self.disk()?;
-        let mut state = lock(&self.state);
-        if bytes > available(free, state.reserved_bytes) {
-            return Err(full(available(free, state.reserved_bytes)));
-        }
-        state.reserved_bytes += bytes;
-        Ok(Reservation(Arc::clone(&self.state), bytes))
+
+        lock(&self.state).reserved_bytes += bytes;
+        Ok(Reservation { state: Arc::clone(&self.state), bytes, claim })
     }
 
     /// Returns the draft of a held folder, with space for `size_bytes` in all. Fill only one draft of a key at a time.
@@ -276,6 +281,7 @@ impl FolderCache {
         let draft = self.path(key, "draft");
         fs::create_dir_all(&draft)?;
         let reservation = self.reserve(size_bytes.saturating_sub(tree::size_of(&draft)?))?;
+        reservation.claim.follow(&draft);
         Ok((draft, reservation))
     }
 
@@ -305,7 +311,8 @@ impl FolderCache {
             return Ok(parts);
         }
         let source = self.find(key).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
-        let _reservation = self.reserve(tree::archived_bytes(&source)?)?;
+        let reservation = self.reserve(tree::archived_bytes(&source)?)?;
+        reservation.claim.follow(&folder);
         fs::create_dir_all(&folder)?;
         let parts = tree::split(&source, &folder)?;
         write_durably(&list, &serde_json::to_vec(&parts).map_err(io::Error::from)?)?;
@@ -325,13 +332,43 @@ impl FolderCache {
 
     /// Evicts what is idle or exceeds the limit, and deletes abandoned drafts.
     pub fn sweep(&self) -> io::Result<()> {
-        for (path, key, _) in self.index()?.into_iter().filter(|(.., kind)| kind == "draft") {
-            let _changing = lock(&self.changing);
-            if !lock(&self.state).is_held(&key) && is_older(&path, DRAFT_IDLE_MAX) {
-                self.discard(&path)?;
+        let changing = lock(&self.changing);
+        let abandoned = self.unheld_drafts().into_iter().filter(|draft| is_older(draft, DRAFT_IDLE_MAX));
+        for draft in abandoned {
+            self.discard(&draft)?;
+        }
+        drop(changing);
+
+        self.evict(0)
+    }
+
+    fn unheld_drafts(&self) -> Vec<PathBuf> {
+        let mut index = self.index().unwrap_or_default();
+        index.retain(|(_, key, kind)| kind == "draft" && !lock(&self.state).is_held(key));
+        index.into_iter().map(|(path, ..)| path).collect()
+    }
+
+    /// Frees `bytes` for another writer: first drafts that no run holds, then the least recently used folders.
+    fn give_way(&self, mut bytes: u64) -> io::Result<()> {
+        let changing = lock(&self.changing);
+        for draft in self.unheld_drafts() {
+            if bytes > 0 {
+                bytes = bytes.saturating_sub(tree::size_of(&draft).unwrap_or(0));
+                self.discard(&draft)?;
             }
         }
-        self.evict(0)
+
+        let mut folders = self.list();
+        folders.sort_by_key(|(_, folder)| folder.used);
+        for (key, folder) in folders {
+            if bytes > 0 && folder.runs == 0 {
+                bytes = bytes.saturating_sub(folder.size_bytes);
+                self.unlist(&key)?;
+            }
+        }
+        drop(changing);
+
+        self.empty_trash()
     }
 
     /// Evicts folders, least recently used first, until `bytes` more are within the limit and the disk's reserve.
@@ -347,8 +384,8 @@ impl FolderCache {
             (unwanted, state.reserved_bytes.saturating_add(bytes))
         };
         let used = folders.iter().map(|(_, folder)| folder.size_bytes).fold(coming, u64::saturating_add);
-        let needed = self.free_bytes_min.saturating_add(coming);
-        let mut excess = used.saturating_sub(limit).max(needed.saturating_sub(free));
+        let needed = self.ledger.floor().saturating_add(bytes);
+        let mut excess = used.saturating_sub(limit).max(self.ledger.floor().saturating_sub(free));
         let mut lacking = needed.saturating_add((total / 10).min(RESERVE_BYTES_MAX)).saturating_sub(free);
         folders.sort_by_key(|(key, folder)| (!unwanted.contains(key), folder.used));
         for (key, folder) in folders.iter().filter(|(_, folder)| folder.runs == 0) {
@@ -379,6 +416,27 @@ impl FolderCache {
     fn empty_trash(&self) -> io::Result<()> {
         let mut trash = self.index()?.into_iter().filter(|(.., kind)| kind == "trash");
         trash.try_for_each(|(path, ..)| unless_missing(fs::remove_dir_all(path)))
+    }
+}
+
+/// The part of a cache that gives way.
+#[derive(Debug)]
+struct UnheldFolders(FolderCache);
+
+impl Occupant for UnheldFolders {
+    fn reclaimable_bytes(&self) -> u64 {
+        let drafts = self.0.unheld_drafts().into_iter().filter_map(|draft| tree::size_of(&draft).ok());
+        let folders = self.0.list().into_iter().filter(|(_, folder)| folder.runs == 0);
+        folders.map(|(_, folder)| folder.size_bytes).chain(drafts).fold(0, u64::saturating_add)
+    }
+
+    fn reclaim(&self, bytes: u64) {
+        // The ledger measures the result, and the next sweep reports a failing disk.
+        let _ = self.0.give_way(bytes);
+    }
+
+    fn is_cache(&self) -> bool {
+        true
     }
 }
 

@@ -79,3 +79,21 @@ fn parts_make_the_same_folder_and_are_verified() {
     (parts.files, parts.archives[0].digest) = (Vec::new(), key(9));
     assert_eq!(assemble(&copy, &parts, true).unwrap_err().code, ReasonCode::InputCorrupt);
 }
+
+#[test]
+fn only_what_no_run_holds_gives_way_to_other_writers() {
+    let dir = tempfile::tempdir().unwrap();
+    let cache = FolderCache::open(dir.path(), 0).unwrap();
+    fill(&cache, 1);
+    fill(&cache, 2);
+    let drafts = [3, 4].map(|n| {
+        cache.hold(key(n), run(n)).unwrap();
+        cache.begin(&key(n), 0).unwrap().0
+    });
+    cache.release(run(1));
+    cache.release(run(3));
+
+    cache.ledger.make_headroom(u64::MAX / 2);
+    assert_eq!(cached(&cache), [2]);
+    assert_eq!(drafts.map(|draft| draft.exists()), [false, true]);
+}

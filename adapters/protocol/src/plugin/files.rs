@@ -4,6 +4,7 @@ use crate::wire::{FILE_PIECE_BYTES_MAX, proto};
 use adapter_contract::contract::{Adapter, AdapterError, RunKey, RunState};
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
+use adapter_files::space::Ledger;
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use std::collections::BTreeMap;
@@ -64,11 +65,14 @@ impl Files {
     ) -> Result<u64, AdapterError> {
         let (folder, path) = (self.spool.join(name_of(&key)), self.input(&key, &digest));
         let write = move || {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
             let mut file = File::options().create(true).append(true).open(path)?;
             // A repeated call may overlap the first.
             file.lock()?;
             if file.metadata()?.len() == offset {
+                // The run cannot start, so its other inputs must not keep the disk full.
+                let claim = Ledger::of(&folder).reserve(bytes.len() as u64);
+                let _claim = claim.inspect_err(|_| drop(fs::remove_dir_all(&folder)))?;
                 file.write_all(&bytes)?;
             }
             Ok(file.metadata()?.len())

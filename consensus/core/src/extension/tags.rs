@@ -140,6 +140,10 @@ tags! {
     /// On a provider's row for a task: the gang that waits or, once its servers are released, `None`.
     pub(crate) WAITING_GANG: Option<WaitingGang> = optional(510);
 
+    // Disk space: from 485.
+    /// On a task: the bytes that each server needs to restore its latest checkpoint.
+    pub(crate) RESUME_BYTES: u64 = optional(485);
+
     // Stalls and checkpoints: from 410.
     /// On a task: its document has `stall_timeout`, which earlier releases cannot read.
     pub(crate) STALL_FIELDS: bool = critical(410);
@@ -157,6 +161,15 @@ tags! {
     pub(crate) FROZEN_LOCALLY: bool = optional(400);
     /// On a lease: when its run last continued after a freeze that could harm it.
     pub(crate) THAWED_AT: crate::time::Timestamp = optional(511);
+
+    // Copies: from 475.
+    /// On a task: its document has `copies`, which earlier releases cannot read.
+    pub(crate) COPY_FIELDS: bool = critical(475);
+    /// With the charging terms: the price of egress also applies to checkpoints.
+    pub(crate) CHECKPOINT_EGRESS: bool = optional(476);
+    /// On a task: its last run whose acceptance had that tag.
+    #[doc(hidden)]
+    pub CHECKPOINT_EGRESS_RUN: cpi::ids::Fence = optional(477);
 
     // Credit: from 450.
     /// On a task: its last run that ended with a cause, and that cause.

@@ -11,6 +11,7 @@ use super::engine::Cancel;
 use super::{IMAGE_ID, IMAGES};
 use crate::local::prepare::remove_tree;
 use crate::local::{clock, folder};
+use adapter_files::space::{Claim, Ledger, Occupant};
 use serde::{Deserialize, Serialize};
 use std::fs::{File, Permissions, TryLockError};
 use std::io::{self, Read};
@@ -80,7 +81,7 @@ impl Cache<'_> {
         id: &str,
         expected_bytes: u64,
         cancel: &Cancel,
-        fill: impl FnOnce(&Path) -> io::Result<u64>,
+        fill: impl FnOnce(&Path, &Claim) -> io::Result<u64>,
     ) -> io::Result<()> {
         let tree = self.runs_dir.join(IMAGES).join(id);
         let path = tree.with_extension("json");
@@ -101,18 +102,18 @@ impl Cache<'_> {
             return Err(too_large(self.bytes_max));
         }
         self.evict(self.bytes_max - expected_bytes)?;
+        let claim = Ledger::of(&tree).reserve(expected_bytes)?;
         std::fs::create_dir(&tree)?;
         // Clear an inherited setgid bit, so that the files get the node's group.
         std::fs::set_permissions(&tree, Permissions::from_mode(0o755))?;
-        let bytes = fill(&tree).inspect_err(|_| drop(remove_tree(&tree)))?;
+        let bytes = fill(&tree, &claim).inspect_err(|_| drop(remove_tree(&tree)))?;
         let is_synced = nix::unistd::syncfs(&record).is_ok();
         Ok(serde_json::to_writer(&record, &Record { boot_id: clock::boot_id().to_owned(), bytes, is_synced })?)
     }
 
     /// Deletes incomplete images, and the least recently used until the rest take at most `bytes`. Skips those in use.
     fn evict(&self, bytes: u64) -> io::Result<()> {
-        let paths = self.runs_dir.join(IMAGES).read_dir()?.flatten().map(|entry| entry.path());
-        let mut records: Vec<_> = paths.filter(|path| path.extension().is_some_and(|end| end == "json")).collect();
+        let mut records = self.records();
         records.sort_by_cached_key(|path| path.metadata().and_then(|meta| meta.modified()).ok());
         let mut total: u64 = records.iter().filter_map(|path| complete_bytes(path)).sum();
         for path in records {
@@ -129,10 +130,44 @@ impl Cache<'_> {
         Ok(())
     }
 
+    fn records(&self) -> Vec<PathBuf> {
+        let paths = self.runs_dir.join(IMAGES).read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+        paths.filter(|path| path.extension().is_some_and(|end| end == "json")).collect()
+    }
+
     fn is_in_use(&self, tree: &Path) -> io::Result<bool> {
         let mut runs = self.runs_dir.read_dir()?.flatten().map(|entry| entry.path());
         let uses = |run: &Path| folder::read_json::<String>(&run.join(IMAGE_ID)).is_ok_and(|id| tree.ends_with(id));
         Ok(runs.any(|run| uses(&run) && !run.join(folder::EXIT).exists()))
+    }
+}
+
+/// The images in this runs folder that no run uses.
+pub(crate) struct UnusedImages(pub PathBuf);
+
+impl UnusedImages {
+    fn cache(&self) -> Cache<'_> {
+        Cache { runs_dir: &self.0, bytes_max: u64::MAX }
+    }
+}
+
+impl Occupant for UnusedImages {
+    fn reclaimable_bytes(&self) -> u64 {
+        let cache = self.cache();
+        let is_unused = |record: &&PathBuf| matches!(cache.is_in_use(&record.with_extension("")), Ok(false));
+        cache.records().iter().filter(is_unused).filter_map(|record| complete_bytes(record)).sum()
+    }
+
+    fn reclaim(&self, bytes: u64) {
+        let cache = self.cache();
+        let total: u64 = cache.records().iter().filter_map(|record| complete_bytes(record)).sum();
+        if let Err(error) = cache.evict(total.saturating_sub(bytes)) {
+            tracing::warn!(%error, "failed to evict images");
+        }
+    }
+
+    fn is_cache(&self) -> bool {
+        true
     }
 }
 
@@ -199,13 +234,18 @@ mod tests {
     fn an_image_in_use_outlasts_older_and_newer_ones() {
         let dir = tempfile::tempdir().unwrap();
         let cache = Cache { runs_dir: dir.path(), bytes_max: 25 };
-        let ensure = |id| cache.ensure(id, 10, &Cancel::default(), |_| Ok(10)).unwrap();
+        let ensure = |id| cache.ensure(id, 10, &Cancel::default(), |_, _| Ok(10)).unwrap();
         std::fs::create_dir(dir.path().join("run")).unwrap();
         folder::write_json(&dir.path().join("run"), IMAGE_ID, &"a").unwrap();
         ["a", "b", "c"].into_iter().for_each(ensure);
         assert_eq!(["a", "b", "c"].map(|id| dir.path().join(IMAGES).join(id).exists()), [true, false, true]);
-        cache.ensure("c", 10, &Cancel::default(), |_| panic!("it is complete")).unwrap();
-        assert!(cache.ensure("d", 26, &Cancel::default(), |_| Ok(26)).is_err());
+        cache.ensure("c", 10, &Cancel::default(), |_, _| panic!("it is complete")).unwrap();
+        assert!(cache.ensure("d", 26, &Cancel::default(), |_, _| Ok(26)).is_err());
+
+        let unused = UnusedImages(dir.path().to_owned());
+        assert_eq!(unused.reclaimable_bytes(), 10);
+        unused.reclaim(u64::MAX);
+        assert_eq!(["a", "c"].map(|id| dir.path().join(IMAGES).join(id).exists()), [true, false]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ mod reference;
 mod start;
 
 pub use cache::unpack as unpack_image;
-pub(crate) use cache::{Access, IMAGE_GID};
+pub(crate) use cache::{Access, IMAGE_GID, UnusedImages};
 pub(crate) use engine::Cancel;
 pub(crate) use start::Start;
 
@@ -298,11 +298,14 @@ impl Pull<'_> {
         folder::write_json(&self.folder.0, IMAGE_ID, &image.folder())?;
         folder::write_json(&self.folder.0, IMAGE_DIGEST, &image.digest)?;
         let cache = cache::Cache { runs_dir: self.runs_dir, bytes_max: self.options.cache_bytes };
-        cache.ensure(&image.folder(), image.size_bytes, session.cancel, |tree| {
+        cache.ensure(&image.folder(), image.size_bytes, session.cancel, |tree, claim| {
             let (mut bytes, mut reported) = (0, None);
+            let mut counted = 0;
             let mut report = |done: u64| {
                 let percent = (done.saturating_mul(100) / image.size_bytes.max(1)).min(99);
                 if reported.replace(percent) != Some(percent) {
+                    claim.written(done.saturating_sub(counted));
+                    counted = done;
                     self.progress(&format!("unpacking image {reference}: {percent} %"));
                 }
             };

@@ -10,9 +10,11 @@ mod environment;
 mod etc;
 mod idmap;
 mod image;
+mod layers;
 mod loader;
 mod logs;
 mod namespaces;
+mod pressure;
 mod root;
 mod run;
 mod sandbox;
@@ -48,6 +50,9 @@ pub(crate) struct LaunchSettings {
     pub log_bytes_max: u64,
     pub processes_max: u32,
     pub time_limit_grace_ms: u64,
+    /// The free space below which the region takes no work. It is 0 on a worker, whose disk is not the region's.
+    #[serde(default)]
+    pub region_free_bytes_min: u64,
     #[serde(default)]
     pub options: LocalOptions,
 }
@@ -93,6 +98,7 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
     // Keep Ctrl-C at the node's terminal from reaching the launcher.
     let _ = nix::unistd::setsid();
     std::env::set_current_dir(runs_dir)?;
+    adapter_files::space::delegate(runs_dir);
     // Cached here once for all supervisors.
     super::clock::boot_id();
     let signals = block(Signal::SIGCHLD)?;

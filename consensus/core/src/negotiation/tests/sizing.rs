@@ -157,6 +157,20 @@ fn a_later_run_waits_for_the_memory_of_the_first() {
     assert_eq!(size(&net, 1), Some([8, 65_536, 100]));
 }
 
+#[test]
+fn a_resume_asks_for_the_storage_of_its_checkpoint_if_a_server_has_that() {
+    for (checkpoint_gib, expected_gib) in [(5, 10), (300, 300), (900, 10)] {
+        let mut net = net(&[64]);
+        submit(&mut net, 1, with(with(gpus(8000), "ranks", json!(2)), "resources.storage", json!("10 GiB"))).unwrap();
+        net.update(0, |machine, _| machine.note_resume_bytes(task_id(1), checkpoint_gib * GIB));
+
+        let run = *net.nodes[1].runs.keys().next().unwrap();
+        net.feed(1, Input::Run(run, RunNotice::Failed(ReasonCode::RunLost.into())));
+        pass(&mut net, 60);
+        assert_eq!(size(&net, 1).map(|size| size[2]), Some(2 * expected_gib), "{checkpoint_gib} GiB");
+    }
+}
+
 fn failure(net: &Net, n: u64) -> Option<Reason> {
     net.nodes[0].disk.custody[&task_id(n)].end.as_ref()?.reason.clone()
 }

@@ -4,6 +4,7 @@ use super::{Begin, Prefix, Request, Response, Stamp, TIMEOUT};
 use crate::layout::{Layout, create_folder, found, is_mirrored, remove, sync};
 use crate::link::{Link, invalid};
 use adapter_contract::vault::replace_file;
+use adapter_files::space::Ledger;
 use consensus_store::{RecordBatch, Records};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use sha2::{Digest as _, Sha256};
@@ -19,6 +20,8 @@ const LISTED_MAX: usize = 200;
 const FREED_AT_ONCE_BYTES_MAX: u64 = 1 << 30;
 /// An incomplete copy that has not grown for this long is deleted.
 const INCOMING_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Large files leave this much for the records. It is less than the active node keeps, so an equal disk is enough.
+const FREE_BYTES_MIN: u64 = 16 << 20;
 
 /// Applies the stream until it breaks or `is_current` no longer holds. The records are closed on return.
 pub(crate) fn run(link: &mut Link, begin: &Begin, layout: &Layout, is_current: impl Fn() -> bool) -> io::Result<()> {
@@ -54,6 +57,11 @@ struct Replica<'a> {
 
 impl<'a> Replica<'a> {
     fn begin(layout: &'a Layout, begin: &Begin) -> io::Result<Self> {
+        let is_full = |folder: &PathBuf| Ledger::of(folder).keeping(2 * FREE_BYTES_MIN).check(0).is_err();
+        if layout.incoming().iter().any(is_full) {
+            discard_incomplete(layout)?;
+        }
+
         for folder in layout.incoming() {
             create_folder(&folder)?;
             for entry in std::fs::read_dir(folder)? {
@@ -112,6 +120,7 @@ impl<'a> Replica<'a> {
                 if offset == 0 {
                     remove(&path)?;
                 }
+                let _claim = Ledger::of(&path).keeping(FREE_BYTES_MIN).reserve(bytes.len() as u64)?;
                 open(&path)?.write_all_at(bytes, offset)?;
                 self.unsynced.insert(path);
             }
@@ -193,6 +202,13 @@ impl<'a> Replica<'a> {
         self.records = Some(Records::open(&current)?);
         Ok(())
     }
+}
+
+/// Deletes what no acknowledged write depends on. The active node sends again whatever it still has.
+pub(super) fn discard_incomplete(layout: &Layout) -> io::Result<()> {
+    remove(&layout.own("records.next"))?;
+    layout.incoming().iter().try_for_each(|folder| remove(folder))?;
+    remove(&layout.path("artifacts/partial"))
 }
 
 /// Where the standby keeps the file `name`, or its incomplete copy.

@@ -164,3 +164,21 @@ fn seeded_changes_of_files_are_mirrored() {
         }
     });
 }
+
+#[test]
+fn a_full_standby_drops_only_incomplete_files_and_catches_up() {
+    let nodes = Nodes::new();
+    let draft = "artifacts/partial/.draft-1";
+    let stored = "artifacts/sha256/ab/cd";
+    Nodes::append(&nodes.active, draft, &noise(1, 200_000));
+    Nodes::append(&nodes.active, stored, &noise(2, 200_000));
+    nodes.in_sync(|| nodes.gate.flush(draft).unwrap());
+
+    let orphan = "artifacts/.incoming/deleted";
+    Nodes::append(&nodes.standby, orphan, b"half of a dataset");
+    receive::discard_incomplete(&nodes.standby).unwrap();
+    assert_eq!([draft, orphan, stored].map(|name| nodes.standby.path(name).exists()), [false, false, true]);
+
+    nodes.in_sync(|| nodes.gate.flush(draft).unwrap());
+    nodes.assert_equal();
+}

@@ -7,10 +7,12 @@ use crate::local::folder;
 use crate::local::group::RunGroup;
 use crate::local::memory::{Resident, system_v_bytes};
 use crate::local::supervisor::child::open_files_max;
+use crate::local::supervisor::pressure::DiskPressure;
 use crate::local::supervisor::scratch::{SCAN_INTERVAL_MS, allowance, file_bytes_max};
 use crate::local::supervisor::view;
 use crate::local::supervisor::volumes::RunVolume;
-use adapter_files::limits::{Limit, LimitHit, LimitsHit, SAVING_GRACE_MS};
+use adapter_files::limits::{Limit, LimitHit, LimitsHit, SAVING_GRACE_MS, refused_write_advice};
+use adapter_files::space::Ledger;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::Signal;
 use nix::sys::wait::WaitStatus;
@@ -42,6 +44,7 @@ pub(super) struct Limits {
     scan_ms: u64,
     sample_ms: u64,
     load: ProcessLoad,
+    pressure: DiskPressure,
 }
 
 impl Limits {
@@ -52,6 +55,7 @@ impl Limits {
             scan_ms: now_ms + SCAN_INTERVAL_MS,
             sample_ms: now_ms,
             load: ProcessLoad::default(),
+            pressure: DiskPressure::default(),
         }
     }
 
@@ -129,6 +133,21 @@ impl Supervision<'_> {
             self.report(Limit::Storage);
             self.stop(Reason::new(ReasonCode::KilledBySignal, "SIGKILL"), 0);
         }
+        self.poll_disk_pressure();
+    }
+
+    fn poll_disk_pressure(&mut self) {
+        let floor = self.launch.settings.region_free_bytes_min;
+        if floor == 0 || self.cause.is_some() {
+            return;
+        }
+        let Ok(free_bytes) = Ledger::of(&self.launch.runs_dir).free_bytes() else { return };
+
+        let used_bytes = self.scratch.counted_bytes().unwrap_or(0);
+        if self.limits.pressure.poll(used_bytes, floor.saturating_sub(free_bytes)) {
+            let why = "the run's files have filled the disk of the region's node, whose pool offers more storage than is free";
+            self.stop(Reason::new(ReasonCode::DiskFull, why), self.time_limit_grace_ms());
+        }
     }
 
     /// Writes what `Adapter::usage` returns, apart from the chips.
@@ -185,6 +204,12 @@ impl Supervision<'_> {
             self.report(Limit::Log);
         }
         if failed {
+            let mounts = self.record.options.mounts.iter().filter(|mount| !mount.writable);
+            let paths: Vec<&str> = mounts.map(|mount| mount.path.as_str()).collect();
+            if let Some(advice) = refused_write_advice(&self.logs.tails(), &paths) {
+                self.logs.note(&advice);
+            }
+
             let counted = self.group.is_some() && self.launch.controllers.limits_processes();
             for limit in Limit::suggested_by(&self.logs.tails()) {
                 // What is measured needs no guess.

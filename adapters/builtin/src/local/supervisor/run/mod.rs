@@ -299,6 +299,7 @@ impl<'a> Supervision<'a> {
             sandbox: &self.launch.sandbox,
             processes_max: self.processes_max().saturating_mul(if counted { 2 } else { 1 }),
             network: settings.options.network_of(&self.record.request.pool),
+            is_command: self.step == Step::Command,
             image: self.image.as_ref().filter(|_| self.step == Step::Command),
             supervisor: self.namespaces.parent_of_run(),
         }

@@ -5,6 +5,7 @@
 //! is available then. The document never changes, because a provider takes the amounts from the need.
 
 pub(in crate::negotiation) mod amounts;
+mod resume;
 mod shares;
 
 use super::task::Task;
@@ -94,7 +95,8 @@ impl Sizing {
                     ReasonCode::Fragmented => most(&range.floor, &least(&range.kept, &way.base)),
                     _ => range.floor,
                 };
-                Some(most(&divided(&way.base, divisors), &least_allowed)).filter(|size| *size != way.base)
+                Some(most(&divided(&way.base, divisors), &least_allowed))
+                    .filter(|size| *size != way.base && *size != range.limit)
             };
             if let Some(size) = declines.clone().find_map(smaller) {
                 (range.limit, is_reduced) = (size, true);
@@ -174,6 +176,11 @@ impl Task {
 impl Origin {
     /// Sets the amounts that a task asks for in its next round.
     pub(super) fn size_round(&mut self, now: Now, id: TaskId) {
+        self.choose_omitted_amounts(now, id);
+        self.add_storage_for_resume(now, id);
+    }
+
+    fn choose_omitted_amounts(&mut self, now: Now, id: TaskId) {
         let Some((task, Some(sizing))) = self.tasks.get(&id).map(|task| (task, &task.sizing)) else { return };
         let request = ranking_request(&self.directory, &self.config, self.me, task, now, false);
         let project = &self.projects.all[task.charge.project];

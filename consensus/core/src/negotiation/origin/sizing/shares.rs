@@ -72,7 +72,7 @@ fn quota_cores(quota: &Quota, used: &Usage, way: &VariantNeed, slots: impl Itera
 
 impl Origin {
     /// The classes that suit `way`, if the refusals for which `is_ignored` holds do not count.
-    fn suitable<'a>(
+    pub(super) fn suitable<'a>(
         &'a self,
         request: &RankingRequest<'_>,
         (way, features): (&'a VariantNeed, JobFeatures),
