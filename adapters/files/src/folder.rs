@@ -1,6 +1,7 @@
 //! Folders as inputs. The artifact of a folder input is either a [`Manifest`] that lists parts, or a single tar archive
 //! of the folder's contents, such as an output of an earlier task.
 
+mod dvc;
 mod hashing;
 mod index;
 mod manifest;
@@ -17,4 +18,6 @@ pub(crate) use index::link_digest;
 pub use manifest::{ArchivePart, FilePart, MANIFEST_BYTES_MAX, Manifest, ManifestError, PARTS_MAX};
 pub use parts::{Content, Entry, EntryKind, Part, SourceFile, split};
 pub use pattern::{Pattern, Position, is_pattern, matches_path, split_pattern};
+#[doc(hidden)]
+pub use scan::list_dataset;
 pub use scan::{IGNORE_FILE, Listing, Scan, Selection, list, list_up_to, scan};

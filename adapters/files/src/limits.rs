@@ -122,6 +122,19 @@ impl fmt::Display for LimitHit {
     }
 }
 
+/// Advice for a run whose `output` shows a refused write to one of the mounted folders `paths`.
+#[doc(hidden)]
+pub fn refused_write_advice(output: &str, paths: &[&str]) -> Option<String> {
+    let is_refusal = |line: &&str| line.contains("Read-only file system") || line.contains("Permission denied");
+    let is_named = |path: &&&str| output.lines().filter(is_refusal).any(|line| line.contains(&format!("{path}/")));
+    let path = paths.iter().find(is_named)?;
+
+    Some(format!(
+        "{path} is a dataset or a model, and this write to it was refused: point the library's cache to another folder, \
+        or work on a tree of links (`cp -rs \"$PWD/{path}/.\" work`)"
+    ))
+}
+
 /// A size as its author wrote it if it is round, and otherwise with one decimal.
 fn size(bytes: u64) -> String {
     let exact = ByteSize(bytes).to_string();
@@ -185,6 +198,13 @@ mod tests {
         assert!(limits.record(Limit::Memory, Some(256 << 20)).unwrap().contains("limit of 256 MiB"));
         assert_eq!(limits.record(Limit::Memory, Some(256 << 20)), None);
         assert_eq!([size(8_000_000_000), size((3 << 29) + 1)], ["8 GB", "1.5 GiB"]);
+    }
+
+    #[test]
+    fn only_a_refused_write_to_a_mounted_folder_gets_advice() {
+        let output = "reading model/a\nOSError: [Errno 30] Read-only file system: '/work/arrow/train/tmp1'";
+        assert!(refused_write_advice(output, &["model", "arrow"]).unwrap().starts_with("arrow is a dataset"));
+        assert_eq!(refused_write_advice(output, &["model"]), None);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Lists what a folder input or a pattern selects on the submitter's machine.
 
+use super::dvc::DvcOutputs;
 use super::index::{FileIndex, Item, link_digest, modified};
 use super::parts::{Entry, EntryKind, Part, SourceFile, split_with};
 use super::pattern::{Pattern, Position};
@@ -54,6 +55,9 @@ pub struct Listing {
     pub followed: Vec<PathBuf>,
     /// Entries of a named folder that Git ignores.
     pub ignored_by_git: Vec<PathBuf>,
+    /// What DVC manages in a dataset, and has not checked out.
+    #[doc(hidden)]
+    pub missing_from_dvc: Vec<PathBuf>,
     /// One for each entry.
     times: Vec<(i64, u32)>,
     /// Whether the ignore rules themselves left a file other than a placeholder.
@@ -93,14 +97,31 @@ pub fn list(selection: &Selection<'_>, follows_links: bool) -> Result<Listing, A
 
 /// Like [`list`], with another limit on the number of entries.
 pub fn list_up_to(selection: &Selection<'_>, follows_links: bool, entries_max: u64) -> Result<Listing, ArchiveError> {
+    list_with(selection, Options { follows_links, entries_max, includes_dvc: false })
+}
+
+/// Like [`list_up_to`], and includes what DVC manages although Git ignores it.
+#[doc(hidden)]
+pub fn list_dataset(selection: &Selection<'_>, follows_links: bool, entries_max: u64) -> Result<Listing, ArchiveError> {
+    list_with(selection, Options { follows_links, entries_max, includes_dvc: true })
+}
+
+#[derive(Clone, Copy)]
+struct Options {
+    follows_links: bool,
+    entries_max: u64,
+    includes_dvc: bool,
+}
+
+fn list_with(selection: &Selection<'_>, options: Options) -> Result<Listing, ArchiveError> {
     // A repository ignores its data sets, which is why they are named as inputs.
     let (first, fallback) = match selection.is_named {
         true => (Inherited::None, None),
         false => (Inherited::All, Some(Inherited::Specific)),
     };
-    let mut listing = Scanner::run(selection, Some(first), follows_links, entries_max)?;
+    let mut listing = Scanner::run(selection, Some(first), options)?;
     if !listing.has_content && !listing.scan.ignored.is_empty() {
-        listing = Scanner::run(selection, fallback, follows_links, entries_max)?;
+        listing = Scanner::run(selection, fallback, options)?;
     }
     if selection.is_named
         && selection.pattern.is_none()
@@ -123,18 +144,16 @@ struct Scanner<'a> {
     /// The rules of `.causewayignore` files.
     own_rules: Rules,
     git_rules: Rules,
+    /// These count as tracked files.
+    dvc_outputs: Option<DvcOutputs>,
     /// Set within what Git's rules exclude, where only tracked files are listed.
     is_excluded: bool,
     listing: Listing,
 }
 
 impl<'a> Scanner<'a> {
-    fn run(
-        selection: &Selection<'a>,
-        inherited: Option<Inherited>,
-        follows_links: bool,
-        entries_max: u64,
-    ) -> Result<Listing, ArchiveError> {
+    fn run(selection: &Selection<'a>, inherited: Option<Inherited>, options: Options) -> Result<Listing, ArchiveError> {
+        let Options { follows_links, entries_max, includes_dvc } = options;
         let root = selection.folder.canonicalize().map_err(|error| ArchiveError::io(selection.folder, error))?;
         let mut own_rules = Rules::default();
         if let Ok(base) = selection.base.canonicalize() {
@@ -145,6 +164,7 @@ impl<'a> Scanner<'a> {
         let start = pattern.as_ref().map(Pattern::start);
         let (selection, git_rules, listing) = (*selection, Rules::default(), Listing::default());
         let mut scanner = Self {
+            dvc_outputs: includes_dvc.then(|| DvcOutputs::above(&root)),
             root,
             selection,
             pattern,
@@ -157,6 +177,9 @@ impl<'a> Scanner<'a> {
             listing,
         };
         scanner.folder(Path::new(""), start.as_ref())?;
+        if let Some(outputs) = &scanner.dvc_outputs {
+            scanner.listing.missing_from_dvc = outputs.missing(&scanner.root);
+        }
         Ok(scanner.listing)
     }
 
@@ -166,6 +189,9 @@ impl<'a> Scanner<'a> {
         let listed = std::fs::read_dir(&folder).and_then(|list| list.map(|entry| Ok(entry?.file_name())).collect());
         let mut names: Vec<std::ffi::OsString> = listed.map_err(|error| ArchiveError::io(&folder, error))?;
         names.sort_unstable();
+        if let Some(outputs) = &mut self.dvc_outputs {
+            outputs.read(&folder, &names);
+        }
         // The rules of a repository end at a submodule.
         let mut outer = None;
         if let Some(inherited) = self.inherited
@@ -220,7 +246,8 @@ impl<'a> Scanner<'a> {
                 self.is_excluded |= verdict == Some(false);
                 // A virtual environment links to this machine's interpreter, and works nowhere else.
                 let is_environment = verdict != Some(true) && meta.is_dir() && source.join("pyvenv.cfg").is_file();
-                !is_environment && (!self.is_excluded || self.git_rules.tracks(&source))
+                let is_data = || self.dvc_outputs.as_ref().is_some_and(|outputs| outputs.covers(&source));
+                !is_environment && (!self.is_excluded || self.git_rules.tracks(&source) || is_data())
             }
         };
         if !is_included {

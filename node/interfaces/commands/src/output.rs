@@ -102,6 +102,11 @@ impl Output {
         }
     }
 
+    /// Prints a warning about the user's data on standard error, even with `--quiet`.
+    pub(crate) fn warn_always(&self, text: &str) {
+        let _ = writeln!(std::io::stderr(), "warning: {}", terminal::lines(text));
+    }
+
     /// Suggests the next command, if the format is a table and standard error is a terminal.
     pub fn next(&self, command: impl AsRef<str>) {
         if !self.quiet && self.format == Format::Table && std::io::stderr().is_terminal() {

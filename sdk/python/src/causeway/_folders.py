@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
 from pathlib import Path, PurePosixPath
 
+from ._dvc import DvcOutputs
 from ._rules import IGNORE_FILE, Inherited, Rules, git
 from .errors import CausewayError
 
@@ -23,6 +24,8 @@ class Selection:
     root: Path
     pattern: str | None = None
     is_named: bool = True
+    # For a dataset: these count as tracked files.
+    dvc: DvcOutputs | None = None
 
 
 @dataclass(frozen=True)
@@ -109,6 +112,8 @@ class _Scanner:
 
     def _folder(self, folder: Path, scope: _Scope, rests: _Rests | None = None) -> None:
         names = sorted(os.listdir(folder))
+        if self.selection.dvc:
+            self.selection.dvc.read(folder, names)
         # The rules of a repository end at a submodule.
         if self.inherited and (folder == self.selection.root or ".git" in names):
             scope = _Scope(scope.own, Rules.of_repository(folder, self.inherited))
@@ -135,7 +140,8 @@ class _Scanner:
             verdict = scope.git.includes(path, is_folder)
             is_excluded = scope.is_excluded or verdict is False
             is_environment = not verdict and is_folder and os.path.isfile(path / "pyvenv.cfg")
-            is_included = not is_environment and (not is_excluded or path in scope.git.tracked)
+            is_data = is_excluded and self.selection.dvc is not None and self.selection.dvc.covers(path)
+            is_included = not is_environment and (not is_excluded or is_data or path in scope.git.tracked)
         if is_included is False:
             self.listing.ignored.append(path)
         else:

@@ -14,6 +14,7 @@ from pathlib import Path, PurePosixPath
 from typing import IO
 
 from . import _chunks
+from ._dvc import DvcOutputs
 from ._folders import Entry, Listing, Selection, select
 from ._http import Connection
 from ._index import FileIndex, folder_digest, link_digest
@@ -94,7 +95,8 @@ class Inputs:
             if root.is_file():
                 root, entries = root.parent, [Entry(root, root.stat(), None)]
             else:
-                selection = Selection(name, root := root.resolve())
+                root = root.resolve()
+                selection = Selection(name, root, dvc=DvcOutputs(root))
                 listing = select(selection, root, set(), self._follows_links)
                 listing.ignored_by_git = []
                 _report(selection, listing)
@@ -241,8 +243,12 @@ def _report(selection: Selection, listing: Listing) -> None:
         return path.name not in USUALLY_IGNORED and not path.name.endswith(USUALLY_IGNORED_ENDS)
 
     label = f"input {selection.place!r}" if selection.is_named else "workdir"
+    # Anything may be data in a dataset.
+    ignored = listing.ignored if selection.dvc else list(filter(is_notable, listing.ignored))
+    absent = selection.dvc.missing(selection.root) if selection.dvc else []
     for note, paths in [
-        ("ignored by Git or .causewayignore, and not sent", list(filter(is_notable, listing.ignored))),
+        ("ignored by Git or .causewayignore, and not sent", ignored),
+        ("managed by DVC but absent, so not sent (run `dvc pull`)", absent),
         ("sent, although Git ignores them", list(filter(is_notable, listing.ignored_by_git))),
         ("links are sent with their targets' contents", listing.followed),
         ("sockets, pipes and devices are not sent", listing.special),

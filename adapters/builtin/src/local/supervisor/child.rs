@@ -33,6 +33,8 @@ pub(super) struct Child<'a> {
     /// The value of `RLIMIT_NPROC`.
     pub processes_max: u32,
     pub network: Network,
+    /// Whether it is the task's command, and not a transfer.
+    pub is_command: bool,
     /// The root of the process, in place of the machine's system folders.
     pub image: Option<&'a Image>,
     /// The supervisor's process id as the child sees it.

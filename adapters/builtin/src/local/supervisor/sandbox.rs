@@ -7,7 +7,7 @@ use super::child::Child;
 use super::etc::{ETC, Etc};
 use super::namespaces::{Namespaces, enter_user_namespace};
 use super::view::{self, Own, View};
-use super::{LaunchSettings, environment, idmap, image, sys};
+use super::{LaunchSettings, environment, idmap, image, layers, sys};
 use crate::local::{Network, Warning, folder};
 use adapter_machine::internal::Grant;
 use landlock::{
@@ -238,6 +238,9 @@ impl Sandbox {
         own.renamed.extend(grant.nodes.iter().map(|node| (node.source.clone(), node.target.clone())));
         if let Some(id) = child.record.uid {
             own.mounts.iter().filter(|mount| mount.writable).try_for_each(|mount| idmap::lend(&mount.source, id))?;
+        }
+        if child.is_command {
+            layers::add(child.folder, child.record.uid, &mut own.mounts)?;
         }
         if let Some(image) = child.image {
             image::mount_overlay(child, image, &mut own)?;

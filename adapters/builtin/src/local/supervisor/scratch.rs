@@ -1,6 +1,7 @@
 //! Counts a run's disk usage incrementally, so that no number of files can stall its supervisor.
 
 use super::image::UPPER;
+use super::layers::WRITTEN;
 use super::unlinked::{self, Unlinked};
 use super::view;
 use crate::local::container::OVERLAY;
@@ -84,7 +85,13 @@ impl Scratch {
         let asked = allowance(request).saturating_add(inputs);
         // Allow for file system overhead.
         let bytes_max = asked.saturating_add(asked / 16);
-        let folders = vec![work, run.path(folder::TMP), run.path(folder::VAR_TMP), run.path(OVERLAY).join(UPPER)];
+        let folders = vec![
+            work,
+            run.path(folder::TMP),
+            run.path(folder::VAR_TMP),
+            run.path(OVERLAY).join(UPPER),
+            run.path(WRITTEN),
+        ];
         Self::new(folders, bytes_max)
     }
 

@@ -245,7 +245,7 @@ fn remount_read_only(point: &Path, kept: MsFlags) -> nix::Result<()> {
 }
 
 /// Parses `mountinfo` into mount points, each with the flags that a remount must repeat.
-fn mounts(mountinfo: &[u8]) -> impl Iterator<Item = (PathBuf, MsFlags)> {
+pub(super) fn mounts(mountinfo: &[u8]) -> impl Iterator<Item = (PathBuf, MsFlags)> {
     mountinfo.split(|byte| *byte == b'\n').filter_map(|line| {
         let mut fields = line.split(|byte| *byte == b' ').skip(4);
         let (point, options) = (fields.next()?, fields.next()?);

@@ -1,4 +1,4 @@
-//! Counts the files of a run's lasting volumes, where no file system limits them.
+//! A run's mounts: counts the files of lasting volumes where no file system limits them, and explains refused writes.
 
 use crate::proto;
 use adapter_files::volume::{Allowance, too_full, used_bytes};
@@ -36,4 +36,11 @@ pub(super) fn watch(order: &proto::Order) -> mpsc::Receiver<String> {
         });
     }
     receiver
+}
+
+/// Advice for a failed run whose `output` shows a write to one of its read-only `mounts`.
+pub(super) fn refused_write(mounts: Option<&String>, output: &str) -> Option<String> {
+    let mounts = read_mounts(mounts.cloned()).ok()?;
+    let paths: Vec<&str> = mounts.iter().filter(|mount| !mount.writable).map(|mount| mount.path.as_str()).collect();
+    adapter_files::limits::refused_write_advice(output, &paths)
 }

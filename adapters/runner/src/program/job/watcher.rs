@@ -318,6 +318,12 @@ impl Watcher {
         }
         if has_failed {
             Limit::suggested_by(&self.logs.tails()).into_iter().for_each(|limit| self.report(limit, None));
+            if let Some(advice) = super::lasting::refused_write(
+                self.order.env.get(adapter_protocol::wire::MOUNTS_VARIABLE),
+                &self.logs.tails(),
+            ) {
+                self.logs.note(&advice);
+            }
         }
     }
 

@@ -5,7 +5,7 @@ mod cache;
 use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, Output, bytes, column, wide};
-use crate::task::files::{download_folder, progress, upload_folder};
+use crate::task::files::{Checkout, download_folder, progress, upload_folder};
 use crate::{Context, ListArgs, Reply, confirm};
 use clap::{Args, Subcommand};
 use consensus_billing::money::decimal;
@@ -56,7 +56,7 @@ pub enum DataCommand {
     #[command(after_help = "Examples:\n  causeway data put corpus ./corpus\n  \
         causeway data put records ./export --residency CN-LN --classification internal")]
     Put(PutArgs),
-    /// Downloads a dataset.
+    /// Downloads a version of a dataset, and removes what an earlier download left of another.
     #[command(after_help = "Example:\n  causeway data get corpus@3 ./corpus")]
     #[non_exhaustive]
     Get {
@@ -64,6 +64,9 @@ pub enum DataCommand {
         dataset: DatasetRef,
         /// The folder to write to. Files of the same names are replaced. Default: a new folder with the dataset's name.
         folder: Option<PathBuf>,
+        /// Also remove all other files in the folder that the version does not have.
+        #[arg(long, requires = "folder")]
+        delete: bool,
     },
     /// Lists the project's datasets, or the versions of one.
     #[command(after_help = "Examples:\n  causeway data list\n  causeway data list corpus")]
@@ -195,7 +198,7 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
             (new.site_folder, new.pools) = (Some(folder), pools);
             add(&client, output, &name, &new).await?;
         }
-        DataCommand::Get { dataset, folder } => get(&client, context, &dataset, folder).await?,
+        DataCommand::Get { dataset, folder, delete } => get(&client, context, &dataset, folder, delete).await?,
         DataCommand::List { name, list } => {
             let mut query = list.query();
             query.push(("name", name.map(|name| name.name)));
@@ -262,6 +265,7 @@ async fn get(
     context: &Context,
     dataset: &DatasetRef,
     folder: Option<PathBuf>,
+    deletes_all: bool,
 ) -> Result<(), CliError> {
     let (output, default) = (&context.output, PathBuf::from(&dataset.name));
     if folder.is_none() && default.exists() {
@@ -277,7 +281,9 @@ async fn get(
     }
     let digest = view.digest.as_deref().and_then(|digest| digest.parse().ok());
     let digest = digest.ok_or_else(|| anyhow::anyhow!("the node returned no valid digest"))?;
-    download_folder(client, output, (digest, view.size_bytes.unwrap_or(0)), &folder).await?;
+    let checkout = Checkout::begin(&folder, &format!("{}/{}", view.project, view.name), deletes_all)
+        .map_err(|error| CliError::usage(format!("{}: {error}", folder.display())))?;
+    download_folder(client, output, (digest, view.size_bytes.unwrap_or(0)), checkout).await?;
     output.say(format!("saved {} in {}", view.reference, folder.display()));
     Ok(())
 }

@@ -2,6 +2,7 @@
 //! task's outputs. Both directions are verified by content digest.
 
 mod baseline;
+mod checkout;
 mod chunks;
 mod dataset;
 mod download;
@@ -11,6 +12,7 @@ mod planned;
 mod reuse;
 mod upload;
 
+pub(crate) use checkout::Checkout;
 pub(crate) use dataset::{download_folder, upload_folder};
 pub(crate) use download::{check_target, fetch_archive, fetch_outputs, fetch_outputs_since, fetch_results, is_stdout};
 pub(crate) use inputs::{LinkArgs, read_inputs};

@@ -1,5 +1,6 @@
 //! Uploads and downloads the folder of a dataset. Unlike a folder input, it has no file index.
 
+use super::checkout::{Checkout, Leftovers};
 use super::download::{receive_digest, report_reuse};
 use super::partial::{Download, download};
 use super::reuse::LocalFiles;
@@ -11,13 +12,13 @@ use crate::output::Output;
 use adapter_files::archive::{ArchiveError, Limits, UnpackOptions, move_file, place_file, unpack};
 use adapter_files::folder::{
     ArchivePart, Entry, EntryKind, FilePart, IGNORE_FILE, MANIFEST_BYTES_MAX, Manifest, Selection, SourceFile,
-    digest_of, list_up_to, split,
+    digest_of, list_dataset, split,
 };
 use anyhow::anyhow;
 use cpi::ids::ContentDigest;
 use indicatif::ProgressBar;
 use node_api::datasets::NewDataset;
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -45,14 +46,21 @@ fn entries_of(source: &Path, follows_links: bool, output: &Output) -> Result<Vec
         return Err(CliError::usage(format!("{}: not a folder or a file", source.display())));
     }
     let selection = Selection { folder: source, pattern: None, base: source, replaced: &[], is_named: true };
-    let listing = list_up_to(&selection, follows_links, ENTRIES_MAX).map_err(refused)?;
+    let listing = list_dataset(&selection, follows_links, ENTRIES_MAX).map_err(refused)?;
+    if !listing.followed.is_empty() {
+        output.say(format!("links are sent with their targets' contents: {}", some_of(&listing.followed)));
+    }
+
     let notes = [
         ("ignored, and not sent", &listing.scan.ignored),
-        ("links are sent with their targets' contents", &listing.followed),
+        ("managed by DVC but absent, so not sent (run `dvc pull`)", &listing.missing_from_dvc),
         ("sockets, pipes and devices are not sent", &listing.scan.special),
     ];
     for (note, paths) in notes.into_iter().filter(|(_, paths)| !paths.is_empty()) {
-        output.say(format!("{note}: {}", some_of(paths)));
+        output.warn_always(&format!("{note}: {}", some_of(paths)));
+    }
+    if !listing.scan.ignored.is_empty() {
+        output.say(format!("to send an ignored file, add `!NAME` to {IGNORE_FILE}"));
     }
     Ok(listing.scan.entries)
 }
@@ -82,13 +90,15 @@ pub(crate) async fn upload_folder(
     inputs.upload(client, output).await
 }
 
-/// Downloads the folder with the manifest `digest` into `target`. What is there already is not fetched.
+/// Downloads the folder with the manifest `digest`. What is there already is not fetched.
 pub(crate) async fn download_folder(
     client: &Client,
     output: &Output,
     (digest, size_bytes): (ContentDigest, u64),
-    target: &Path,
+    mut checkout: Checkout,
 ) -> Result<(), CliError> {
+    let target = checkout.folder.clone();
+    let target = target.as_path();
     let head = receive_digest(client, digest, &ProgressBar::hidden(), |content| {
         let mut bytes = Vec::new();
         content.take(MANIFEST_BYTES_MAX + 1).read_to_end(&mut bytes)?;
@@ -100,7 +110,6 @@ pub(crate) async fn download_folder(
     } else {
         Manifest::new(vec![ArchivePart { digest, size_bytes }], Vec::new())
     };
-    std::fs::create_dir_all(target).map_err(|error| CliError::usage(format!("{}: {error}", target.display())))?;
     let (total, reading) = (manifest.parts_bytes(), progress(output, None, "comparing"));
     let folder = target.to_owned();
     let local = tokio::task::spawn_blocking(move || LocalFiles::of_dataset(&folder, total, &reading));
@@ -110,6 +119,7 @@ pub(crate) async fn download_folder(
     let failed = |error: ArchiveError| CliError::from(anyhow!("failed to save the dataset: {error}"));
     for file in manifest.files {
         let (digest, size_bytes, is_executable) = (file.digest, file.size_bytes, file.executable);
+        checkout.expect(Path::new(&file.path), false)?;
         if local.has_file(&file) || is_there(target, &file) {
             bar.inc(size_bytes);
             reused_bytes += size_bytes;
@@ -128,30 +138,42 @@ pub(crate) async fn download_folder(
         .await?;
     }
     for ArchivePart { digest, size_bytes } in manifest.archives {
-        if local.has_archive(digest) {
+        if let Some(entries) = local.archive(digest) {
+            for entry in entries {
+                checkout.expect(&entry.path, matches!(entry.kind, EntryKind::Folder))?;
+            }
             bar.inc(size_bytes);
             reused_bytes += size_bytes;
             continue;
         }
         let (folder, options) = (target.to_owned(), UnpackOptions { limits: Limits::bytes(size_bytes), ..options });
         let item = Download { name: "an archive", digest, size_bytes, is_executable: false, is_archive: true };
-        if let Some(mut whole) = download(client, &item, target, &local, &bar).await? {
+        if let Some(whole) = download(client, &item, target, &local, &bar).await? {
             reused_bytes += whole.reused_bytes;
-            whole.file.rewind()?;
+            checkout.expect_archive(&whole.file)?;
             unpack(&whole.file, target, ".", &options).map_err(failed)?;
             continue;
         }
-        receive_digest(client, digest, &bar, move |content| {
+        let archive = receive_digest(client, digest, &bar, move |content| {
             // Nothing is unpacked before the whole archive is verified.
             let mut archive = tempfile::tempfile_in(&folder)?;
             io::copy(&mut io::BufReader::with_capacity(256 << 10, content), &mut archive)?;
-            archive.rewind()?;
-            unpack(archive, &folder, ".", &options).map_err(failed)
+            Ok(archive)
         })
         .await?;
+        checkout.expect_archive(&archive)?;
+        unpack(archive, target, ".", &options).map_err(failed)?;
     }
     bar.finish_and_clear();
     report_reuse(output, reused_bytes, total);
+
+    let Leftovers { removed, kept } = checkout.finish()?;
+    if !removed.is_empty() {
+        output.say(format!("removed what this version does not have: {}", some_of(&removed)));
+    }
+    if !kept.is_empty() {
+        output.warn_always(&format!("not part of this version, and kept (--delete removes them): {}", some_of(&kept)));
+    }
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use super::partial::FOLDER;
 use adapter_files::chunks::{CHUNKED_BYTES_MIN, Chunk};
 use adapter_files::folder::{
-    Content, Entry, EntryKind, FilePart, Manifest, Part, Selection, SourceFile, list_up_to, split,
+    Content, Entry, EntryKind, FilePart, Manifest, Part, Selection, SourceFile, list_dataset, split,
 };
 use cpi::ids::ContentDigest;
 use indicatif::ProgressBar;
@@ -62,9 +62,12 @@ impl LocalFiles {
         self.files.contains(file)
     }
 
-    /// Whether all entries of an archive are in their places already.
-    pub fn has_archive(&self, digest: ContentDigest) -> bool {
-        self.parts.iter().any(|part| part.digest == digest && matches!(part.content, Content::Archive(_)))
+    /// The entries of an archive, if all are in their places already.
+    pub fn archive(&self, digest: ContentDigest) -> Option<&[Entry]> {
+        self.parts.iter().find_map(|part| match &part.content {
+            Content::Archive(entries) if part.digest == digest => Some(entries.as_slice()),
+            _ => None,
+        })
     }
 
     pub fn has_chunks(&self) -> bool {
@@ -94,7 +97,7 @@ fn entries_at(path: &Path, size_bytes: u64) -> Vec<Entry> {
         Ok(_) => {
             let replaced = [FOLDER.into()];
             let selection = Selection { folder: path, pattern: None, base: path, replaced: &replaced, is_named: true };
-            let listing = list_up_to(&selection, false, bytes_max / ENTRY_BYTES);
+            let listing = list_dataset(&selection, false, bytes_max / ENTRY_BYTES);
             listing.map(|listing| listing.scan.entries).unwrap_or_default()
         }
         Err(_) => Vec::new(),

@@ -1,0 +1,43 @@
+"""What the folder of a dataset includes, on its way up and down."""
+
+from pathlib import Path
+
+import pytest
+
+from causeway._checkout import remove_leftovers
+from causeway._inputs import Inputs
+
+
+def write(root: Path, files: dict[str, str]) -> list[Path]:
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+    return [root / name for name in files]
+
+
+def test_a_dataset_has_what_dvc_manages(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    project = {
+        ".dvc/config": "",
+        "dvc.yaml": "stages:\n  split:\n    wdir: src # here\n",
+        "dvc.lock": "stages:\n  split:\n    outs:\n    - path: ../data/made/rows\n      md5: a\n",
+        "data/.gitignore": "/images\n/made\n/target\n",
+        "data/pointer.dvc": "outs:\n- md5: a.dir\n  path: images\n",
+        "data/images/a.jpg": "",
+        "data/made/rows": "",
+        "data/target": "",
+    }
+    write(tmp_path, project)
+
+    assert Inputs(tmp_path, tmp_path, False).dataset("rows", tmp_path / "data")["files"] == 4
+    assert caplog.messages[0].endswith("not sent: 'target'")
+
+
+def test_only_unchanged_files_of_the_last_version_are_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    root = tmp_path / "data"
+    remove_leftovers(root, "rows", write(root, {"old/shard": "", "edited": ""}), False)
+    write(root, {"edited": "mine", "notes": ""})
+
+    for deletes_all, expected in [(False, ["edited", "new", "notes"]), (True, ["new"])]:
+        remove_leftovers(root, "rows", write(root, {"new": ""}), deletes_all)
+        assert sorted(path.name for path in root.iterdir()) == expected
