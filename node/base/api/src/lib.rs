@@ -8,6 +8,8 @@ pub mod alerts;
 pub mod artifacts;
 pub mod audit;
 pub mod auth;
+#[doc(hidden)]
+pub mod backups;
 pub mod billing;
 pub mod bookings;
 pub mod codec;
@@ -46,6 +48,8 @@ pub mod streams;
 pub mod system;
 pub mod tasks;
 pub mod time;
+#[doc(hidden)]
+pub mod volume_snapshots;
 pub mod volumes;
 pub mod workers;
 pub mod workspaces;

@@ -47,6 +47,15 @@ tables! {
     // node-audit
     /// Signed checkpoints of each member's audit log.
     AUDIT_CHECKPOINTS = b'c';
+
+    // node-backup
+    /// The key of this region's escrow, other members' deposits, and the state of the last restore.
+    ESCROW = 0x93;
+    /// Copies of the tasks that have no other custodian, for the escrow.
+    ESCROWED_TASKS = 0x94;
+    /// How many version numbers restores have skipped, and how many of those each counter has passed.
+    SKIPPED_VERSIONS = 0x95;
+
     // node-billing
     /// Each run that this region provided or bought, with its receipts.
     BILLED_RUNS = b'0';
@@ -188,6 +197,9 @@ tables! {
     HOSTED_VOLUMES = 0xf1;
     /// Limits on the volumes of projects and partner regions.
     VOLUME_QUOTAS = 0xf2;
+    /// The snapshot schedules of this region's volumes, and their snapshots and moves in progress.
+    #[doc(hidden)]
+    VOLUME_SNAPSHOTS = 0xf6;
 
     // node-services
     /// Services, with their versions and replicas.
@@ -290,6 +302,10 @@ tables! {
     TASK_CHECKPOINTS = b'j';
     /// The earlier checkpoints of each task, and its retry.
     TASK_CHECKPOINT_HISTORY = b'<';
+    /// Where the files of tasks are copied, and how long they are kept.
+    TASK_COPIES = 0xb9;
+    /// When each artifact was last downloaded.
+    ARTIFACT_DOWNLOADS = 0xba;
     /// Arrays, and tasks that wait for other tasks.
     DEFERRED_TASKS = b'+';
     /// Peers' copies of tasks that a restore has yet to merge.

@@ -1,5 +1,6 @@
 //! The calls from a volume's owner to the region that keeps it. Each may be repeated.
 
+use consensus_billing::rental::RentalPeriod;
 use cpi::ids::TaskId;
 use cpi::reason::Reason;
 use node_api::volumes::{VolumeState, VolumeView};
@@ -50,6 +51,8 @@ pub(crate) struct Status {
     pub currency: String,
     /// The number of the period that is being charged.
     pub period: Option<u32>,
+    /// The ended periods that no order has acknowledged. The owner may have missed them, and pays only for those it knows.
+    pub ended_periods: Vec<RentalPeriod>,
     pub problem: Option<String>,
 }
 

@@ -20,12 +20,30 @@ impl Rent {
         self.periods.last().map_or(0, |period| period.number)
     }
 
+    /// The open period, if `status` ends it.
+    pub fn ended_by(&self, status: &Status) -> Option<RentalPeriod> {
+        self.periods.last().filter(|period| period.ended_at.is_none() && status.period != Some(period.number)).cloned()
+    }
+
     /// Ends the open period unless `status` names it, and begins at `began_at` the one that it names.
     pub fn follow(&mut self, status: &Status, began_at: Timestamp, now: Timestamp) {
         let is_over = |period: &&mut RentalPeriod| period.ended_at.is_none() && status.period != Some(period.number);
         if let Some(period) = self.periods.last_mut().filter(is_over) {
             (period.ended_at, self.is_due) = (Some(now), true);
         }
+
+        for missed in &status.ended_periods {
+            if missed.number > self.last_number() {
+                // The host's times are not trusted. These bound what its receipt can claim.
+                let mut period = missed.clone();
+                period.began_at = began_at;
+                period.ended_at = Some(now);
+                period.egress_gib_micro = 0;
+                self.periods.push(period);
+                self.is_due = true;
+            }
+        }
+
         if let Some(number) = status.period.filter(|number| *number > self.last_number()) {
             let mut period = RentalPeriod::default();
             (period.number, period.began_at) = (number, began_at);

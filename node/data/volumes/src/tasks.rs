@@ -19,7 +19,7 @@ fn invalid(message: String) -> ApiError {
 
 impl Volumes {
     /// Where the volume `name` is, if a task like `task` can use it.
-    fn site(&self, project: &str, name: &str, task: &TaskDocument) -> Result<VolumeSite, ApiError> {
+    pub(crate) fn site(&self, project: &str, name: &str, task: &TaskDocument) -> Result<VolumeSite, ApiError> {
         let owned = self.find(project, name)?.filter(|owned| !owned.is_deleting).ok_or_else(|| {
             invalid(format!("project {project} has no volume {name}")).hint(format!(
                 "Create it with `causeway volume create {name} --size 10GiB`. For a scratch volume, add a `size`."
@@ -55,6 +55,10 @@ impl Volumes {
 impl Resolver for Volumes {
     async fn resolve(&self, project: &str, task: &mut TaskDocument) -> Result<(), ApiError> {
         let volumes = &task.job.lasting_volumes;
+        for volume in volumes {
+            crate::snapshots::check_not_moving(&self.parts.records, project, &volume.name)?;
+        }
+
         let sites = volumes.iter().map(|volume| self.site(project, &volume.name, task));
         let sites: Vec<VolumeSite> = sites.collect::<Result<_, _>>()?;
         for (volume, site) in volumes.iter().zip(&sites).skip(1) {

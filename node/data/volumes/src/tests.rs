@@ -1,5 +1,7 @@
 //! A volume's owner and its host on paused time, each with its loops, its records and billing.
 
+mod snapshots;
+
 use crate::quotas::Holder;
 use crate::{VolumeParts, Volumes};
 use cpi::resource::GIB;
@@ -252,4 +254,28 @@ async fn a_volume_in_an_expelled_region_is_lost_and_can_be_deleted() {
 
     home.volumes.delete(PROJECT, NAME).await.unwrap();
     assert!(home.volumes.list(PROJECT).unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_period_that_began_and_ended_in_lost_responses_is_paid_for() {
+    let (network, home, host) = regions().await;
+    home.create().await;
+    let files = std::mem::take(&mut *host.node.backend.volumes.lock().unwrap());
+    skip(HOUR).await;
+
+    *host.node.backend.volumes.lock().unwrap() = files;
+    network.cut_off_after("keep");
+    assert_eq!(home.volumes.get(PROJECT, NAME).await.unwrap().state, VolumeState::Lost);
+    home.volumes.delete(PROJECT, NAME).await.unwrap_err();
+    skip(DAY).await;
+
+    network.reconnect(HOST);
+    network.cut_off_after("delete");
+    run_for(MINUTE).await;
+    let host = host.restart_after(HOUR).await;
+
+    network.reconnect(HOST);
+    run_for(5 * MINUTE).await;
+    assert!(home.volumes.list(PROJECT).unwrap().is_empty());
+    assert_charged(&home.node, &host.node, &[HOUR, DAY]);
 }

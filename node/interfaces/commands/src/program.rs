@@ -59,8 +59,12 @@ pub enum UserVerb {
     /// Secrets that a project's tasks get as variables: set, list, delete.
     #[command(subcommand)]
     Secret(crate::project_secret::SecretCommand),
-    /// Folders that keep their files from one task to the next: create, list, get, resize, save, restore, delete, quota.
-    #[command(subcommand)]
+    /// Folders that keep their files from one task to the next: create, list, get, resize, snapshot, move, delete, quota.
+    #[doc(hidden)]
+    #[command(subcommand, name = "volume")]
+    VolumeVerb(crate::volume::VolumeVerb),
+    /// A `volume` command that a program has built.
+    #[command(skip)]
     Volume(crate::volume::VolumeCommand),
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
     #[command(subcommand)]
@@ -120,6 +124,7 @@ impl UserVerb {
             Self::Data(command) => block_on(crate::data::run(command, context)),
             Self::Booking(command) => block_on(crate::billing::booking::run(command, context)),
             Self::Secret(command) => block_on(crate::project_secret::run(command, context)),
+            Self::VolumeVerb(command) => block_on(command.run(context)),
             Self::Volume(command) => block_on(crate::volume::run(command, context)),
             Self::Quota(command) => block_on(crate::quota::run(command, context)),
             Self::Project(command) => block_on(invitation::run(command, context)),

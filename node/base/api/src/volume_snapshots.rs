@@ -1,0 +1,72 @@
+//! Request and response types of a volume's snapshots and moves.
+
+use crate::datasets::DatasetView;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// How a volume's snapshots are taken. In a request, an absent field keeps its value.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct VolumeSnapshotSettings {
+    /// The seconds between scheduled snapshots, from 60. Default: 0, for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every_s: Option<u64>,
+    /// How many scheduled snapshots are kept, 1 to 1000. Default: 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<u32>,
+    /// The regions that store each snapshot, 1 or 2. Default: 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
+    /// The areas that snapshots must stay in, such as `CN`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub residency: Option<Vec<String>>,
+    /// What a region must be cleared for to have a snapshot, such as `internal`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub classification: Option<String>,
+    /// A container image with a shell and tar, such as `debian:12`, if the volume's pool needs one. Empty: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+}
+
+/// Where a volume goes, and with which files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct VolumeMove {
+    /// The region that is to keep it. Default: its present one.
+    pub region: Option<String>,
+    /// A pool of that region.
+    pub pool: Option<String>,
+    /// A worker of that pool.
+    pub host: Option<String>,
+    /// The version of the snapshot that replaces its files. Default: a new one, so that nothing is lost.
+    pub snapshot: Option<u32>,
+}
+
+/// What is being done with a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeActivity {
+    /// Nothing.
+    Idle,
+    /// A snapshot is being taken.
+    Snapshot,
+    /// It is being moved or rolled back, and no task can use it.
+    Move,
+}
+
+/// A volume's snapshots.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VolumeSnapshotsView {
+    /// Oldest first. Each is a version of the dataset whose name is "volume." and the volume's.
+    pub snapshots: Vec<DatasetView>,
+    /// How they are taken.
+    pub settings: VolumeSnapshotSettings,
+    /// When the next scheduled one is due, RFC 3339 UTC.
+    pub next_at: Option<String>,
+    /// What is in progress.
+    pub activity: VolumeActivity,
+    /// The task that does it. Cancelling that ends the activity, and leaves the volume as it was.
+    pub task: Option<String>,
+    /// Why the last snapshot or move failed.
+    pub problem: Option<String>,
+}

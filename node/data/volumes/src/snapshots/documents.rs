@@ -1,0 +1,86 @@
+//! The tasks that take and restore a snapshot. Its form is that of `causeway volume save`.
+
+use super::dataset_of;
+use cpi::dictionary::Dictionary;
+use cpi::task::job::TaskDocument;
+use cpi::task::{Format, parse_task, validate_task};
+use node_api::datasets::DatasetView;
+use node_api::problem::ApiError;
+use node_api::volume_snapshots::VolumeSnapshotSettings;
+use node_api::volumes::VolumeView;
+use serde_json::{Value, json};
+
+/// The one file of a snapshot. A dataset's own files have no modes, and no links that leave it.
+const ARCHIVE: &str = "causeway-volume.tar";
+/// The time limit is an hour, plus the time that a copy takes at this many bytes per second.
+const RATE_MIN: u64 = 20 << 20;
+/// Space beyond the files, for their headers and their growth: this much, and a quarter.
+const SPARE_BYTES: u64 = 64 << 20;
+
+/// Reads the volume `name`, which holds `bytes`. Unless it `may_change` meanwhile, a change fails the task.
+pub(super) fn snapshot(
+    name: &str,
+    bytes: u64,
+    settings: &VolumeSnapshotSettings,
+    may_change: bool,
+) -> Result<TaskDocument, ApiError> {
+    // Only GNU tar tells a changed file (1) from a failure (2). A failed task returns its files, so none may remain.
+    let tolerated = u8::from(may_change);
+    let script = format!(
+        "trap 'rm -f part' EXIT; trap 'exit 143' TERM; tolerated=0; \
+         case $(tar --version) in *GNU*) set -- --sparse --exclude=./lost+found; tolerated={tolerated};; esac; \
+         tar \"$@\" -C volume -cf part .; [ $? -le $tolerated ] && mv part {ARCHIVE}"
+    );
+
+    let mut fields = common_fields(name, &script, bytes, settings);
+    fields["name"] = json!(format!("snapshot-{name}"));
+    fields["outputs"] = json!([{ "path": ARCHIVE, "to": format!("data:{}", dataset_of(name)) }]);
+    fields["resources"]["storage"] = json!(bytes.saturating_add(bytes / 4 + SPARE_BYTES));
+    if let Some(copies) = settings.copies {
+        fields["copies"] = json!(copies);
+    }
+    if let Some(residency) = &settings.residency {
+        fields["placement"]["residency"] = json!(residency);
+    }
+    if let Some(classification) = &settings.classification {
+        fields["placement"]["classification"] = json!(classification);
+    }
+    parse(&fields)
+}
+
+/// Writes `snapshot` into an empty volume, durably.
+pub(super) fn restore(
+    volume: &VolumeView,
+    snapshot: &DatasetView,
+    settings: &VolumeSnapshotSettings,
+) -> Result<TaskDocument, ApiError> {
+    let bytes = snapshot.size_bytes.unwrap_or(volume.size_bytes);
+    let script = format!("tar -C volume -xpof data/{ARCHIVE} && {{ sync -f volume/. || sync; }}");
+    // The backends that count a volume's files also mount datasets. The others may copy them.
+    let copied_bytes = if volume.used_bytes.is_some() { 0 } else { bytes };
+
+    let mut fields = common_fields(&volume.name, &script, bytes, settings);
+    fields["name"] = json!(format!("restore-{}", volume.name));
+    fields["inputs"] = json!([{ "path": "data", "from": format!("data:{}", snapshot.reference) }]);
+    fields["resources"]["storage"] = json!(copied_bytes.saturating_add(SPARE_BYTES));
+    parse(&fields)
+}
+
+fn common_fields(volume: &str, script: &str, bytes: u64, settings: &VolumeSnapshotSettings) -> Value {
+    let mut fields = json!({
+        "command": ["sh", "-c", script],
+        "volumes": [format!("{volume}:volume")],
+        "max_runtime": format!("{}s", 3600 + bytes / RATE_MIN),
+    });
+    if let Some(image) = &settings.image {
+        fields["image"] = json!(image);
+    }
+    fields
+}
+
+fn parse(fields: &Value) -> Result<TaskDocument, ApiError> {
+    let mut task = parse_task(fields.to_string().as_bytes(), Format::Json)?;
+    task.omit_defaults();
+    validate_task(&task, &Dictionary::latest())?;
+    Ok(task)
+}

@@ -1,0 +1,228 @@
+//! Takes the next step of each snapshot and move, begins the scheduled ones, and deletes the oldest of those.
+
+use super::{KEPT_DEFAULT, Key, Operation, Row, Snapshots, TaskOutcome, VOLUME_SNAPSHOTS, dataset_of, documents};
+use crate::failed;
+use consensus_store::RecordBatch;
+use cpi::ids::TaskId;
+use cpi::task::job::TaskDocument;
+use futures::StreamExt as _;
+use node_alerts::{Alerts, Fault};
+use node_api::access::Owner;
+use node_api::problem::{ApiError, Code};
+use node_api::time::now_ms;
+use node_api::volumes::VolumeState;
+use node_telemetry::background;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+const ROUND_EVERY: Duration = Duration::from_secs(2);
+const STEPS_AT_ONCE: usize = 8;
+/// A failed scheduled snapshot is repeated after its interval, or after this if that is sooner.
+const RETRY_MS: u64 = 3_600_000;
+/// A snapshot is overdue once it has taken its interval, and at least this long.
+const OVERDUE_MS_MIN: u64 = 3_600_000;
+
+enum StepError {
+    /// The step is repeated in the next round.
+    Passing(ApiError),
+    /// The operation ends with this problem.
+    Final(String),
+}
+
+impl From<ApiError> for StepError {
+    fn from(error: ApiError) -> Self {
+        Self::Passing(error)
+    }
+}
+
+fn refusal(error: ApiError) -> StepError {
+    if error.code == Code::Internal { StepError::Passing(error) } else { StepError::Final(error.detail) }
+}
+
+impl Snapshots {
+    /// Works in the background until `stop`, and alerts the owners of schedules that make no snapshots.
+    pub fn start(&self, alerts: Alerts, stop: &CancellationToken) {
+        background::every("volume_snapshots", ROUND_EVERY, stop, (self.clone(), alerts), |(this, alerts)| async move {
+            this.round().await;
+            alerts.observe("snapshot_overdue", (Duration::ZERO, Duration::ZERO), ROUND_EVERY, this.faults());
+        });
+    }
+
+    pub(crate) async fn round(&self) {
+        let keys: Vec<Key> = VOLUME_SNAPSHOTS.rows(self.records()).flatten().map(|(key, _)| key).collect();
+        let advance = |key: Key| async move {
+            if let Err(error) = self.advance(&key).await {
+                tracing::warn!(
+                    volume = key.1,
+                    error = error.detail,
+                    "failed to advance a volume's snapshot; will retry"
+                );
+            }
+        };
+        futures::stream::iter(keys).for_each_concurrent(STEPS_AT_ONCE, advance).await;
+    }
+
+    pub(crate) fn faults(&self) -> Vec<Fault> {
+        let fault = |((project, name), row): (Key, Row)| {
+            let overdue_ms = row.every_ms()?.max(OVERDUE_MS_MIN);
+            let is_slow = row.operation.is_some_and(|it| now_ms().saturating_sub(it.began_ms) > overdue_ms);
+            let why = match row.problem.filter(|_| row.retry_ms > 0) {
+                Some(problem) => problem,
+                None => is_slow.then(|| "its task is still waiting or running".to_owned())?,
+            };
+
+            let summary = format!("the scheduled snapshot of volume {name} is overdue: {why:.300}");
+            let next_step = format!("See `causeway volume snapshots {name}`, and the task that it names.");
+            let fault = Fault::new(&format!("{project}/{name}"), summary, &next_step, Vec::new());
+            Some(fault.owned_by(&project, Some(&row.user)))
+        };
+        VOLUME_SNAPSHOTS.rows(self.records()).flatten().filter_map(fault).collect()
+    }
+
+    async fn advance(&self, key: &Key) -> Result<(), ApiError> {
+        let _turn = self.turn(key).await;
+        let Some(mut row) = VOLUME_SNAPSHOTS.get(self.records(), key).map_err(failed)? else { return Ok(()) };
+
+        if self.id_of(key)? != Some(row.volume) {
+            self.abandon(key, &mut row).await?;
+            return Ok(VOLUME_SNAPSHOTS.remove(self.records(), key).await.map_err(failed)?);
+        }
+        if row.operation.is_none() && row.due_ms().is_some_and(|due_ms| due_ms <= now_ms()) {
+            row.operation = Some(Operation { is_scheduled: true, ..Operation::begin(&row.user) });
+        }
+        let Some(operation) = row.operation.clone() else { return Ok(()) };
+
+        match self.step(key, row.clone(), operation.clone()).await {
+            Ok(()) => Ok(()),
+            Err(StepError::Passing(error)) => Err(error),
+            Err(StepError::Final(problem)) => {
+                if operation.is_scheduled {
+                    row.retry_ms = now_ms() + row.every_ms().unwrap_or(0).min(RETRY_MS);
+                }
+                row.problem = Some(problem);
+                self.abandon(key, &mut row).await?;
+                self.store(key, &row).await
+            }
+        }
+    }
+
+    /// Ends the row's operation, and discards the second volume of a move. The caller stores the row.
+    pub(super) async fn abandon(&self, key: &Key, row: &mut Row) -> Result<(), ApiError> {
+        let Some(successor) = row.operation.take().and_then(|operation| operation.successor) else { return Ok(()) };
+        match self.volumes.discard(&(key.0.clone(), successor)).await {
+            Err(error) if error.code == Code::NotFound => Ok(()),
+            discarded => discarded,
+        }
+    }
+
+    async fn step(&self, key: &Key, row: Row, operation: Operation) -> Result<(), StepError> {
+        let Some(task) = operation.task else { return self.submit(key, row, operation).await };
+
+        match (self.ports.outcome(task).await?, operation.restoring()) {
+            (TaskOutcome::Open, _) => Ok(()),
+            (TaskOutcome::Failed(why), _) => Err(StepError::Final(format!("task {task}: {why}"))),
+            (TaskOutcome::Succeeded, Some(successor)) => self.finish_move(key, row, successor).await,
+            (TaskOutcome::Succeeded, None) => self.finish_snapshot(key, row, operation, task).await,
+        }
+    }
+
+    async fn submit(&self, key: &Key, mut row: Row, mut operation: Operation) -> Result<(), StepError> {
+        if operation.document.is_none() {
+            let Some(task) = self.next_task(key, &row, &operation).await.map_err(refusal)? else { return Ok(()) };
+            operation.document = Some(serde_json::to_string(&task).map_err(|error| ApiError::from(failed(error)))?);
+            row.operation = Some(operation.clone());
+            self.store(key, &row).await?;
+        }
+
+        let document = operation.document.take().unwrap_or_default();
+        let task = serde_json::from_str(&document).map_err(|error| StepError::Final(error.to_string()))?;
+        let principal = Owner { user: &operation.user, project: &key.0 }.to_string();
+        let step = if operation.snapshot.is_some() { "restore" } else { "snapshot" };
+        let idempotency_key = format!("{step}:{}:{}", row.volume, operation.began_ms);
+
+        let submitted = self.ports.submit(&principal, idempotency_key, task).await?;
+        operation.task = Some(submitted.map_err(|error| StepError::Final(error.detail))?);
+        row.operation = Some(operation);
+        Ok(self.store(key, &row).await?)
+    }
+
+    /// `None` while the task's volume is being created.
+    async fn next_task(&self, key: &Key, row: &Row, operation: &Operation) -> Result<Option<TaskDocument>, ApiError> {
+        let is_move = operation.successor.is_some();
+        if is_move {
+            // A submission may have resolved the volume's name just before the move began.
+            self.check_unused(key).await?;
+        }
+
+        let restoring = operation.restoring();
+        let name = restoring.as_ref().unwrap_or(&key.1);
+        let volume = self.volumes.get(&key.0, name).await?;
+        if volume.state == VolumeState::Creating {
+            return Ok(None);
+        }
+
+        let mut task = match operation.snapshot {
+            Some(version) => documents::restore(&volume, &self.snapshot(key, version)?, &row.settings)?,
+            None => documents::snapshot(name, volume.used_bytes.unwrap_or(volume.size_bytes), &row.settings, !is_move)?,
+        };
+        let site = self.volumes.site(&key.0, name, &task)?;
+        task.job.lasting_volumes[0].site = Some(site);
+        Ok(Some(task))
+    }
+
+    async fn finish_snapshot(
+        &self,
+        key: &Key,
+        mut row: Row,
+        operation: Operation,
+        task: TaskId,
+    ) -> Result<(), StepError> {
+        let versions = self.ports.versions(&key.0, &dataset_of(&key.1))?;
+        let written = versions.iter().find(|version| version.task == Some(task.to_string()));
+        let written = written.ok_or_else(|| StepError::Final(format!("the snapshot of task {task} is gone")))?;
+
+        if operation.is_scheduled {
+            row.scheduled_ms = operation.began_ms;
+            row.retry_ms = 0;
+            row.rotating.retain(|number| versions.iter().any(|version| version.version == *number));
+            row.rotating.push(written.version);
+            self.rotate(key, &row).await;
+        }
+
+        let is_move = operation.successor.is_some();
+        row.operation = is_move.then_some(Operation { snapshot: Some(written.version), task: None, ..operation });
+        row.problem = None;
+        Ok(self.store(key, &row).await?)
+    }
+
+    /// Deletes the oldest scheduled snapshots. One that a task reads stays until the next rotation.
+    async fn rotate(&self, (project, name): &Key, row: &Row) {
+        let excess = row.rotating.len().saturating_sub(row.settings.keep.unwrap_or(KEPT_DEFAULT) as usize);
+        for version in &row.rotating[..excess] {
+            let reference = format!("{}@{version}", dataset_of(name));
+            if let Err(error) = self.ports.delete_version(project, &reference).await {
+                tracing::info!(reference, error = error.detail, "kept an old snapshot for now");
+            }
+        }
+    }
+
+    async fn finish_move(&self, key: &Key, mut row: Row, successor: String) -> Result<(), StepError> {
+        self.check_unused(key).await.map_err(refusal)?;
+        let successor = (key.0.clone(), successor);
+
+        row.volume = self.id_of(&successor)?.ok_or_else(|| StepError::Final("its new copy was deleted".to_owned()))?;
+        row.operation = None;
+        row.problem = None;
+
+        let mut batch = RecordBatch::default();
+        VOLUME_SNAPSHOTS.put(&mut batch, key, &row);
+        self.volumes.replace(key, &successor, batch).await.map_err(refusal)
+    }
+}
+
+impl Operation {
+    /// The second volume of a move, once there is a snapshot to restore into it.
+    fn restoring(&self) -> Option<String> {
+        self.snapshot.and(self.successor.clone())
+    }
+}

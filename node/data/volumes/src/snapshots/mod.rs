@@ -1,0 +1,336 @@
+//! Snapshots of volumes, on request and on a schedule, and moves by means of them. This is no API.
+//!
+//! A snapshot is a version of the dataset `volume.NAME`, which a task writes. It therefore works on every backend, and
+//! is pinned, copied, repaired and charged like any other version.
+//!
+//! ```text
+//! move: create a second volume -> snapshot -> restore into the second -> exchange the names -> delete the first
+//! ```
+//!
+//! Each step is stored before it is taken. Nothing changes the first volume before the exchange, which is one write.
+
+mod documents;
+mod driver;
+mod routes;
+
+pub use routes::router;
+
+use crate::{Turns, Volumes, failed};
+use async_trait::async_trait;
+use consensus_core::time::Timestamp;
+use consensus_store::Records;
+use cpi::ids::{ContentDigest, TaskId};
+use cpi::task::job::TaskDocument;
+use node_api::access::Owner;
+use node_api::datasets::DatasetView;
+use node_api::problem::{ApiError, Code, FieldError};
+use node_api::time::{now_ms, rfc3339};
+use node_api::volume_snapshots::{VolumeActivity, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView};
+use node_api::volumes::{NewVolume, VolumeState, VolumeView};
+use node_storage::{Table, tables};
+use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use tokio::sync::MutexGuard;
+
+/// A project and the name of a volume.
+type Key = (String, String);
+
+const VOLUME_SNAPSHOTS: Table<Key, Row> = Table::versioned::<1>(tables::VOLUME_SNAPSHOTS);
+const INTERVALS_S: RangeInclusive<u64> = 60..=366 * 86_400;
+const KEPT: RangeInclusive<u32> = 1..=1000;
+const KEPT_DEFAULT: u32 = 7;
+
+/// How a task of a snapshot or a move stands.
+pub enum TaskOutcome {
+    /// It has not ended, or its dataset has not been listed yet.
+    Open,
+    /// It has succeeded.
+    Succeeded,
+    /// It has not, for this reason.
+    Failed(String),
+}
+
+/// What snapshots need of the node's other features.
+#[async_trait]
+pub trait SnapshotPorts: Send + Sync {
+    /// Submits a task once for each `key`. After the outer error it is unknown whether that happened.
+    async fn submit(
+        &self,
+        principal: &str,
+        key: String,
+        task: TaskDocument,
+    ) -> Result<Result<TaskId, ApiError>, ApiError>;
+
+    /// How a submitted task stands.
+    async fn outcome(&self, task: TaskId) -> Result<TaskOutcome, ApiError>;
+
+    /// The versions of a dataset, oldest first.
+    fn versions(&self, project: &str, dataset: &str) -> Result<Vec<DatasetView>, ApiError>;
+
+    /// Deletes a version if it exists, unless a task reads it.
+    async fn delete_version(&self, project: &str, reference: &str) -> Result<(), ApiError>;
+
+    /// The open tasks and the services that name a volume, such as `task ID`.
+    async fn users(&self, project: &str, volume: &str) -> Result<Vec<String>, ApiError>;
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Row {
+    /// A later volume of the same name inherits nothing.
+    volume: TaskId,
+    settings: VolumeSnapshotSettings,
+    /// Who scheduled tasks are submitted for.
+    user: String,
+    /// When the last scheduled snapshot began, and the earliest time for another after a failure.
+    scheduled_ms: u64,
+    retry_ms: u64,
+    /// The versions that the schedule made and may delete, oldest first.
+    rotating: Vec<u32>,
+    operation: Option<Operation>,
+    problem: Option<String>,
+}
+
+impl Row {
+    fn every_ms(&self) -> Option<u64> {
+        self.settings.every_s.filter(|seconds| *seconds > 0).map(|seconds| seconds.saturating_mul(1000))
+    }
+
+    fn due_ms(&self) -> Option<u64> {
+        self.every_ms().map(|every_ms| self.scheduled_ms.saturating_add(every_ms).max(self.retry_ms))
+    }
+
+    fn activity(&self) -> VolumeActivity {
+        match &self.operation {
+            None => VolumeActivity::Idle,
+            Some(Operation { successor: None, .. }) => VolumeActivity::Snapshot,
+            Some(_) => VolumeActivity::Move,
+        }
+    }
+
+    fn check_idle(&self, name: &str) -> Result<(), ApiError> {
+        let Some(operation) = &self.operation else { return Ok(()) };
+        let hint = match operation.task {
+            Some(task) => format!("Wait for it, or end it with `causeway cancel {task}`."),
+            None => format!("`causeway volume snapshots {name}` shows its progress."),
+        };
+        Err(ApiError::new(Code::Conflict, format!("a snapshot or a move of volume {name} is in progress")).hint(hint))
+    }
+}
+
+/// A snapshot or a move in progress.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Operation {
+    user: String,
+    began_ms: u64,
+    is_scheduled: bool,
+    /// For a move: the name of the second volume.
+    successor: Option<String>,
+    /// For a move: the version to restore, once it exists.
+    snapshot: Option<u32>,
+    /// The current step's task as JSON, stored before its submission so that a repetition is identical.
+    document: Option<String>,
+    task: Option<TaskId>,
+}
+
+impl Operation {
+    fn begin(user: &str) -> Self {
+        Self { user: user.to_owned(), began_ms: now_ms(), ..Self::default() }
+    }
+}
+
+/// The service. Clones share it.
+#[derive(Clone)]
+pub struct Snapshots {
+    volumes: Volumes,
+    ports: Arc<dyn SnapshotPorts>,
+    turns: Arc<Turns>,
+}
+
+fn dataset_of(volume: &str) -> String {
+    format!("volume.{volume}")
+}
+
+fn invalid(field: &str, message: impl Into<String>) -> ApiError {
+    ApiError::field(FieldError::new(field, message))
+}
+
+/// Refuses a task whose writes a move would lose.
+pub(crate) fn check_not_moving(records: &Records, project: &str, name: &str) -> Result<(), ApiError> {
+    match VOLUME_SNAPSHOTS.get(records, &(project.to_owned(), name.to_owned())).map_err(failed)? {
+        Some(row) if row.activity() == VolumeActivity::Move => row.check_idle(name),
+        _ => Ok(()),
+    }
+}
+
+impl Snapshots {
+    /// Nothing proceeds before [`Self::start`].
+    pub fn new(volumes: Volumes, ports: Arc<dyn SnapshotPorts>) -> Self {
+        Self { volumes, ports, turns: Arc::new(Turns::new()) }
+    }
+
+    fn records(&self) -> &Records {
+        &self.volumes.parts.records
+    }
+
+    /// The turn goes by the name, because a move changes the id.
+    async fn turn(&self, (project, name): &Key) -> MutexGuard<'_, ()> {
+        let hash = ContentDigest::of(format!("{project}/{name}").as_bytes());
+        self.turns.take(TaskId([hash.0[0]; 16])).await
+    }
+
+    fn id_of(&self, (project, name): &Key) -> Result<Option<TaskId>, ApiError> {
+        Ok(self.volumes.find(project, name)?.filter(|owned| !owned.is_deleting).map(|owned| owned.id))
+    }
+
+    /// The row of a volume that exists.
+    fn row(&self, key: &Key) -> Result<Row, ApiError> {
+        let missing = || ApiError::not_found(format!("volume {:?} in project {}", key.1, key.0));
+        let volume = self.id_of(key)?.ok_or_else(missing)?;
+
+        let stored = VOLUME_SNAPSHOTS.get(self.records(), key).map_err(failed)?;
+        Ok(stored.filter(|row| row.volume == volume).unwrap_or_else(|| Row {
+            volume,
+            settings: VolumeSnapshotSettings { keep: Some(KEPT_DEFAULT), ..VolumeSnapshotSettings::default() },
+            user: String::new(),
+            scheduled_ms: 0,
+            retry_ms: 0,
+            rotating: Vec::new(),
+            operation: None,
+            problem: None,
+        }))
+    }
+
+    async fn store(&self, key: &Key, row: &Row) -> Result<(), ApiError> {
+        Ok(VOLUME_SNAPSHOTS.store(self.records(), key, row).await.map_err(failed)?)
+    }
+
+    pub(crate) fn view(&self, key: &Key) -> Result<VolumeSnapshotsView, ApiError> {
+        let row = self.row(key)?;
+        Ok(VolumeSnapshotsView {
+            snapshots: self.ports.versions(&key.0, &dataset_of(&key.1))?,
+            next_at: row.due_ms().map(|due_ms| rfc3339(Timestamp(due_ms.max(now_ms())))),
+            activity: row.activity(),
+            task: row.operation.and_then(|operation| operation.task).map(|task| task.to_string()),
+            settings: row.settings,
+            problem: row.problem,
+        })
+    }
+
+    /// Applies the fields that `change` has.
+    pub(crate) async fn configure(
+        &self,
+        key: &Key,
+        user: &str,
+        change: VolumeSnapshotSettings,
+    ) -> Result<(), ApiError> {
+        let _turn = self.turn(key).await;
+        let mut row = self.row(key)?;
+
+        if change.every_s.is_some_and(|seconds| seconds != 0 && !INTERVALS_S.contains(&seconds)) {
+            return Err(invalid("every_s", "expected a minute to a year, or 0 for no schedule"));
+        }
+        if change.keep.is_some_and(|keep| !KEPT.contains(&keep)) {
+            return Err(invalid("keep", "expected 1 to 1000"));
+        }
+
+        let old = row.settings;
+        row.settings = VolumeSnapshotSettings {
+            every_s: change.every_s.or(old.every_s),
+            keep: change.keep.or(old.keep),
+            copies: change.copies.or(old.copies),
+            residency: change.residency.or(old.residency),
+            classification: change.classification.or(old.classification).filter(|name| !name.is_empty()),
+            image: change.image.or(old.image).filter(|image| !image.is_empty()),
+        };
+        // The other settings are valid if they make a valid task.
+        documents::snapshot(&key.1, 0, &row.settings, true)?;
+
+        row.user = user.to_owned();
+        row.retry_ms = 0;
+        self.store(key, &row).await
+    }
+
+    /// Begins a snapshot that no schedule deletes.
+    pub(crate) async fn take(&self, key: &Key, user: &str) -> Result<(), ApiError> {
+        let _turn = self.turn(key).await;
+        let mut row = self.row(key)?;
+        row.check_idle(&key.1)?;
+
+        row.operation = Some(Operation::begin(user));
+        self.store(key, &row).await
+    }
+
+    /// Begins a move, or a return to a snapshot.
+    pub(crate) async fn relocate(&self, key: &Key, user: &str, request: VolumeMove) -> Result<(), ApiError> {
+        let _turn = self.turn(key).await;
+        let mut row = self.row(key)?;
+        row.check_idle(&key.1)?;
+        self.check_unused(key).await?;
+
+        let volume = self.volumes.get(&key.0, &key.1).await?;
+        match request.snapshot {
+            Some(version) => drop(self.snapshot(key, version)?),
+            None if request == VolumeMove::default() => {
+                return Err(invalid("region", "name a region, a pool, a worker or a snapshot"));
+            }
+            None if !is_usable(&volume) => {
+                let why = volume.problem.as_deref().unwrap_or(volume.state.name());
+                let error = ApiError::new(Code::Conflict, format!("volume {} cannot be read: {why}", key.1));
+                return Err(error.hint("Name one of its snapshots with --snapshot. Later changes are then lost."));
+            }
+            None => {}
+        }
+
+        let owner = Owner { user, project: &key.0 };
+        let pool = self.volumes.find(&key.0, &key.1)?.map(|owned| owned.status.pool);
+        let successor = successor_of(&volume, pool, &request);
+        let name = Some(successor.name.clone());
+        row.operation = Some(Operation { successor: name, snapshot: request.snapshot, ..Operation::begin(user) });
+        self.store(key, &row).await?;
+
+        if let Err(error) = self.volumes.create(&owner, successor).await {
+            self.abandon(key, &mut row).await?;
+            self.store(key, &row).await?;
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    fn snapshot(&self, (project, name): &Key, version: u32) -> Result<DatasetView, ApiError> {
+        let found = self.ports.versions(project, &dataset_of(name))?.into_iter().find(|it| it.version == version);
+        found.ok_or_else(|| {
+            let error = ApiError::not_found(format!("snapshot {version} of volume {name}"));
+            error.hint(format!("`causeway volume snapshots {name}` lists them."))
+        })
+    }
+
+    async fn check_unused(&self, (project, name): &Key) -> Result<(), ApiError> {
+        let users = self.ports.users(project, name).await?;
+        let Some(first) = users.first() else { return Ok(()) };
+
+        let error = ApiError::new(Code::Conflict, format!("{first} uses volume {name}"));
+        Err(error.hint("Wait for it or stop it. After the move, `causeway task retry` runs a task in the new place."))
+    }
+}
+
+fn is_usable(volume: &VolumeView) -> bool {
+    volume.state == VolumeState::Ready && volume.problem.is_none()
+}
+
+/// The second volume of a move. If the request names no place, it stays where it is while that works.
+fn successor_of(volume: &VolumeView, pool: Option<String>, request: &VolumeMove) -> NewVolume {
+    let mut new = NewVolume::new(format!("{:.20}-move-{:04x}", volume.name, rand::random::<u16>()), volume.size_bytes);
+    new.region = Some(request.region.clone().unwrap_or_else(|| volume.region.clone()));
+    new.pool.clone_from(&request.pool);
+    new.host.clone_from(&request.host);
+
+    if request.region.is_none() && request.pool.is_none() && request.host.is_none() && is_usable(volume) {
+        new.pool = pool;
+        new.host.clone_from(&volume.host);
+    }
+    new
+}
+
+#[cfg(test)]
+golden::tables!(json: VOLUME_SNAPSHOTS);

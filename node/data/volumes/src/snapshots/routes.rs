@@ -1,0 +1,92 @@
+//! The snapshots and moves of the volumes of the project that `X-Project` names.
+
+use super::Snapshots;
+use axum::extract::State;
+use axum::http::StatusCode;
+use node_api::access::Permission;
+use node_api::problem::ApiError;
+use node_api::volume_snapshots::{VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView};
+use node_http::caller::Creator;
+use node_http::extract::{Json, Path, Service};
+use node_http::state::AppState;
+use utoipa_axum::router::OpenApiRouter;
+
+/// The routes of snapshots.
+pub fn router() -> OpenApiRouter<AppState> {
+    node_http::routes![
+        get_snapshots => AnyProject(View),
+        take_snapshot => AnyProject(Submit),
+        configure_snapshots => AnyProject(Submit),
+        relocate => AnyProject(Submit),
+    ]
+}
+
+/// Returns a volume's snapshots, their schedule, and the snapshot or move in progress.
+#[utoipa::path(get, path = "/v1/volumes/{volume}/snapshots", tag = "volumes",
+    params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`")),
+    responses((status = 200, description = "The snapshots", body = VolumeSnapshotsView)))]
+async fn get_snapshots(
+    State(state): State<AppState>,
+    Service(snapshots): Service<Snapshots>,
+    creator: Creator,
+    Path(name): Path<String>,
+) -> Result<Json<VolumeSnapshotsView>, ApiError> {
+    let project = creator.owner(&state, Permission::View)?.project;
+    Ok(Json(snapshots.view(&(project.to_owned(), name))?))
+}
+
+/// Begins a snapshot, which stays until it is deleted as a version of a dataset.
+#[utoipa::path(post, path = "/v1/volumes/{volume}/snapshots", tag = "volumes",
+    params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`")),
+    responses((status = 202, description = "It has begun", body = VolumeSnapshotsView)))]
+async fn take_snapshot(
+    State(state): State<AppState>,
+    Service(snapshots): Service<Snapshots>,
+    creator: Creator,
+    Path(name): Path<String>,
+) -> Result<(StatusCode, Json<VolumeSnapshotsView>), ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let key = (owner.project.to_owned(), name);
+
+    snapshots.take(&key, owner.user).await?;
+    Ok((StatusCode::ACCEPTED, Json(snapshots.view(&key)?)))
+}
+
+/// Changes the schedule of a volume's snapshots, and where they may be stored.
+#[utoipa::path(patch, path = "/v1/volumes/{volume}/snapshot-settings", tag = "volumes",
+    request_body = VolumeSnapshotSettings,
+    params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`")),
+    responses((status = 200, description = "The snapshots", body = VolumeSnapshotsView)))]
+async fn configure_snapshots(
+    State(state): State<AppState>,
+    snapshots: Result<Service<Snapshots>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(change): Json<VolumeSnapshotSettings>,
+) -> Result<Json<VolumeSnapshotsView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let key = (owner.project.to_owned(), name);
+    let Service(snapshots) = snapshots?;
+
+    snapshots.configure(&key, owner.user, change).await?;
+    Ok(Json(snapshots.view(&key)?))
+}
+
+/// Begins to move a volume that no task or service uses, or to return it to a snapshot. It keeps its name.
+#[utoipa::path(post, path = "/v1/volumes/{volume}/move", tag = "volumes", request_body = VolumeMove,
+    params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`")),
+    responses((status = 202, description = "It has begun", body = VolumeSnapshotsView)))]
+async fn relocate(
+    State(state): State<AppState>,
+    snapshots: Result<Service<Snapshots>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(request): Json<VolumeMove>,
+) -> Result<(StatusCode, Json<VolumeSnapshotsView>), ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let key = (owner.project.to_owned(), name);
+    let Service(snapshots) = snapshots?;
+
+    snapshots.relocate(&key, owner.user, request).await?;
+    Ok((StatusCode::ACCEPTED, Json(snapshots.view(&key)?)))
+}

@@ -1,0 +1,178 @@
+//! Schedules and moves, with real volumes and simulated tasks.
+
+use super::*;
+use crate::snapshots::{SnapshotPorts, Snapshots, TaskOutcome, check_not_moving};
+use async_trait::async_trait;
+use cpi::ids::TaskId;
+use cpi::task::job::TaskDocument;
+use node_api::datasets::DatasetView;
+use node_api::problem::{ApiError, Code};
+use node_api::volume_snapshots::{VolumeActivity, VolumeMove, VolumeSnapshotSettings};
+use std::sync::{Arc, Mutex};
+
+#[derive(Default)]
+struct State {
+    /// The idempotency key of each task, and whether it has failed.
+    tasks: Vec<(String, bool)>,
+    versions: Vec<DatasetView>,
+    /// Tasks whose keys begin with this fail.
+    failing: Option<&'static str>,
+    users: Vec<String>,
+}
+
+/// Each task ends at once, and the first response to its submission is lost.
+#[derive(Default)]
+struct Tasks(Mutex<State>);
+
+#[async_trait]
+impl SnapshotPorts for Tasks {
+    async fn submit(&self, _: &str, key: String, task: TaskDocument) -> Result<Result<TaskId, ApiError>, ApiError> {
+        let mut state = self.0.lock().unwrap();
+        if let Some(number) = state.tasks.iter().position(|(known, _)| *known == key) {
+            return Ok(Ok(TaskId([number as u8; 16])));
+        }
+        assert!(task.job.lasting_volumes[0].site.is_some());
+
+        let fails = state.failing.is_some_and(|prefix| key.starts_with(prefix));
+        if !fails && !task.job.dataset_outputs.is_empty() {
+            let mut written = DatasetView::default();
+            written.version = state.versions.last().map_or(1, |last| last.version + 1);
+            written.reference = format!("volume.{NAME}@{}", written.version);
+            written.task = Some(TaskId([state.tasks.len() as u8; 16]).to_string());
+            state.versions.push(written);
+        }
+        state.tasks.push((key, fails));
+        Err(ApiError::new(Code::Internal, "no response"))
+    }
+
+    async fn outcome(&self, task: TaskId) -> Result<TaskOutcome, ApiError> {
+        let has_failed = self.0.lock().unwrap().tasks[usize::from(task.0[0])].1;
+        Ok(if has_failed { TaskOutcome::Failed("exit 2".to_owned()) } else { TaskOutcome::Succeeded })
+    }
+
+    fn versions(&self, _: &str, _: &str) -> Result<Vec<DatasetView>, ApiError> {
+        Ok(self.0.lock().unwrap().versions.clone())
+    }
+
+    async fn delete_version(&self, _: &str, reference: &str) -> Result<(), ApiError> {
+        self.0.lock().unwrap().versions.retain(|version| version.reference != reference);
+        Ok(())
+    }
+
+    async fn users(&self, _: &str, _: &str) -> Result<Vec<String>, ApiError> {
+        Ok(self.0.lock().unwrap().users.clone())
+    }
+}
+
+fn key() -> (String, String) {
+    (PROJECT.to_owned(), NAME.to_owned())
+}
+
+fn service(home: &Region, tasks: &Arc<Tasks>) -> Snapshots {
+    Snapshots::new(home.volumes.clone(), tasks.clone())
+}
+
+/// Runs enough rounds for a move and its deletions, and returns the versions.
+async fn settle(snapshots: &Snapshots) -> Vec<u32> {
+    for _ in 0..10 {
+        snapshots.round().await;
+        run_for(5 * SECOND).await;
+    }
+    snapshots.view(&key()).unwrap().snapshots.iter().map(|snapshot| snapshot.version).collect()
+}
+
+fn homewards(snapshot: Option<u32>) -> VolumeMove {
+    VolumeMove { region: Some("home".to_owned()), snapshot, ..VolumeMove::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_rotates_only_its_own_snapshots_and_only_after_a_success() {
+    let (_network, home, _host) = regions().await;
+    home.create().await;
+    let tasks = Arc::new(Tasks::default());
+    let snapshots = service(&home, &tasks);
+
+    snapshots.take(&key(), "ada").await.unwrap();
+    let daily = VolumeSnapshotSettings { every_s: Some(86_400), keep: Some(2), ..VolumeSnapshotSettings::default() };
+    snapshots.configure(&key(), "ada", daily).await.unwrap();
+    for expected in [vec![1, 2], vec![1, 2, 3], vec![1, 3, 4]] {
+        assert_eq!(settle(&snapshots).await, expected);
+        skip(DAY).await;
+    }
+
+    tasks.0.lock().unwrap().failing = Some("snapshot");
+    assert_eq!(settle(&snapshots).await, [1, 3, 4]);
+    assert_eq!(snapshots.faults().len(), 1);
+
+    tasks.0.lock().unwrap().failing = None;
+    skip(HOUR).await;
+    assert_eq!(settle(&snapshots).await, [1, 4, 5]);
+    assert!(snapshots.faults().is_empty());
+
+    home.delete().await;
+    home.create().await;
+    skip(DAY).await;
+    assert_eq!(settle(&snapshots).await, [1, 4, 5], "a new volume of the same name has no schedule");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_keeps_tasks_out_and_survives_a_restart_after_every_step() {
+    let (_network, mut home, host) = regions().await;
+    home.create().await;
+    let tasks = Arc::new(Tasks::default());
+    service(&home, &tasks).relocate(&key(), "ada", homewards(None)).await.unwrap();
+
+    for _ in 0..6 {
+        assert!(check_not_moving(&home.node.records, PROJECT, NAME).is_err());
+        assert_eq!(host.node.backend.sizes(), [GIB]);
+        service(&home, &tasks).round().await;
+        home = home.restart_after(MINUTE).await;
+    }
+
+    assert_eq!(settle(&service(&home, &tasks)).await, [1]);
+    assert_eq!(tasks.0.lock().unwrap().tasks.len(), 2);
+    check_not_moving(&home.node.records, PROJECT, NAME).unwrap();
+    assert_eq!([home.stored().name, home.stored().region], [NAME, "home"]);
+    assert_eq!(home.volumes.sizes_of(PROJECT).unwrap(), [GIB]);
+    assert!(host.node.backend.sizes().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_that_fails_or_meets_a_user_leaves_the_volume_as_it_was() {
+    let (_network, home, _host) = regions().await;
+    let id = home.create().await.id;
+
+    for failing in [Some("snapshot"), Some("restore"), None] {
+        let tasks = Arc::new(Tasks(Mutex::new(State { failing, ..State::default() })));
+        let snapshots = service(&home, &tasks);
+        snapshots.relocate(&key(), "ada", homewards(None)).await.unwrap();
+        if failing.is_none() {
+            tasks.0.lock().unwrap().users.push("task late".to_owned());
+        }
+        settle(&snapshots).await;
+
+        let view = snapshots.view(&key()).unwrap();
+        assert_eq!(view.activity, VolumeActivity::Idle);
+        assert!(view.problem.unwrap().contains(if failing.is_some() { "exit 2" } else { "task late" }));
+        assert_eq!(home.stored().id, id);
+        assert!(home.node.backend.sizes().is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_volume_returns_only_from_a_snapshot_that_its_owner_names() {
+    let (network, home, _host) = regions().await;
+    home.create().await;
+    let snapshots = service(&home, &Arc::default());
+    snapshots.take(&key(), "ada").await.unwrap();
+    settle(&snapshots).await;
+
+    network.expel(HOST);
+    for (snapshot, code) in [(None, Code::Conflict), (Some(2), Code::NotFound)] {
+        assert_eq!(snapshots.relocate(&key(), "ada", homewards(snapshot)).await.unwrap_err().code, code);
+    }
+
+    snapshots.relocate(&key(), "ada", homewards(Some(1))).await.unwrap();
+    assert_eq!(settle(&snapshots).await, [1]);
+    assert_eq!(home.stored().state, VolumeState::Ready);
+}

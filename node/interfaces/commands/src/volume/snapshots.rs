@@ -1,0 +1,235 @@
+//! `volume snapshot`, `snapshots`, `move` and `rollback`.
+
+use super::{COLUMNS, path, show};
+use crate::client::Extra;
+use crate::exit::{CliError, Exit};
+use crate::output::{Column, Format, Kind, column};
+use crate::{Context, Reply, confirm};
+use clap::{ArgGroup, Args, Subcommand};
+use cpi::units::DurationText;
+use node_api::volume_snapshots::{VolumeActivity, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView};
+use reqwest::Method;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+const SNAPSHOT_COLUMNS: &[Column] = &[
+    column("SNAPSHOT", "version", Kind::Text),
+    column("DATASET", "reference", Kind::Text),
+    column("SIZE", "size_bytes", Kind::Bytes),
+    column("STORED IN", "stored_in", Kind::Text),
+    column("AGE", "created_at", Kind::Age),
+];
+
+/// The `volume` subcommands for snapshots.
+#[derive(Debug, Subcommand)]
+pub enum SnapshotCommand {
+    /// Takes a snapshot of a volume, also while tasks use it, or schedules snapshots.
+    #[command(
+        after_help = "Examples:\n  causeway volume snapshot home\n  causeway volume snapshot home --every 1d --keep 7"
+    )]
+    Snapshot(SnapshotArgs),
+    /// Lists a volume's snapshots, and shows their schedule.
+    #[command(after_help = "Example:\n  causeway volume snapshots home")]
+    Snapshots {
+        /// The volume's name.
+        name: String,
+    },
+    /// Moves a volume to another worker, pool or region, by a snapshot. No task may use it meanwhile.
+    #[command(after_help = "Examples:\n  causeway volume move home --host gpu-07\n  \
+        causeway volume move home --in dalian --snapshot 12")]
+    Move(MoveArgs),
+    /// Replaces all files of a volume with those of a snapshot.
+    #[command(after_help = "Example:\n  causeway volume rollback home 12")]
+    Rollback {
+        /// The volume's name.
+        name: String,
+        /// The snapshot's number.
+        snapshot: u32,
+        #[command(flatten)]
+        waiting: Waiting,
+    },
+}
+
+/// Arguments of `volume snapshot`.
+#[derive(Debug, Args)]
+pub struct SnapshotArgs {
+    /// The volume's name.
+    name: String,
+    /// Take one at this interval, such as 6h or 1d; `off` ends the schedule.
+    #[arg(long, value_name = "DURATION", value_parser = interval_s)]
+    every: Option<u64>,
+    /// How many scheduled snapshots to keep. Default: 7.
+    #[arg(long, value_name = "COUNT")]
+    keep: Option<u32>,
+    /// From now on, store each in this many regions: 1 or 2. Default: 2.
+    #[arg(long, value_name = "COUNT")]
+    copies: Option<u8>,
+    /// From now on, keep them in these countries or provinces, such as CN or CN-LN.
+    #[arg(long, value_name = "AREAS", value_delimiter = ',')]
+    residency: Option<Vec<String>>,
+    /// From now on, keep them in regions that are cleared for this.
+    #[arg(long, value_name = "NAME")]
+    classification: Option<String>,
+    /// A container image with `sh` and `tar` for all snapshots and moves, if the volume's pool needs one.
+    #[arg(long)]
+    image: Option<String>,
+    /// Return at once. The snapshot continues in any case.
+    #[arg(short, long)]
+    detach: bool,
+}
+
+/// Arguments of `volume move`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("place").required(true).multiple(true)))]
+pub struct MoveArgs {
+    /// The volume's name.
+    name: String,
+    /// The region that is to keep it. Default: its present one.
+    #[arg(long = "in", value_name = "REGION", group = "place")]
+    keeper: Option<String>,
+    /// A pool of that region.
+    #[arg(long, value_name = "NAME", group = "place")]
+    pool: Option<String>,
+    /// A worker of that pool.
+    #[arg(long, value_name = "NAME", group = "place")]
+    host: Option<String>,
+    /// Take the files from this snapshot, as after the loss of a machine. Later changes are lost.
+    #[arg(long, value_name = "NUMBER")]
+    snapshot: Option<u32>,
+    #[command(flatten)]
+    waiting: Waiting,
+}
+
+/// What a move waits for.
+#[derive(Debug, Args)]
+pub struct Waiting {
+    /// Return at once. The work continues in any case.
+    #[arg(short, long)]
+    detach: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+fn interval_s(text: &str) -> Result<u64, String> {
+    if text == "off" {
+        return Ok(0);
+    }
+    text.parse::<DurationText>().map(|every| every.ms.div_ceil(1000)).map_err(|error| error.to_string())
+}
+
+impl SnapshotCommand {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, CliError> {
+        match self {
+            Self::Snapshot(arguments) => snapshot(context, arguments).await?,
+            Self::Snapshots { name } => list(context, &read(context, &name).await?)?,
+            Self::Move(MoveArgs { name, keeper, pool, host, snapshot, waiting }) => {
+                relocate(context, &name, VolumeMove { region: keeper, pool, host, snapshot }, waiting).await?;
+            }
+            Self::Rollback { name, snapshot, waiting } => {
+                let request = VolumeMove { snapshot: Some(snapshot), ..VolumeMove::default() };
+                relocate(context, &name, request, waiting).await?;
+            }
+        }
+        Ok(Exit::Ok)
+    }
+}
+
+async fn read(context: &Context, name: &str) -> Result<Reply<VolumeSnapshotsView>, CliError> {
+    context.client()?.get_as(&format!("{}/snapshots", path(name)), Vec::new()).await
+}
+
+async fn snapshot(context: &Context, arguments: SnapshotArgs) -> Result<(), CliError> {
+    let SnapshotArgs { name, every, keep, copies, residency, classification, image, detach } = arguments;
+    let client = context.client()?;
+
+    let residency = residency.map(|areas| areas.iter().map(|area| area.to_uppercase()).collect());
+    let change = VolumeSnapshotSettings { every_s: every, keep, copies, residency, classification, image };
+    if change != VolumeSnapshotSettings::default() {
+        client.call(Method::PATCH, &format!("{}/snapshot-settings", path(&name)), Extra::json(&change)).await?;
+    }
+
+    if every.is_none() && keep.is_none() {
+        client.call(Method::POST, &format!("{}/snapshots", path(&name)), Extra::default()).await?;
+        if !detach {
+            follow(context, &name, VolumeActivity::Snapshot).await?;
+        }
+    }
+    list(context, &read(context, &name).await?)
+}
+
+async fn relocate(context: &Context, name: &str, request: VolumeMove, waiting: Waiting) -> Result<(), CliError> {
+    if let Some(snapshot) = request.snapshot {
+        confirm(&format!("replace all files of the volume {name} with those of snapshot {snapshot}"), waiting.yes)?;
+    }
+    let client = context.client()?;
+    client.call(Method::POST, &format!("{}/move", path(name)), Extra::json(&request)).await?;
+    if waiting.detach {
+        return list(context, &read(context, name).await?);
+    }
+
+    let view = follow(context, name, VolumeActivity::Move).await?;
+    show(context, client.get(&path(name), Vec::new()).await?, COLUMNS, "name")?;
+    if let Some(taken) = view.snapshots.last().filter(|_| request.snapshot.is_none()) {
+        context.output.say(format!("its snapshot stays until `causeway data delete {}`", taken.reference));
+    }
+    Ok(())
+}
+
+/// Waits until `activity` has ended, and fails if it has failed.
+async fn follow(
+    context: &Context,
+    name: &str,
+    activity: VolumeActivity,
+) -> Result<Reply<VolumeSnapshotsView>, CliError> {
+    let began = Instant::now();
+    let mut shown_task = None;
+
+    loop {
+        let view = read(context, name).await?;
+        if view.activity != activity {
+            return match view.problem.clone() {
+                Some(problem) => Err(anyhow::anyhow!("{problem}; the volume is unchanged").into()),
+                None => Ok(view),
+            };
+        }
+
+        if let Some(task) = view.task.as_ref().filter(|_| view.task != shown_task) {
+            context.output.say(format!("waiting for task {task}"));
+            shown_task = Some(task.clone());
+        }
+        if context.limit().is_some_and(|limit| began.elapsed() >= limit) {
+            let message = format!("timed out; it continues, as `causeway volume snapshots {name}` shows");
+            return Err(CliError::Failed { message, exit: Exit::Unavailable });
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn list(context: &Context, view: &Reply<VolumeSnapshotsView>) -> Result<(), CliError> {
+    let output = &context.output;
+    if matches!(output.format, Format::Json | Format::Yaml) {
+        output.one(&view.json, SNAPSHOT_COLUMNS, "reference")?;
+        return Ok(());
+    }
+    output.list(&json!({ "items": view.json["snapshots"] }), SNAPSHOT_COLUMNS, "reference")?;
+
+    if let Some(next_at) = &view.next_at {
+        let every = DurationText { ms: view.settings.every_s.unwrap_or(0).saturating_mul(1000) };
+        let keep = view.settings.keep.unwrap_or(0);
+        output.say(format!("one is taken every {every}, and {keep} of those are kept; the next is due at {next_at}"));
+    }
+
+    let task = view.task.as_ref().map(|task| format!(" by task {task}")).unwrap_or_default();
+    match view.activity {
+        VolumeActivity::Idle => {}
+        VolumeActivity::Snapshot => output.say(format!("a snapshot is being taken{task}")),
+        VolumeActivity::Move => output.say(format!("the volume is being moved{task}")),
+    }
+    if let Some(problem) = &view.problem {
+        output.warn_always(&format!("the last snapshot or move failed: {problem}"));
+    }
+    Ok(())
+}

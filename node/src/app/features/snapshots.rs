@@ -1,0 +1,77 @@
+//! Connects the snapshots of volumes to the tasks, the datasets and the record of dependencies.
+
+use super::App;
+use async_trait::async_trait;
+use cpi::ids::TaskId;
+use cpi::task::job::TaskDocument;
+use node_api::datasets::DatasetView;
+use node_api::problem::{ApiError, Code};
+use node_datasets::Datasets;
+use node_dependencies::internal::{Dependencies, Kind};
+use node_tasks::service::{TaskError, TaskService};
+use node_volumes::snapshots::{SnapshotPorts, Snapshots, TaskOutcome};
+use std::sync::Arc;
+
+pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
+    let ports = Ports { tasks: app.placement()?.tasks.service(), datasets: app.get()?, dependencies: app.get()? };
+    let snapshots = Snapshots::new(app.get()?, Arc::new(ports));
+
+    snapshots.start(app.get()?, &app.stop);
+    app.provide(snapshots);
+    Ok(())
+}
+
+struct Ports {
+    tasks: Arc<TaskService>,
+    datasets: Arc<Datasets>,
+    dependencies: Arc<Dependencies>,
+}
+
+#[async_trait]
+impl SnapshotPorts for Ports {
+    async fn submit(
+        &self,
+        principal: &str,
+        key: String,
+        task: TaskDocument,
+    ) -> Result<Result<TaskId, ApiError>, ApiError> {
+        match self.tasks.submit_document(principal, Some(key), task, None).await {
+            Err(error @ TaskError::Driver(_)) => Err(error.into()),
+            Err(refusal) => Ok(Err(refusal.into())),
+            Ok(submitted) => Ok(submitted
+                .task
+                .id
+                .parse::<TaskId>()
+                .map_err(|error| ApiError::new(Code::Internal, error.to_string()))),
+        }
+    }
+
+    async fn outcome(&self, id: TaskId) -> Result<TaskOutcome, ApiError> {
+        let task = match self.tasks.get(id) {
+            Err(error @ TaskError::NotFound { .. }) => return Ok(TaskOutcome::Failed(error.to_string())),
+            found => found?,
+        };
+
+        if matches!(task.state.as_str(), "failed" | "cancelled") {
+            return Ok(TaskOutcome::Failed(task.reason.map_or(task.state, |reason| reason.sentence)));
+        }
+        let is_done = task.state == "succeeded" && self.datasets.has_outputs_of(id).await?;
+        Ok(if is_done { TaskOutcome::Succeeded } else { TaskOutcome::Open })
+    }
+
+    fn versions(&self, project: &str, dataset: &str) -> Result<Vec<DatasetView>, ApiError> {
+        self.datasets.version_views(project, dataset)
+    }
+
+    async fn delete_version(&self, project: &str, reference: &str) -> Result<(), ApiError> {
+        self.datasets.delete_unread(project, reference).await
+    }
+
+    async fn users(&self, project: &str, volume: &str) -> Result<Vec<String>, ApiError> {
+        let dependants = self.dependencies.dependants(&[Kind::Volume.in_project(project, volume)]).await?;
+
+        // A stopped workspace finds its volume by name when it starts.
+        let ids = dependants.into_iter().map(|dependant| dependant.object.id);
+        Ok(ids.filter(|id| matches!(id.kind, Kind::Task | Kind::Service)).map(|id| id.to_string()).collect())
+    }
+}
