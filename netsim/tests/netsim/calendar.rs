@@ -1,11 +1,12 @@
 //! The providers' calendars with jobs of hours and days: backfill, promises, priorities, shares, predictions, bookings.
 
 use consensus_core::negotiation::{
-    Booking, BookingOrder, BookingQuery, HostInput, Input, NegotiationConfig, QueuePolicy, Quota,
+    Booking, BookingOrder, BookingQuery, HostInput, Input, NegotiationConfig, QueuePolicy, Quota, Restrictions,
 };
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::TaskSpec;
+use cpi::task::job::{JobFeatures, VolumeSite};
 use cpi::units::DurationText;
 use netsim::World;
 use netsim::node::Node;
@@ -318,12 +319,41 @@ fn a_booking_begins_and_ends_on_time_and_its_task_continues_on_the_next() {
 }
 
 #[test]
-fn a_booking_avoids_the_workers_that_have_volumes() {
+fn a_booking_avoids_volumes_and_moves_for_the_tasks_that_wait_for_them() {
     let mut cluster = Cluster::new(&[2, 0]);
+    let job_features = [("p".to_owned(), JobFeatures::LASTING_VOLUMES.with(JobFeatures::MOUNTS))].into();
+    cluster.0.feed(0, Input::Restrict(Restrictions { job_features, ..Restrictions::default() }));
+    cluster.wait(MINUTE);
+
     let workers = [0, 1].map(|server| (format!("w{server}"), ("p".to_owned(), "s".to_owned(), server)));
     let now = cluster.0.nodes[0].clock.now(cluster.0.now_ms * 1000);
     let seller = cluster.0.nodes[0].machine.as_mut().unwrap();
     seller.handle_host(now, HostInput::Workers(workers.into()));
     seller.handle_host(now, HostInput::Volumes([("w0".to_owned(), [MemberId(2)].into())].into()));
     assert_eq!(Vec::from_iter(cluster.book(1, 1, 0, 14 * DAY).unwrap().servers), [1]);
+
+    let mut site = VolumeSite::new(TaskId([9; 16]), MemberId(1), vec!["p".to_owned()]);
+    site.host = Some("w0".to_owned());
+    for (n, is_booked, server) in [(1, true, 0), (2, false, 1)] {
+        cluster.0.jobs.push(Job { run_ms: MINUTE * 1000, ..Job::default() });
+        let mut task = submission(n, &job(1, 1, HOUR));
+        let mut document: serde_json::Value = serde_json::from_slice(&task.document).unwrap();
+        document["volumes"] = serde_json::json!([{ "name": "work", "path": "work", "site": site }]);
+        if is_booked {
+            document["booking"] = "paid".into();
+        }
+        task.principal = "bo/b".to_owned();
+        task.document = document.to_string().into_bytes().into();
+        cluster.0.feed(1, Input::Submit(Box::new(task)));
+        cluster.wait(MINUTE);
+        assert_eq!(cluster.started(task_id(n)), None);
+
+        let now = cluster.0.nodes[0].clock.now(cluster.0.now_ms * 1000);
+        let moved = cluster.0.nodes[0].machine.as_mut().unwrap().repair_bookings(now);
+        let servers: Vec<u32> = moved.into_iter().flat_map(|booking| booking.servers).collect();
+        assert_eq!(servers, [server], "{}", cluster.why(1, task_id(n)));
+
+        cluster.wait(HOUR);
+        assert!(cluster.started(task_id(n)).is_some(), "{}", cluster.why(1, task_id(n)));
+    }
 }

@@ -332,8 +332,14 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
 }
 
 /// Operations whose examples refer to resources that this node lacks. They parse, but are then rejected.
-const NAMES_OTHERS: &[&str] =
-    &["volumes_create", "workspaces_create", "identifiers_revise", "adapters_begin_test", "operations_begin"];
+const NAMES_OTHERS: &[&str] = &[
+    "volumes_create",
+    "workspaces_create",
+    "identifiers_revise",
+    "adapters_begin_test",
+    "operations_begin",
+    "members_leave",
+];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn examples_are_accepted_and_responses_match_the_schema() {
@@ -360,6 +366,7 @@ async fn examples_are_accepted_and_responses_match_the_schema() {
             continue;
         }
         let target = match (operation.method.as_str(), operation.path.as_str()) {
+            ("GET", "/v1/dependants") => format!("{target}?kind=pool&name=main"),
             ("POST", CHUNKS) => format!("{target}?size_bytes=6"),
             ("PUT", CHUNKS) => format!("{target}?from=0&to=1"),
             _ => target,

@@ -95,6 +95,7 @@ pub fn request(operation: &str) -> Option<Value> {
         "identifiers_encode" => json!(CpiFields::from(&Cpi::parse(CPI).expect("it is one of the vectors"))),
         "members_invite" => json!({ "region": "dalian", "enterprises": ["C91210231MA00CP027A"], "ttl_s": 86_400 }),
         "members_approve" => json!({ "request": DIGEST.trim_start_matches("sha256:") }),
+        "members_leave" => json!({ "region": "jinhua" }),
         "members_suspend" | "members_expel" => json!({ "reason": "its keys were published" }),
         "members_set_enterprises" => json!({ "enterprises": ["C91210231MA00CP027A"] }),
         "members_set_location" => json!({ "city": "G110100", "country": "CN" }),

@@ -18,7 +18,6 @@ const SETTLING_TIME: Duration = Duration::from_secs(10);
 #[serde(deny_unknown_fields)]
 pub struct LeaveRequest {
     /// This region's name, so that a request to the wrong node has no effect.
-    #[schema(example = "this-region")]
     region: String,
 }
 
