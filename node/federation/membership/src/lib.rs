@@ -19,6 +19,6 @@ pub mod witness;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::epochs::superseded::check_not_superseded;
-    pub use crate::recovery::canvass::{CanvassError, recover_with_members};
+    pub use crate::recovery::canvass::{CanvassError, follow_recoveries, recover_with_members};
     pub use crate::recovery::consent::ConsentHandler;
 }

@@ -147,10 +147,16 @@ async fn await_change(before: &StandbyStatus, wait: Duration, context: &Context)
             }
         }
         if began.elapsed() >= wait {
-            let message =
-                "the change has begun, but is not complete; see `causeway standby status` and the logs of both nodes";
-            return Err(CliError::Failed { message: message.to_owned(), exit: Exit::Unavailable });
+            let cause = last_error(context).await;
+            let cause = cause.as_deref().unwrap_or("see `causeway standby status` and the logs of both nodes");
+            let message = format!("the change has begun, but is not complete; {cause}");
+            return Err(CliError::Failed { message, exit: Exit::Unavailable });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+async fn last_error(context: &Context) -> Option<String> {
+    let status = client_for(context).await.ok()?.get_as::<StandbyStatus>(PATH, Vec::new()).await.ok()?;
+    status.last_error.clone()
 }

@@ -6,6 +6,7 @@ use crate::app::parts;
 use anyhow::Context as _;
 use node_identity::KeyFiles;
 use node_membership::epochs::{EpochAnnouncements, announce_epoch, resend};
+use node_membership::internal::ConsentHandler;
 use node_membership::join::{AdmissionHandler, Approvals, Invitations, apply_initial_policy};
 use node_membership::location::report_mismatch;
 use node_membership::proposals::{ProposalDriver, ProposalParts, VoteRepair};
@@ -61,7 +62,8 @@ pub(super) async fn admission(app: &mut App) -> anyhow::Result<()> {
     let (genesis, key) = (app.membership.genesis.clone(), app.identity.transport_key());
     let admission = AdmissionHandler::new(app.me, genesis, key, app.signer.clone(), registry, parts::wall);
     let admission = Arc::new(admission.with_invitations(invitations));
-    app.late.join.set(Arc::new(WitnessHandler::new(app.registry.clone(), admission.clone())));
+    let witness = Arc::new(WitnessHandler::new(app.registry.clone(), admission.clone()));
+    app.late.join.set(Arc::new(ConsentHandler::new(app.me, app.registry.clone(), app.get()?, witness)));
     let approvals = Arc::new(Approvals::new(admission, app.mesh.clone()));
     approvals.clone().serve_peers(&app.mesh);
     background::spawn("approvals", approvals.clone().run(app.stop.clone()));

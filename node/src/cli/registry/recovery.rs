@@ -1,14 +1,15 @@
 //! `registry restore` and `registry recover`, which replace a stopped node's registry. See `docs/recovery.md`.
 
 use super::files;
-use crate::cli::daemon::{NodeArgs, folder, now};
+use crate::cli::daemon::{NodeArgs, folder};
 use clap::Args;
 use consensus_core::registry::Refusal;
 use consensus_raft::RecoverError;
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_cli::{Context, confirm, encode};
-use node_membership::recovery::{RecoveryError, found_new_epoch, restore as restore_in};
+use node_membership::internal::{CanvassError, recover_with_members};
+use node_membership::recovery::{RecoveryError, restore as restore_in};
 use node_storage::folder::DataFolder;
 use serde_json::json;
 use std::path::PathBuf;
@@ -105,7 +106,11 @@ pub async fn recover(arguments: &RecoverArgs, context: &Context) -> Result<(), C
         "Most voters are permanently lost, and the registry will continue from this node's replica",
         arguments.yes,
     )?;
-    let found = found_new_epoch(&config, now()).await.map_err(failed)?;
+    let found = Box::pin(recover_with_members(&config)).await.map_err(|error| match error {
+        CanvassError::Recovery(error) => failed(error),
+        CanvassError::NeedsVotes { .. } => CliError::failed(Exit::Denied, &error),
+        CanvassError::StillLeading(_) | CanvassError::HasQuorum(_) => CliError::failed(Exit::Conflict, &error),
+    })?;
     let answer = json!({
         "data_dir": config.data.dir, "epoch": found.federation.epoch, "applied_index": found.index,
         "members": found.roster.len(), "replaced": found.before,

@@ -3,6 +3,7 @@
 //!
 //! Streams from an older epoch are refused, so the member of the newer epoch must open the stream.
 
+use super::superseded;
 use crate::join::{Membership, RosterSeed};
 use crate::recovery::Draft;
 use consensus_core::registry::Recovery;
@@ -62,6 +63,13 @@ impl EpochAnnouncements {
     async fn respond(&self, from: MemberId, recoveries: Vec<Recovery>) -> Result<(), String> {
         let _alone = self.following.lock().await;
         let epoch = self.registry.federation().epoch;
+        if superseded::is_superseded(&self.registry, self.membership.member, &recoveries) {
+            tracing::error!(%from, "another node of this region has recovered the registry; stopping");
+            superseded::mark(&self.data_dir, epoch).map_err(|error| error.to_string())?;
+            self.again.cancel();
+            return Ok(());
+        }
+
         let later: Vec<Recovery> = recoveries.into_iter().filter(|recovery| recovery.epoch > epoch).collect();
         let (Some(first), Some(last)) = (later.first(), later.last()) else { return Ok(()) };
         if self.again.is_cancelled() {

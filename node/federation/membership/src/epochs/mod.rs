@@ -3,6 +3,7 @@
 
 mod announcements;
 pub mod resend;
+pub(crate) mod superseded;
 
 pub use announcements::{EpochAnnouncements, announce_epoch};
 pub use resend::resend;

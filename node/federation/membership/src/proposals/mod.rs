@@ -10,3 +10,4 @@ mod tests;
 
 pub use driver::{MemberStatuses, ProposalDriver, ProposalError, ProposalOutcome, ProposalParts, kept_votes};
 pub use repair::VoteRepair;
+pub(crate) use repair::votes_at;

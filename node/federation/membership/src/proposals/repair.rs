@@ -5,7 +5,7 @@ use super::driver::ProposalDriver;
 use consensus_core::membership::{VoteRefused, VoteRepairRequest, VoteRepairResponse, VoteTaken};
 use cpi::ids::MemberId;
 use governor::{DefaultKeyedRateLimiter, Quota};
-use node_mesh::{CallError, Codec, Endpoint};
+use node_mesh::{CallError, Codec, Endpoint, MeshHandle};
 use node_registry::transport::RegistryTopic;
 use node_telemetry::internal::spawn_blocking;
 use std::num::NonZeroU32;
@@ -32,6 +32,14 @@ enum RepairError {
     Answer,
     #[error("the peer sent an invalid vote: {0}")]
     Wrong(#[from] VoteRefused),
+}
+
+/// The votes that `member` has, for a node without a running driver. They are not verified.
+pub(crate) async fn votes_at(mesh: &MeshHandle, member: MemberId) -> Option<Vec<Vec<u8>>> {
+    match mesh.call(ENDPOINT, member, &Some(VoteRepairRequest::Have { ids: Vec::new() })).await {
+        Ok(VoteRepairResponse::Missing { items, .. }) => Some(items),
+        _ => None,
+    }
 }
 
 impl ProposalDriver {

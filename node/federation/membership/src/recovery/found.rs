@@ -1,16 +1,17 @@
 //! `causeway registry recover`: starts a new registry epoch from a stopped node's local copy.
 
 use super::draft::{Draft, finish};
-use super::error::RecoveryError;
+use super::error::{RecoveryError, io};
 use crate::join::{Membership, RosterSeed};
 use crate::proposals::kept_votes;
 use consensus_core::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::registry::motion::VOTE_LIFETIME_MS;
-use consensus_core::registry::{MemberRecord, Proposal, Recovery, Vote};
+use consensus_core::registry::{MemberRecord, Proposal, Recovery, SignedVote, Vote};
 use consensus_core::time::Timestamp;
 use consensus_store::Records;
 use node_config::NodeConfig;
 use node_identity::Identity;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// A registry recovered from this node's copy.
@@ -32,14 +33,27 @@ pub struct RecoveredRegistry {
 /// # Errors
 /// [`RecoveryError`], usually because too few members voted. Nothing is changed in that case.
 pub async fn found_new_epoch(config: &NodeConfig, now: Timestamp) -> Result<RecoveredRegistry, RecoveryError> {
+    found_with_votes(config, now, Vec::new()).await
+}
+
+/// Like [`found_new_epoch`], with more votes. It ignores those that are invalid or on other proposals.
+pub(super) async fn found_with_votes(
+    config: &NodeConfig,
+    now: Timestamp,
+    collected: Vec<Vec<u8>>,
+) -> Result<RecoveredRegistry, RecoveryError> {
     let data_dir = &config.data.dir;
     finish(data_dir)?;
-    let mut membership = Membership::load(data_dir)?;
+    let membership = Membership::load(data_dir)?;
     let identity = Identity::load(&config.keys_dir())?;
     let proposal = Proposal::Recover { epoch: membership.federation.epoch + 1, founder: membership.member };
-    let kept = kept_votes(&Records::open(&config.records_dir())?, &membership.federation)?;
-    let mut votes: Vec<Vec<u8>> =
-        kept.into_iter().filter(|kept| kept.vote.motion == proposal).map(|kept| kept.envelope).collect();
+
+    let mut known = kept_votes(&Records::open(&config.records_dir())?, &membership.federation)?;
+    known.extend(collected.into_iter().filter_map(|vote| SignedVote::open(vote, &membership.federation).ok()));
+    let mut signers = BTreeSet::from([identity.signing_public()]);
+    known.retain(|signed| signed.vote.motion == proposal && signed.vote.until > now && signers.insert(signed.key));
+
+    let mut votes: Vec<Vec<u8>> = known.into_iter().map(|signed| signed.envelope).collect();
     let vote =
         Vote { motion: proposal, reason: String::new(), until: Timestamp(now.0.saturating_add(VOTE_LIFETIME_MS)) };
     let (kind, body) = (StatementKind::Vote, vote.to_bytes());
@@ -48,9 +62,36 @@ pub async fn found_new_epoch(config: &NodeConfig, now: Timestamp) -> Result<Reco
     let recovery = Recovery { epoch: membership.federation.epoch + 1, founder: membership.member, at: now, votes };
     let draft = Draft::begin(data_dir)?;
     let recovered = consensus_raft::recover(&config.registry_dir(), draft.dir(), &recovery).await?;
-    (membership.federation, membership.raft_id) = (recovered.federation, recovered.raft_id);
+    install(config, membership, draft, recovered)
+}
+
+/// Verifies a recovery that has already happened and applies it to this node's copy, if it follows the copy's epoch.
+pub(super) async fn replay(config: &NodeConfig, recovery: &Recovery) -> Result<(), RecoveryError> {
+    let membership = Membership::load(&config.data.dir)?;
+    if recovery.epoch != membership.federation.epoch + 1 {
+        return Ok(());
+    }
+
+    let draft = Draft::begin(&config.data.dir)?;
+    let mut recovered = consensus_raft::recover(&config.registry_dir(), draft.dir(), recovery).await?;
+
+    // Another node has led that epoch. Without a log, this one cannot start as its voter.
+    recovered.raft_id = membership.raft_id;
+    let log = draft.dir().join("log");
+    std::fs::remove_dir_all(&log).map_err(io(&log))?;
+    install(config, membership, draft, recovered).map(drop)
+}
+
+fn install(
+    config: &NodeConfig,
+    mut membership: Membership,
+    draft: Draft,
+    recovered: consensus_raft::Recovered,
+) -> Result<RecoveredRegistry, RecoveryError> {
+    membership.federation = recovered.federation;
+    membership.raft_id = recovered.raft_id;
     membership.roster = recovered.roster.iter().filter_map(RosterSeed::of).collect();
     draft.ready(&membership, recovered.raft_id)?;
-    let before = finish(data_dir)?;
+    let before = finish(&config.data.dir)?;
     Ok(RecoveredRegistry { federation: recovered.federation, index: recovered.index, roster: recovered.roster, before })
 }

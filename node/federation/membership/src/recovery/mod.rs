@@ -10,6 +10,8 @@
 //! All three build a [`Draft`] and install it atomically. The replaced registry is kept in `registry.before-N`, and
 //! `epochs::resend` resubmits this member's entries that the new one lacks.
 
+pub(crate) mod canvass;
+pub(crate) mod consent;
 mod draft;
 mod error;
 mod found;

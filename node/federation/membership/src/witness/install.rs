@@ -5,12 +5,13 @@
 //! | a handover | its predecessor's, with the log | unchanged |
 //! | a claim or a promotion | a recent copy of the state | new, from the witness |
 //! | a promotion without a witness | the same | only a new Raft id, requested at the start |
-//! | a promotion in the only voter's region | the same | a new epoch |
+//! | a promotion in the only voter's region | the same | a new epoch, with the other member's vote |
 
 use super::client::{Witness, WitnessError};
 use crate::first_start::RAFT_ID_FILE;
 use crate::join::Membership;
 use crate::recovery;
+use crate::recovery::canvass::{CanvassError, recover_with_members};
 use adapter_contract::vault::replace_file;
 use consensus_core::pair::{NodeId, Origin, Record, Request, State};
 use consensus_core::registry::command::NewKey;
@@ -22,6 +23,7 @@ use node_identity::{Identity, KeyFiles};
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 /// The folder in a standby's data folder that holds a recent snapshot of the registry's state.
 pub const COPY: &str = "registry.copy";
@@ -29,6 +31,8 @@ pub const COPY: &str = "registry.copy";
 pub const MOVED: &str = "registry.moved";
 /// The file that holds the [`Progress`].
 const PROGRESS: &str = "seated";
+/// The pause after a recovery has failed. Each attempt copies the registry.
+const RECOVERY_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -145,13 +149,30 @@ impl Witness {
         self.mark_log_as_started(&membership)
     }
 
+    /// Returns false if other members have become voters since the copy, so that no recovery is needed.
+    async fn recover(&self) -> Result<bool, WitnessError> {
+        let error = match recover_with_members(&self.config).await {
+            Ok(recovered) => {
+                let epoch = recovered.federation.epoch;
+                tracing::warn!(
+                    epoch,
+                    "this region was the registry's only voter; began a new epoch from this node's copy"
+                );
+                return Ok(true);
+            }
+            Err(CanvassError::HasQuorum(_)) => return Ok(false),
+            Err(CanvassError::Recovery(error)) => WitnessError::Recovery(Box::new(error)),
+            Err(error) => WitnessError::Unavailable { reason: error.to_string() },
+        };
+
+        tokio::time::sleep(RECOVERY_PAUSE).await;
+        Err(error)
+    }
+
     async fn enrol(&self, state: &State, addresses: Vec<String>) -> Result<(), WitnessError> {
         let (dir, (origin, _)) = (self.config.data.dir.as_path(), state.tenure());
         let mut membership = Membership::load(dir)?;
-        if self.must_recover(origin, &membership) {
-            let recovered = recovery::found_new_epoch(&self.config, node_api::time::now()).await;
-            let epoch = recovered.map_err(|error| WitnessError::Recovery(Box::new(error)))?.federation.epoch;
-            tracing::warn!(epoch, "this region was the registry's only voter; began a new epoch from this node's copy");
+        if self.must_recover(origin, &membership) && Box::pin(self.recover()).await? {
             return Ok(());
         }
         // The key is derived, so that a retry asks for the same one.
