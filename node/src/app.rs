@@ -213,6 +213,11 @@ impl Node {
             None => open_folder(&config)?,
         };
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
+        if folder.path().join(node_http::audit::RESTORE_MARKER).exists()
+            && let Err(error) = Box::pin(node_membership::internal::follow_recoveries(&config.released())).await
+        {
+            tracing::warn!(%error, "failed to follow the registry into a later epoch");
+        }
         let mut membership = Membership::load(folder.path())?;
         node_membership::internal::check_not_superseded(folder.path(), &membership)?;
         first_start.prepare(&membership).context("recording the Raft id in the data folder")?;

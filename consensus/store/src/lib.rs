@@ -13,6 +13,7 @@ mod records;
 mod replica;
 mod state;
 mod sync;
+mod watch;
 
 pub use damage::DamagedRow;
 pub use error::StoreError;
@@ -20,3 +21,5 @@ pub use log::{LogDb, LogMark};
 pub use records::{RecordBatch, Records, Table};
 pub use replica::Replica;
 pub use state::{Checkpoint, CheckpointFile, StateDb, StateReader};
+#[doc(hidden)]
+pub use watch::TableWatch;

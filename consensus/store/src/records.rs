@@ -4,11 +4,12 @@
 use crate::damage::{Damage, DamagedRow};
 use crate::replica::{Replica, ReplicaSlot};
 use crate::sync::Syncer;
+use crate::watch::{TableSet, TableWatch};
 use crate::{StoreError, options};
 use consensus_core::internal::Shared;
 use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -23,26 +24,30 @@ pub type KeyAndValue = (Vec<u8>, Vec<u8>);
 #[derive(Default)]
 pub struct RecordBatch {
     batch: WriteBatch,
+    tables: TableSet,
 }
 
 impl RecordBatch {
     /// A batch as a [`Replica`] received it.
     pub fn from_bytes(bytes: &[u8]) -> Self {
-        Self { batch: WriteBatch::from_data(bytes) }
+        Self { batch: WriteBatch::from_data(bytes), tables: TableSet::default() }
     }
 
     /// Sets `key` of `table`.
     pub fn put(&mut self, table: Table, key: &[u8], value: &[u8]) {
+        self.tables.insert(table);
         self.batch.put(full_key(table, key), value);
     }
 
     /// Removes `key` from `table`, if present.
     pub fn delete(&mut self, table: Table, key: &[u8]) {
+        self.tables.insert(table);
         self.batch.delete(full_key(table, key));
     }
 
     /// Removes all keys of `table` with `from <= key < until`.
     pub fn delete_range(&mut self, table: Table, from: &[u8], until: &[u8]) {
+        self.tables.insert(table);
         self.batch.delete_range(full_key(table, from), full_key(table, until));
     }
 
@@ -77,6 +82,7 @@ struct Inner {
     path: PathBuf,
     damage: Damage,
     replica: ReplicaSlot,
+    watches: RwLock<Vec<Arc<TableWatch>>>,
 }
 
 impl Records {
@@ -89,7 +95,9 @@ impl Records {
         let db = Arc::new(options::open(path, &options::records())?);
         let replica = ReplicaSlot::default();
         let syncer = Syncer::start_replicated("records-sync", db.clone(), path.to_owned(), replica.clone())?;
-        Ok(Self { inner: Shared::new(Inner { syncer, db, path: path.to_owned(), damage: Damage::default(), replica }) })
+        let watches = RwLock::default();
+        let inner = Inner { syncer, db, path: path.to_owned(), damage: Damage::default(), replica, watches };
+        Ok(Self { inner: Shared::new(inner) })
     }
 
     /// Writes `batch`. It is readable immediately, and the receiver resolves once it is on disk. Batches become durable
@@ -127,6 +135,24 @@ impl Records {
 
     /// Writes `batch`, which becomes durable with the next write that is synced.
     pub fn write_unsynced(&self, batch: RecordBatch) -> Result<(), StoreError> {
+        let tables = batch.tables;
+        self.write_replicated(batch)?;
+
+        for watch in self.inner.watches.read().unwrap_or_else(PoisonError::into_inner).iter() {
+            watch.note(&tables);
+        }
+        Ok(())
+    }
+
+    /// Follows the writes to `tables` for as long as the database is open.
+    #[doc(hidden)]
+    pub fn watch(&self, tables: &'static [Table]) -> Arc<TableWatch> {
+        let watch = Arc::new(TableWatch::new(tables));
+        self.inner.watches.write().unwrap_or_else(PoisonError::into_inner).push(watch.clone());
+        watch
+    }
+
+    fn write_replicated(&self, batch: RecordBatch) -> Result<(), StoreError> {
         let write = |batch: RecordBatch| self.inner.db.write(batch.batch).map_err(|error| self.failed(&error));
         let shared = self.inner.replica.read().unwrap_or_else(PoisonError::into_inner);
         let Some(replica) = shared.clone() else { return write(batch) };

@@ -5,6 +5,7 @@ use super::registry::state_in;
 use anyhow::Context as _;
 use clap::Args;
 use node_api::node_file::NodeFile;
+use node_backup::internal::{LastBackup, create_file};
 use node_backup::{Backup, BackupError, CheckpointView, Manifest, Sources, Summary};
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
@@ -65,6 +66,9 @@ pub struct RestoreArgs {
     /// Only verifies the backup and shows what it holds.
     #[arg(long)]
     check: bool,
+    /// Keeps the backup's accounts, datasets and other objects, although other members have newer ones: undoes deletions.
+    #[arg(long, conflicts_with_all = ["check", "status"])]
+    rewind: bool,
     /// Shows what the running node has recovered from the other members since its restore.
     #[arg(long, conflicts_with_all = ["file", "config", "set", "check"])]
     pub(super) status: bool,
@@ -104,7 +108,7 @@ pub async fn backup(arguments: BackupArgs, context: &Context) -> Result<Exit, Cl
             if NodeFile::read(&config.node_file()).is_ok_and(|node| node.is_alive()) {
                 online(&arguments, &context.on(&config.data.dir)).await?
             } else {
-                offline(&arguments, file, &config)?
+                offline(&arguments, file, &config, context)?
             }
         }
     };
@@ -156,14 +160,14 @@ async fn online(arguments: &BackupArgs, context: &Context) -> Result<Summary, Cl
     if !checkpoint.starts_with(&sources.data_dir) {
         return Err(elsewhere(format!("the node's checkpoint {} is not in its data folder", checkpoint.display())));
     }
-    let written = write(&sources, &arguments.file);
+    let written = write_and_note(&sources, &arguments.file, context);
     if let Err(error) = std::fs::remove_dir_all(checkpoint) {
         context.output.say(format!("warning: failed to remove {}: {error}", checkpoint.display()));
     }
     written
 }
 
-fn offline(arguments: &BackupArgs, file: &Path, config: &Config) -> Result<Summary, CliError> {
+fn offline(arguments: &BackupArgs, file: &Path, config: &Config, context: &Context) -> Result<Summary, CliError> {
     if !config.registry_dir().exists() {
         return Err(CliError::NotFound(format!("no node has run on the data folder {}", config.data.dir.display())));
     }
@@ -184,7 +188,15 @@ fn offline(arguments: &BackupArgs, file: &Path, config: &Config) -> Result<Summa
         vault_key,
         artifacts: arguments.artifacts,
     };
-    write(&sources, &arguments.file)
+    write_and_note(&sources, &arguments.file, context)
+}
+
+fn write_and_note(sources: &Sources, file: &Path, context: &Context) -> Result<Summary, CliError> {
+    let summary = write(sources, file)?;
+    if let Err(error) = LastBackup::store(sources, &summary, Some(file).filter(|file| !is_standard_stream(file))) {
+        context.output.say(format!("warning: the backup is complete, but the node will not know of it: {error}"));
+    }
+    Ok(summary)
 }
 
 /// Writes the backup to standard output, or atomically to a file that only its owner can read.
@@ -200,13 +212,7 @@ fn write(sources: &Sources, file: &Path) -> Result<Summary, CliError> {
             file.display()
         )));
     }
-    let partial =
-        tempfile::Builder::new().prefix(".causeway-backup").tempfile_in(&parent).with_context(cannot_write)?;
-    let summary = node_backup::create(sources, BufWriter::new(partial.as_file())).map_err(failed)?;
-    partial.as_file().sync_all().with_context(cannot_write)?;
-    partial.persist(file).with_context(cannot_write)?;
-    File::open(&parent).and_then(|folder| folder.sync_all()).with_context(cannot_write)?;
-    Ok(summary)
+    create_file(sources, file).map_err(failed)
 }
 
 /// Shows the running node's report of its last restore.
@@ -214,6 +220,8 @@ pub(super) async fn status(context: &Context) -> Result<Exit, CliError> {
     const TOTALS: &[Column] = &[
         column("BACKUP", "backup_at", Kind::Text),
         column("FINISHED", "finished", Kind::Text),
+        column("OBJECTS", "objects", Kind::Text),
+        column("SKIPPED VERSIONS", "skipped_versions", Kind::Text),
         column("TASKS", "tasks", Kind::Text),
         column("LEASES", "leases", Kind::Text),
         column("TASKS WITHOUT OWNER", "tasks_without_owner", Kind::Text),
@@ -235,8 +243,16 @@ pub(super) async fn status(context: &Context) -> Result<Exit, CliError> {
         let error = if source["error"].is_null() { String::new() } else { format!(" ({})", text("error")) };
         context.output.say(format!("{}: {}{}{error}", text("region"), text("state"), counts.collect::<String>()));
     }
-    context.output.say("no other member has this region's users, tokens, secrets, budgets, tariffs, pools, machines or work orders: repeat \
-         the changes made to them since the backup. Tasks submitted since then send no `notify` messages");
+    if report["objects"] != "recovered" {
+        context.output.say(
+            "users, tokens, budgets, tariffs, workers, datasets, volumes, workspaces and services are those of the backup. \
+             Newer volumes and datasets in other regions appear in the project `_restored`",
+        );
+    }
+    context.output.say(
+        "no other member has this region's secrets, pools, machines or work orders: repeat the changes made to them since \
+         the backup. Tasks submitted since then send no `notify` messages",
+    );
     Ok(Exit::Ok)
 }
 
@@ -269,7 +285,7 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
     }
     let source = from_backup.as_ref().map_or(config_file.as_path(), |partial| partial.path());
     let config = node_config::internal::load(Some(source), &arguments.set)?.config;
-    let restored = backup.restore(&config.released()).map_err(failed)?;
+    let restored = backup.rewinding(arguments.rewind).restore(&config.released()).map_err(failed)?;
     if let Some(partial) = from_backup {
         let owner = config.data.dir.metadata().with_context(cannot_write)?;
         std::os::unix::fs::fchown(partial.as_file(), Some(std::os::unix::fs::MetadataExt::uid(&owner)), None)

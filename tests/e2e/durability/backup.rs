@@ -229,15 +229,33 @@ async fn a_lone_founder_is_restored_and_never_founds_a_second_registry() {
 async fn the_only_voter_of_two_members_is_restored() {
     let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
     let config = ring.nodes[0].config.clone();
+    let recover = ["registry", "recover", "--yes", "--config", text(&config)];
+    // As after `causeway setup`.
+    let majority = || run(&ring, 0, &["member", "policy", "--admission-approvals", "majority"]).0 == 0;
+    until(WAIT_TIMEOUT, || std::future::ready(majority())).await.unwrap();
     let file = back_up(&ring, 0, &[]);
+
     let later = identifier(1, 100);
     commit(&ring, 1, &later).await.unwrap();
     arrives(&ring, 1, &later).await.unwrap();
-    lose(&mut ring, 0);
-    assert!(restore(&ring, 0, &file).contains("one voter"));
-    succeed(&ring, 0, &["registry", "recover", "--yes", "--config", text(&config)]);
-    start(&mut ring, 0).await;
-    arrives(&ring, 0, &later).await.unwrap();
+    let folder = ring.folder().join("corpus");
+    std::fs::create_dir(&folder).unwrap();
+
+    // The second restore is from an earlier epoch. Neither issues a version again.
+    for version in 1..=3 {
+        if version > 1 {
+            lose(&mut ring, 0);
+            assert!(restore(&ring, 0, &file).contains("one voter"));
+            succeed(&ring, 0, &recover);
+            start(&mut ring, 0).await;
+            arrives(&ring, 0, &later).await.unwrap();
+            assert_eq!(status(&ring, 0).await["epoch"], version - 1);
+        }
+
+        std::fs::write(folder.join("text"), version.to_string()).unwrap();
+        succeed(&ring, 0, &["data", "put", "corpus", text(&folder)]);
+        assert_eq!(shown(&ring, 0, "/v1/datasets/corpus", |_| true).await["version"], version);
+    }
 }
 
 /// Waits until `path` at a node satisfies `wanted`, and returns it.
@@ -314,7 +332,7 @@ async fn a_restored_node_catches_up_and_keeps_its_runs_although_a_partner_is_lat
     assert!(cli(&ring, at, "task list -o json").contains(&runs[0].1));
     start(&mut ring, partner).await;
     let report = shown(&ring, at, "/v1/restore", |report| report["finished"] == true).await;
-    assert_eq!((&report["leases"], &report["tasks_without_owner"]), (&json!(1), &json!([runs[1].1])), "{report}");
+    assert_eq!((&report["leases"], &report["tasks_without_owner"]), (&json!(1), &json!([])), "{report}");
     let late = cli(&ring, at, "restore --status");
     assert!(late.contains(&format!("r{partner}: recovered, receipts 2, payments 1")), "{late}");
     assert_eq!(accounts(&ring).await, before);

@@ -1,6 +1,7 @@
 //! The type that has every key.
 
 use crate::adapters::AdaptersSection;
+use crate::backup::BackupSection;
 use crate::paths::paths;
 use crate::pool::Pool;
 use crate::storage::StorageSection;
@@ -74,6 +75,8 @@ pub struct Config {
     pub gateway: ServiceGatewaySection,
     /// The region's second node.
     pub standby: StandbySection,
+    /// Scheduled backups and the escrow.
+    pub backup: BackupSection,
     /// The resource pools that this region shares.
     pub pools: Vec<Pool>,
     /// The file that a running node read this from, which its runs must not see.

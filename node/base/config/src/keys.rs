@@ -60,6 +60,7 @@ pub(crate) const SECTIONS: &[(&str, SectionDoc)] = &[
     ("models", crate::ModelsSection::REFERENCE),
     ("gateway", crate::ServiceGatewaySection::REFERENCE),
     ("standby", crate::StandbySection::REFERENCE),
+    ("backup", crate::backup::BackupSection::REFERENCE),
 ];
 
 impl KeyTree {

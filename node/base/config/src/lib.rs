@@ -10,6 +10,7 @@
 
 mod adapters;
 mod audit;
+mod backup;
 mod billing;
 pub mod certificate;
 mod chip_names;
@@ -83,6 +84,7 @@ pub use transfers::TransfersSection;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::adapters::{AdaptersSection, LocalSection};
+    pub use crate::backup::BackupSection;
     pub use crate::config::Config;
     pub use crate::load::{Loaded, load, load_from};
     pub use crate::pool::Pool;

@@ -38,6 +38,7 @@ pub(crate) fn validate(config: &Config) -> Vec<ConfigProblem> {
     check.model_hubs(&config.models);
     check.service_gateway(&config.gateway);
     check.standby(&config.standby);
+    check.backup(&config.backup, &config.data.dir);
     check.problems
 }
 

@@ -7,6 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use node_api::access::{DEFAULT_PROJECT, Owner, PROJECT_HEADER, Permission, Rights};
 use node_api::auth::OPERATOR;
+use node_api::backups::RESTORED_PROJECT;
 use node_api::problem::{ApiError, Code};
 use std::sync::{Arc, LazyLock};
 
@@ -126,11 +127,15 @@ impl Creator {
             Some(project) => {
                 let rights = caller.rights();
                 let is_visible = !rights.region.in_project().is_empty() || rights.projects.contains_key(project);
-                let exists =
-                    project == DEFAULT_PROJECT || state.authority().is_some_and(|all| all.has_project(project));
+                let exists = [DEFAULT_PROJECT, RESTORED_PROJECT].contains(&project.as_str())
+                    || state.authority().is_some_and(|all| all.has_project(project));
                 if !is_visible || !exists {
                     audited::note_project(project);
                     return Err(audited::hidden_if(exists, ApiError::not_found(format!("project {project:?}"))));
+                }
+                if project == RESTORED_PROJECT {
+                    // It has no budget, and its data may be any project's.
+                    caller.require(Permission::Backup, None)?;
                 }
                 project
             }

@@ -38,6 +38,9 @@ const POSTED_READS: &[&str] = &[
     "/v1/scheduling-policy:preview",
 ];
 
+/// Changes below these paths issue version numbers or begin charges, so their responses wait for the escrow.
+const ESCROWED_PATHS: &[&str] = &["/v1/datasets", "/v1/services", "/v1/volumes", "/v1/workspaces"];
+
 // Static header names avoid validating and copying a string for every response.
 static X_SOURCE_NODE: HeaderName = HeaderName::from_static("x-source-node");
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -108,6 +111,13 @@ pub async fn front(State(state): State<AppState>, mut request: Request, next: Ne
             None => response,
         },
     };
+    if !method.is_safe()
+        && response.status().is_success()
+        && ESCROWED_PATHS.iter().any(|start| path.starts_with(start))
+        && let Some(escrow) = state.extension::<node_storage::internal::restore::EscrowBarrier>()
+    {
+        Box::pin(escrow.wait()).await;
+    }
     screening.finish(&method, &path, &mut response);
     let headers = response.headers_mut();
     headers.insert(&X_SOURCE_NODE, state.source_node());

@@ -71,8 +71,13 @@ const ENTRIES: &[Entry] = &[
     entry("artifacts/inputs", Backup::Never, Mirror::Background),
     entry("artifacts/partial", Backup::Never, Mirror::Background),
     entry("artifacts/pins", Backup::WithArtifacts, Mirror::Rewritten),
-    // Backends. A run's folder in `plugins/files` holds its gang's state, and files in transit that are not encrypted.
+    // Backends. A run's folder holds its state, and files in transit that are not encrypted.
     entry("plugins", Backup::Always, Mirror::Appended),
+    entry("plugins/desk/*/checkpoint*", Backup::Never, Mirror::Appended),
+    entry("plugins/desk/*/checkpoint-ranks.json", Backup::Always, Mirror::Appended),
+    entry("plugins/desk/*/output-*", Backup::WithArtifacts, Mirror::Appended),
+    entry("plugins/desk/*/rank-*/checkpoint*", Backup::Never, Mirror::Appended),
+    entry("plugins/desk/*/rank-*/output-*", Backup::WithArtifacts, Mirror::Appended),
     entry("plugins/files", Backup::Always, Mirror::Background),
     entry("plugins/files/*/*/*", Backup::Never, Mirror::Background),
     entry("plugins/files/*/*/checkpoint-interval", Backup::Always, Mirror::Background),

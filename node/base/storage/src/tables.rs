@@ -50,10 +50,13 @@ tables! {
 
     // node-backup
     /// The key of this region's escrow, other members' deposits, and the state of the last restore.
+    #[doc(hidden)]
     ESCROW = 0x93;
     /// Copies of the tasks that have no other custodian, for the escrow.
+    #[doc(hidden)]
     ESCROWED_TASKS = 0x94;
     /// How many version numbers restores have skipped, and how many of those each counter has passed.
+    #[doc(hidden)]
     SKIPPED_VERSIONS = 0x95;
 
     // node-billing

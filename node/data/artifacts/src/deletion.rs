@@ -44,6 +44,26 @@ impl ArtifactStore {
         self.change_pin(task, |pin| pin.grants.extend(readers.iter().map(|reader| (*reader, digest))))
     }
 
+    /// Like [`Self::keep_for`], for second copies, which are evicted if their space is needed. Blocking.
+    #[doc(hidden)]
+    pub fn keep_spares_for(&self, reader: MemberId, task: TaskId, digests: &[ContentDigest]) -> io::Result<()> {
+        self.change_pin(task, |pin| {
+            for digest in digests {
+                if !pin.is_deleted && pin.digests.insert(*digest) {
+                    pin.expendable.insert(*digest);
+                    pin.grants.insert((reader, *digest));
+                }
+            }
+        })
+    }
+
+    /// Whether this file of `task` is stored, and kept for `member`.
+    #[doc(hidden)]
+    pub fn is_kept_for(&self, member: MemberId, task: TaskId, digest: &ContentDigest) -> bool {
+        let is_granted = |pin: Cow<'_, Pin>| pin.digests.contains(digest) && pin.grants.contains(&(member, *digest));
+        self.has(digest) && self.pins().get(&PinOwner::Task(task)).is_some_and(is_granted)
+    }
+
     /// Whether this node keeps files of a run of `task` in which `member` had no part.
     pub fn keeps_for_others(&self, member: MemberId, task: TaskId) -> bool {
         self.pins().of_task(task).any(|pin| {
@@ -65,9 +85,29 @@ impl ArtifactStore {
         Ok(())
     }
 
+    /// Records at another custodian that these results of `task` were given up. Blocking.
+    #[doc(hidden)]
+    pub fn abandon(&self, task: TaskId, digests: &[ContentDigest]) -> io::Result<()> {
+        self.change_pin(task, |pin| pin.abandoned.extend(digests))
+    }
+
     /// The artifacts that `task` and its ended runs have pinned.
     pub fn artifacts_of(&self, task: TaskId) -> BTreeSet<ContentDigest> {
         self.pins().of_task(task).filter(|pin| is_settled(pin)).flat_map(|pin| pin.into_owned().digests).collect()
+    }
+
+    /// Lets `origin` fetch what a run has pinned, until the run is removed. The run must have started, because only then
+    /// are its inputs known to be that origin's. Blocking.
+    #[doc(hidden)]
+    pub fn return_inputs(&self, run: cpi::run::RunId, origin: MemberId) -> io::Result<()> {
+        let owner = PinOwner::Run(run);
+        let mut pins = self.pins();
+        let Some(mut pin) = pins.get(&owner).map(Cow::into_owned) else { return Ok(()) };
+
+        pin.grants.extend(pin.digests.iter().map(|digest| (origin, *digest)));
+        self.write_pin(owner, &pin)?;
+        pins.insert(owner, pin);
+        Ok(())
     }
 
     fn change_pin(&self, task: TaskId, change: impl FnOnce(&mut Pin)) -> io::Result<()> {

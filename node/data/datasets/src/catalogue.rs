@@ -18,7 +18,8 @@ use node_api::access::Owner;
 use node_api::datasets::{DatasetChargeView, DatasetCopyView, DatasetView};
 use node_api::problem::{ApiError, Code};
 use node_api::time::rfc3339;
-use node_tasks::service::datasets::DatasetCatalogue;
+use node_storage::internal::restore::take_skipped;
+use node_tasks::service::datasets::{DatasetCatalogue, ResultFolder};
 use node_telemetry::internal::spawn_blocking;
 
 /// Maximum number of versions in a project, over all its datasets.
@@ -63,7 +64,8 @@ impl Datasets {
         version: &Version,
     ) -> Result<VersionKey, Reason> {
         let names = (project.to_owned(), name.to_owned());
-        let number = NUMBERS.get(self.records(), &names).map_err(failed)?.unwrap_or(0) + 1;
+        let skipped = take_skipped(self.records(), batch, &format!("dataset {project} {name}")).map_err(failed)?;
+        let number = NUMBERS.get(self.records(), &names).map_err(failed)?.unwrap_or(0) + skipped + 1;
         let key = version_key(project, name, number);
         NUMBERS.put(batch, &names, &number);
         VERSIONS.put(batch, &key, version);
@@ -117,7 +119,7 @@ impl Datasets {
             return Err(conflict(detail).hint("Remove some with `causeway data delete`."));
         }
         let known = same.map(|(key, latest)| {
-            new = latest;
+            new = Version { copies: new.copies, ..latest };
             key
         });
         if let Some(content) = new.content {
@@ -126,15 +128,14 @@ impl Datasets {
                 return Err(conflict(format!("a part of {} is not here: upload it first", content.digest)));
             }
         }
-        if !new.stored_in.contains(&self.me) {
-            new.stored_in.push(self.me);
-        }
+        new.note_stored(self.me);
         let (mut batch, is_new) = (RecordBatch::default(), known.is_none());
         let key = known.map_or_else(|| self.append(&mut batch, project, &dataset.name, &new), Ok)?;
         VERSIONS.put(&mut batch, &key, &new);
         DROPS.delete(&mut batch, &(self.me, new.id));
         ORDERS.delete(&mut batch, &(new.id, self.me));
         self.records().commit(batch).await.map_err(failed)?;
+        self.check_copies_in(self.me);
         Ok(((key, new), is_new))
     }
 
@@ -166,7 +167,17 @@ impl Datasets {
     }
 
     /// Orders a copy in a region. A copy that is there already is checked, and repaired.
-    pub(crate) async fn order_copy(&self, (key, version): &Entry, member: MemberId) -> Result<(), ApiError> {
+    pub(crate) async fn order_copy(&self, entry: &Entry, member: MemberId) -> Result<(), ApiError> {
+        self.place_order(entry, member, None).await
+    }
+
+    /// `automatic_ms` is the present if the repair loop orders it.
+    pub(crate) async fn place_order(
+        &self,
+        (key, version): &Entry,
+        member: MemberId,
+        automatic_ms: Option<u64>,
+    ) -> Result<(), ApiError> {
         let (project, (name, number)) = key.clone();
         let never = || {
             let error = conflict(format!("{} is a folder of the site, and never leaves it", reference(key)));
@@ -180,8 +191,12 @@ impl Datasets {
         if member == self.me {
             self.store().project_bytes().check(&project)?;
         }
-        let order = Order { project, name, version: number, failure: None };
+        let order = Order { project, name, version: number, failure: None, automatic_ms };
         self.update(key, |version, batch| {
+            // The owner may have deleted a copy since the loop read the version.
+            if automatic_ms.is_some() && version.copies < 2 && !version.lost_in.contains(&member) {
+                return;
+            }
             ORDERS.put(batch, &(version.id, member), &order);
             DROPS.delete(batch, &(member, version.id));
             // So that a deletion reaches an incomplete copy.
@@ -193,7 +208,7 @@ impl Datasets {
         Ok(())
     }
 
-    /// Deletes the copy in one region, if another region confirms that it has one.
+    /// Deletes the copy in one region, if another region confirms that it has one. It is not made again.
     pub(crate) async fn remove_copy(&self, (key, version): &Entry, member: MemberId) -> Result<(), ApiError> {
         let content = version.content.ok_or_else(|| conflict(format!("{} has no copies", reference(key))))?;
         let (others, _) = self.grant_all(version, self.me, member).await;
@@ -201,7 +216,12 @@ impl Datasets {
         self.update(key, |version, batch| {
             is_last = version.stored_in.contains(&member) && !others.iter().any(|it| version.stored_in.contains(it));
             if !is_last {
+                let was_lost = version.lost_in.contains(&member);
                 version.stored_in.retain(|stored| *stored != member);
+                version.lost_in.retain(|lost| *lost != member);
+                if !was_lost {
+                    version.copies = version.copies.min(version.stored_in.len().try_into().unwrap_or(u8::MAX));
+                }
                 ORDERS.delete(batch, &(version.id, member));
                 DROPS.put(batch, &(member, version.id), &content);
             }
@@ -223,6 +243,9 @@ impl Datasets {
         asked.retain(|member| self.is_reachable(*member));
         let calls: Vec<_> = asked.iter().map(|member| self.parts.mesh.call(GRANT, *member, &grant)).collect();
         let replies = join_all(calls).await;
+        for (member, _) in asked.iter().zip(&replies).filter(|(_, reply)| matches!(reply, Ok(false))) {
+            self.check_copies_in(*member);
+        }
         let may_recover = count > asked.len() || replies.iter().any(Result::is_err);
         let granted = asked.iter().zip(&replies).filter(|(_, reply)| matches!(reply, Ok(true)));
         (granted.map(|(member, _)| *member).collect(), may_recover)
@@ -291,7 +314,18 @@ impl Datasets {
         (view.size_bytes, view.files) = (version.content.map(|content| content.size_bytes), version.files);
         (view.residency, view.classifications) = (version.residency.clone(), version.classifications.clone());
         (view.site_folder, view.pools) = (version.site_folder.clone(), version.pools.clone());
-        view.stored_in = version.stored_in.iter().map(|member| self.region(*member)).collect();
+        let (left, stored): (Vec<MemberId>, Vec<MemberId>) =
+            version.stored_in.iter().partition(|it| self.has_left(**it));
+        view.stored_in = stored.iter().map(|member| self.region(*member)).collect();
+        view.lost_in = version.lost_in.iter().chain(&left).map(|member| self.region(*member)).collect();
+        view.copies = version.copies.max(1);
+        view.copied_bytes = version.copied_bytes;
+        view.state = match stored.len() {
+            0 => "lost",
+            1 if version.copies > 1 || !view.lost_in.is_empty() => "one_copy",
+            _ => "stored",
+        }
+        .to_owned();
         view.task = version.task.map(|task| task.to_string());
         (view.created_at, view.created_by) = (rfc3339(Timestamp(version.created_ms)), version.created_by.clone());
         for row in ORDERS.rows(self.records()).within(&version.id) {
@@ -349,6 +383,13 @@ impl DatasetCatalogue for Datasets {
         (pinned.residency, pinned.classifications) = (version.residency, version.classifications);
         pinned.pools = version.pools;
         Ok(Some((number, pinned)))
+    }
+
+    async fn add_result(&self, project: &str, dataset: &DatasetRef, folder: ResultFolder) -> Result<(), Reason> {
+        let refused = |error: ApiError| Reason::new(ReasonCode::PolicyRefused, error.detail);
+        let version = Version::of_result(folder);
+        self.check_admits(&dataset.name, &version, self.me).map_err(refused)?;
+        self.add(project, dataset, version).await.map(drop).map_err(refused)
     }
 
     async fn expect_outputs(&self, task: TaskId) -> Result<(), Reason> {

@@ -11,13 +11,16 @@
 //! ```
 //!
 //! All calls are idempotent, and `upkeep` repeats them from the home's records until they succeed.
+//! `repair` checks that the copies exist, and orders new ones.
 
 mod catalogue;
 mod copies;
 mod dependants;
+mod orphans;
 mod outputs;
 mod protocol;
 mod rent;
+mod repair;
 pub mod routes;
 mod rows;
 mod settings;
@@ -119,6 +122,7 @@ impl Datasets {
         self.serve_peers();
         self.serve_evacuations();
         self.start_upkeep();
+        self.adopt_orphans();
     }
 
     fn tasks(&self) -> Result<Arc<TaskService>, Reason> {

@@ -1,5 +1,5 @@
 //! Outputs that become datasets. The provider keeps them as unclaimed copies. Once the task has succeeded, its origin
-//! claims those of the run that counts, and adds them to its catalogue. No byte travels.
+//! claims those of the run that counts, and adds them to its catalogue. The repair loop then makes a second copy.
 
 use crate::protocol::{AWAITED, CLAIM};
 use crate::rows::{COPIES, Content, StoredCopy, Version, WRITERS, Writer, Written};
@@ -14,7 +14,7 @@ use cpi::task::job::{DatasetRef, TaskDocument};
 use node_api::access::Owner;
 use node_api::time::now_ms;
 use node_runs::channel::RunLease;
-use node_tasks::service::datasets::restrictions_of;
+use node_tasks::service::datasets::{copies_of, restrictions_of};
 
 /// A task that is not stored this long after its submission was refused.
 const REFUSED_AFTER_MS: u64 = 3_600_000;
@@ -22,7 +22,7 @@ const REFUSED_AFTER_MS: u64 = 3_600_000;
 const UNCLAIMED_MS: u64 = 7 * 86_400_000;
 
 /// The id of the version that an output of a run may become.
-fn output_id(task: TaskId, fence: Fence, index: u32) -> TaskId {
+pub(crate) fn output_id(task: TaskId, fence: Fence, index: u32) -> TaskId {
     id_of(&format!("dataset output {task} {fence} {index}"))
 }
 
@@ -74,7 +74,7 @@ impl Datasets {
     }
 
     pub(crate) fn awaits(&self, task: TaskId) -> Result<bool, Reason> {
-        WRITERS.contains(self.records(), &task).map_err(failed)
+        Ok(self.unreconciled_restore()?.is_some() || WRITERS.contains(self.records(), &task).map_err(failed)?)
     }
 
     /// Adds the outputs of the tasks that have succeeded to the catalogue. Returns those whose provider did not respond.
@@ -111,6 +111,7 @@ impl Datasets {
             project: owner.project.to_owned(),
             user: owner.user.to_owned(),
             outputs: outputs.collect(),
+            copies: copies_of(&spec),
             residency,
             classifications,
         }))
@@ -138,6 +139,7 @@ impl Datasets {
                     residency: written.residency.clone(),
                     classifications: written.classifications.clone(),
                     stored_in: vec![provider],
+                    copies: written.copies,
                     task: Some(task),
                     ..Version::new(id, content, &written.user)
                 };
@@ -147,6 +149,7 @@ impl Datasets {
             let rest = Writer { submitted_ms, result: Some(written.clone()) };
             WRITERS.set(&mut batch, &task, (!written.outputs.is_empty()).then_some(&rest));
             self.records().commit(batch).await.map_err(failed)?;
+            self.check_copies_in(provider);
         }
         Ok(None)
     }

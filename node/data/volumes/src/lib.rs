@@ -12,6 +12,7 @@
 mod dependants;
 mod hosting;
 mod losses;
+mod orphans;
 mod owned;
 mod protocol;
 mod quotas;

@@ -15,6 +15,7 @@ use cpi::task::is_volume_name;
 use cpi::units::ByteSize;
 use futures::StreamExt as _;
 use node_api::access::Owner;
+use node_api::backups::RESTORED_PROJECT;
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::time::{now, rfc3339};
 use node_api::volumes::{NewVolume, VolumeState, VolumeView};
@@ -30,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 /// A project and a name.
 type Key = (String, String);
 
-const VOLUMES: Table<Key, Owned> = Table::versioned::<1>(tables::VOLUMES);
+pub(crate) const VOLUMES: Table<Key, Owned> = Table::versioned::<1>(tables::VOLUMES);
 const MAINTAIN_EVERY: Duration = Duration::from_secs(2);
 /// The interval between calls about a volume with an unfinished change, and about any other, in ms.
 const SYNC_EVERY_MS: (u64, u64) = (10_000, 600_000);
@@ -127,6 +128,7 @@ impl Volumes {
             }
         };
         background::spawn("volumes", stop.clone().run_until_cancelled_owned(maintain));
+        volumes.watch_orphans(stop);
         volumes
     }
 
@@ -322,6 +324,33 @@ impl Volumes {
             return Err(refused(reason));
         }
         Ok(self.view(&key, &owned))
+    }
+
+    /// Stores a volume whose name and project a restore has lost. The next round of maintenance agrees to its rent.
+    pub(crate) async fn adopt(
+        &self,
+        member: MemberId,
+        id: TaskId,
+        status: Status,
+        created_at: Timestamp,
+    ) -> Result<(), Reason> {
+        let name = format!("volume-{:016x}", u128::from_be_bytes(id.0) as u64);
+        tracing::warn!(volume = %id, %member, name, project = RESTORED_PROJECT, "adopted a volume that the backup lacks");
+
+        let owned = Owned {
+            id,
+            member,
+            wanted_bytes: status.size_bytes,
+            status,
+            is_deleting: false,
+            asked_at: Some(created_at),
+            unconfirmed_since: None,
+            synced_at: Timestamp(0),
+            rent: Rent::default(),
+            created_by: "unknown".to_owned(),
+            created_at,
+        };
+        self.store(&(RESTORED_PROJECT.to_owned(), name), &owned).await
     }
 
     /// Grows a volume, which then has its pool's current price.

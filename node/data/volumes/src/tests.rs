@@ -2,12 +2,16 @@
 
 mod snapshots;
 
+use crate::owned::VOLUMES;
 use crate::quotas::Holder;
 use crate::{VolumeParts, Volumes};
+use consensus_store::RecordBatch;
 use cpi::resource::GIB;
 use node_api::access::Owner;
+use node_api::backups::RESTORED_PROJECT;
 use node_api::volumes::{NewVolume, VolumeState, VolumeView};
 use node_billing::internal as billing;
+use node_storage::internal::restore::Restore;
 use node_testkit::{
     DAY, HOME, HOST, HOUR, MINUTE, MONTH_END, Network, Node, PROJECT, SECOND, agreed_receipts, assert_charged, run_for,
     skip,
@@ -278,4 +282,26 @@ async fn a_period_that_began_and_ended_in_lost_responses_is_paid_for() {
     run_for(5 * MINUTE).await;
     assert!(home.volumes.list(PROJECT).unwrap().is_empty());
     assert_charged(&home.node, &host.node, &[HOUR, DAY]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_volume_is_adopted_only_after_a_restore_and_can_then_be_deleted() {
+    let (_network, home, host) = regions().await;
+    let id = home.create().await.id;
+    VOLUMES.remove(&home.node.records, &(PROJECT.to_owned(), NAME.to_owned())).await.unwrap();
+    run_for(MINUTE).await;
+    assert_eq!(home.volumes.list(RESTORED_PROJECT).unwrap(), []);
+
+    let mut batch = RecordBatch::default();
+    Restore { backup_at_ms: 0, restored_at_ms: node_api::time::now_ms(), is_caught_up: true }.put(&mut batch);
+    home.node.records.commit(batch).await.unwrap();
+    let home = home.restart_after(DAY).await;
+    run_for(10 * SECOND).await;
+
+    let adopted = home.volumes.list(RESTORED_PROJECT).unwrap().remove(0);
+    assert_eq!((adopted.id, adopted.state), (id, VolumeState::Ready));
+    home.volumes.delete(RESTORED_PROJECT, &adopted.name).await.unwrap();
+    run_for(MINUTE).await;
+    assert!(host.node.backend.sizes().is_empty());
+    assert_charged(&home.node, &host.node, &[DAY + MINUTE + 13 * SECOND]);
 }

@@ -4,6 +4,7 @@ mod chips;
 mod governance;
 mod hosts;
 mod isolation;
+mod losses;
 mod machine;
 mod prices;
 mod relays;
@@ -337,6 +338,7 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
         check_membership(findings, &members.items);
         governance::check(findings, &client, &members.items).await;
         relays::check(findings, &members.items);
+        losses::check(findings, &client, &members.items).await;
     }
     if let Ok(ring) = client.list_as::<MemberView>("/v1/ring", Vec::new(), false).await {
         let peers: Vec<&MemberView> = ring.items.iter().filter(|peer| peer.connection != "self").collect();

@@ -1,12 +1,13 @@
-//! Catches up from the other members after a restore: first their copies of tasks, then signed billing documents.
+//! Catches up from the other members after a restore: the escrow, their copies of tasks, then signed billing documents.
 //!
 //! Until a member's part has arrived, its messages are dropped. To the protocols that is a partition, which they
 //! tolerate, whereas a response from outdated records would stop healthy runs and dispute correct receipts.
 //!
-//! Tasks are merged before placement starts. If a member that was offline then turns out to have the only copy of
+//! Objects and tasks are merged before placement starts. If a member that was offline then turns out to have the only copy of
 //! something, the node restarts in place to merge it.
 
-use crate::report::{LostArray, REPORT, RestoreReport, RestoreSource, RestoreState};
+use crate::escrow::{self, Search};
+use crate::report::{LostArray, ObjectsState, REPORT, RestoreReport, RestoreSource, RestoreState};
 use consensus_core::time::Timestamp;
 use consensus_raft::RegistryHandle;
 use consensus_store::{RecordBatch, Records, StoreError};
@@ -15,9 +16,11 @@ use ed25519_dalek::SigningKey;
 use futures::future::join_all;
 use node_billing::{Accounts, Bookings, Recovered};
 use node_mesh::{CallError, MeshHandle, StreamClass};
+use node_storage::internal::restore::{self, Restore};
 use node_tasks::negotiation::TaskReadModel;
 use node_tasks::records::TaskRecords;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -25,6 +28,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How long the start waits for members that are offline, and at most for those that are sending.
 const START_WAIT: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(45));
+/// How long the start waits for any member with the escrow to connect.
+const ESCROW_WAIT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A member that is connected and keeps failing for this long is given up.
 const FAILING_MAX: Duration = Duration::from_secs(300);
@@ -47,6 +52,17 @@ pub struct CatchUp {
 impl CatchUp {
     /// Fetches and merges the tasks of the members that respond. Call it before placement starts.
     pub async fn start(records: Records, mesh: MeshHandle, key: SigningKey) -> Result<Self, Failure> {
+        Self::start_in(None, records, mesh, key).await
+    }
+
+    /// Like [`Self::start`]. With the data folder, it first merges the escrow, so no feature may have read its rows.
+    #[doc(hidden)]
+    pub async fn start_in(
+        data_dir: Option<PathBuf>,
+        records: Records,
+        mesh: MeshHandle,
+        key: SigningKey,
+    ) -> Result<Self, Failure> {
         let report = REPORT.get(&records, &())?.map(watch::Sender::new);
         let this = Self { tasks: TaskRecords::new(records), mesh, key: Arc::new(key), report };
         let Some(report) = this.report.clone().filter(|report| !report.borrow().finished) else { return Ok(this) };
@@ -54,7 +70,11 @@ impl CatchUp {
             let last = if class == StreamClass::Billing { RestoreState::Billing } else { RestoreState::Fetched };
             report.borrow().state_of(member) <= last
         });
-        let (began, shared) = (Instant::now(), &this);
+
+        let began = Instant::now();
+        this.merge_escrow(data_dir).await?;
+
+        let shared = &this;
         let fetch = |member| async move {
             while shared.fetch_tasks(member, false).await.is_err_and(|error| shared.note(member, &error))
                 && began.elapsed() < START_WAIT.0
@@ -75,6 +95,80 @@ impl CatchUp {
         });
         this.save().await?;
         Ok(this)
+    }
+
+    fn awaits_escrow(&self) -> bool {
+        self.report().is_some_and(|report| report.objects == ObjectsState::Waiting)
+    }
+
+    /// Returns the members that have not responded.
+    async fn ask_for_escrow(&self, search: &mut Search) -> Result<Vec<MemberId>, Failure> {
+        let members = self.mesh.peers().iter().map(|peer| peer.member).collect();
+        Ok(search.ask(self.tasks.records(), &self.mesh, members).await?)
+    }
+
+    fn give_up_escrow(&self) -> Result<(), StoreError> {
+        if self.awaits_escrow() {
+            escrow::begin_history(self.tasks.records())?;
+            self.update(|report| report.objects = ObjectsState::AsBackedUp);
+        }
+        Ok(())
+    }
+
+    async fn search_at_start(&self) -> Result<Search, Failure> {
+        let began = Instant::now();
+        let mut search = Search::default();
+        let mut wait = ESCROW_WAIT;
+        loop {
+            let silent = self.ask_for_escrow(&mut search).await?;
+            if search.newest.is_some() {
+                wait = START_WAIT.0;
+            } else if silent.iter().any(|member| self.mesh.is_connected(*member)) {
+                // It may be restarting in this node's new epoch.
+                wait = START_WAIT.1;
+            }
+
+            if silent.is_empty() || began.elapsed() >= wait {
+                return Ok(search);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Merges the escrow if a member returns it. Unless that is the latest, version numbers may have been issued since.
+    async fn merge_escrow(&self, data_dir: Option<PathBuf>) -> Result<(), Failure> {
+        let mut knows_versions = self.report().is_some_and(|report| report.objects == ObjectsState::Recovered);
+        match data_dir.filter(|_| self.awaits_escrow()) {
+            None => self.give_up_escrow()?,
+            Some(data_dir) => {
+                let search = self.search_at_start().await?;
+                if let Some(deposit) = search.newest {
+                    knows_versions = deposit.is_latest;
+                    let tasks = self.tasks.clone();
+                    let me = self.mesh.me();
+                    let merge = move || -> Result<u64, Failure> {
+                        deposit.merge(tasks.records(), &data_dir)?;
+                        Ok(tasks.merge_escrowed(me)?.tasks)
+                    };
+
+                    let merged = tokio::task::spawn_blocking(merge).await??;
+                    self.update(|report| {
+                        report.objects = ObjectsState::Recovered;
+                        report.tasks += merged;
+                    });
+                }
+            }
+        }
+
+        let records = self.tasks.records();
+        let has_skipped = self.report().is_some_and(|report| report.skipped_versions > 0);
+        if let Some(restore) = restore::last(records)?.filter(|_| !knows_versions && !has_skipped) {
+            let mut batch = RecordBatch::default();
+            let count = restore.skip_versions(records, &mut batch)?;
+            records.commit(batch).await?;
+            self.update(|report| report.skipped_versions = count);
+        }
+        Ok(())
     }
 
     /// Fetches the rest, and returns when no member is awaited or after it has cancelled `restart`. `accounts` is `None`
@@ -102,8 +196,21 @@ impl CatchUp {
             report.lost_arrays = lost.collect();
         });
         let (mut failing, mut knows_members) = (BTreeMap::new(), false);
+        let mut search = Search::default();
         loop {
             let members = self.members(RestoreState::Billing);
+            if self.awaits_escrow() {
+                let silent = self.ask_for_escrow(&mut search).await?;
+                if search.newest.is_some() {
+                    tracing::warn!("a member returned this region's objects; restarting to merge them");
+                    restart.cancel();
+                    return Ok(());
+                }
+                if knows_members && (silent.is_empty() || members.is_empty()) {
+                    self.give_up_escrow()?;
+                }
+            }
+
             let steps: Vec<_> =
                 members.iter().map(|member| self.step(*member, accounts.as_ref(), &bookings, &registry)).collect();
             for (member, result) in members.iter().copied().zip(join_all(steps).await) {
@@ -236,6 +343,9 @@ impl CatchUp {
             (self.report().unwrap_or_default(), self.tasks.records(), RecordBatch::default());
         if REPORT.get(records, &())?.as_ref() != Some(&report) {
             REPORT.put(&mut batch, &(), &report);
+            if let Some(last) = restore::last(records)? {
+                Restore { is_caught_up: report.finished, ..last }.put(&mut batch);
+            }
             TaskRecords::put_awaited(&mut batch, &report.up_to(RestoreState::Fetched).collect());
         }
         records.commit(batch).await.map(|()| report)

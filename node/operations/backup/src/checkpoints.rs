@@ -29,9 +29,9 @@ pub struct CheckpointView {
 /// Takes checkpoints. Cheap to clone.
 #[derive(Clone)]
 pub struct Checkpoints {
-    config: Arc<Config>,
+    pub(crate) config: Arc<Config>,
     records: Records,
-    registry: RegistryHandle,
+    pub(crate) registry: RegistryHandle,
 }
 
 impl Checkpoints {

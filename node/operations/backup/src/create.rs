@@ -7,37 +7,13 @@ use consensus_store::Checkpoint;
 use node_http::audit::CHECKPOINT_FILE;
 use node_http::audit::reader::{LogFile, NUMBER_MAX, file_name};
 use node_identity::Identity;
-use node_membership::first_start;
 use node_membership::join::Membership;
+use node_storage::internal::layout::{Backup, entry_of};
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// Paths in the data folder that a node recreates, or that a backup takes from elsewhere.
-const LEFT_OUT: &[&str] = &[
-    "artifacts/chunks",
-    "artifacts/inputs",
-    "artifacts/partial",
-    "ballast",
-    "cache",
-    "http.pem",
-    "lock",
-    "lost+found",
-    "node.json",
-    "node.log",
-    "records",
-    "runs",
-    // These belong to one machine of a pair. A restored node has no standby.
-    "gateway.host",
-    "seated",
-    "standby",
-    crate::checkpoints::FOLDER,
-    crate::restore::STAGING,
-    first_start::MARKER,
-    first_start::RAFT_ID_FILE,
-];
 
 /// Where a backup is read from.
 #[derive(Debug, Clone)]
@@ -85,18 +61,33 @@ pub fn create(sources: &Sources, out: impl Write) -> Result<Summary, BackupError
     let separate = [&sources.vault, &sources.vault_key].map(|path| path.canonicalize().ok());
     tree.add(&sources.data_dir, DATA.as_ref(), &|path| {
         let inner = path.strip_prefix(&sources.data_dir).unwrap_or(path);
-        let name = inner.to_string_lossy();
-        LEFT_OUT.contains(&name.as_ref())
-            || name == "registry"
-            || name.starts_with("registry.")
+        let is_left_out = match entry_of(&inner.to_string_lossy()).backup {
+            Backup::Always => false,
+            Backup::WithArtifacts => !sources.artifacts,
+            Backup::Separately | Backup::Never => true,
+        };
+        is_left_out
             || audit_files.iter().any(|file| file == inner)
-            || (name == "artifacts" && !sources.artifacts)
             // Files that are still being written.
             || inner.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
             || (!inner.starts_with("artifacts") && path.canonicalize().is_ok_and(|real| separate.contains(&Some(real))))
     })?;
     let summary = Summary { manifest, files: tree.writer.files, bytes: tree.writer.bytes };
     tree.writer.finish()?;
+    Ok(summary)
+}
+
+/// Writes a backup atomically to a file that only its owner can read. Until then, its name begins with a dot. Blocking.
+pub fn create_file(sources: &Sources, file: &Path) -> Result<Summary, BackupError> {
+    let folder = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let prefix = format!(".{}", file.file_name().unwrap_or_default().to_string_lossy());
+    let partial = tempfile::Builder::new().prefix(&prefix).tempfile_in(folder).map_err(at(folder))?;
+
+    let summary = create(sources, BufWriter::new(partial.as_file()))?;
+    partial.as_file().sync_all().map_err(BackupError::Write)?;
+
+    partial.persist(file).map_err(|failure| at(file)(failure.error))?;
+    File::open(folder).and_then(|folder| folder.sync_all()).map_err(at(folder))?;
     Ok(summary)
 }
 

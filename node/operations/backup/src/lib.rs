@@ -7,19 +7,23 @@
 //! ```
 //!
 //! The command reads the files itself, so private keys never pass through the API. A backup takes the records database
-//! and the data folder whole, less the entries listed in `create.rs`, so new tables and files need no change here.
+//! whole, and the files that `node_storage::layout` declares. With a `schedule`, the node does the same by itself.
 //!
 //! The Raft log is left out on purpose: a replica must not vote with an outdated log. A restored node asks for a new Raft
-//! id and fetches later entries from its peers, and then what they hold of its tasks and accounts ([`CatchUp`]).
+//! id and fetches later entries from its peers, and then what they hold of its objects (`escrow`), tasks and accounts
+//! ([`CatchUp`]).
 
 mod archive;
 mod catch_up;
 mod checkpoints;
 mod create;
 mod error;
+mod escrow;
+mod last;
 mod report;
 mod restore;
 pub mod routes;
+mod schedule;
 
 pub use archive::Manifest;
 pub use catch_up::CatchUp;
@@ -27,3 +31,12 @@ pub use checkpoints::{CheckpointView, Checkpoints};
 pub use create::{Sources, Summary, create};
 pub use error::BackupError;
 pub use restore::{Backup, Restored};
+
+/// Plumbing between the node's crates. This is no API: any release may change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::create::create_file;
+    pub use crate::escrow::{Depositor, Holder};
+    pub use crate::last::LastBackup;
+    pub use crate::schedule::Schedule;
+}

@@ -3,6 +3,7 @@
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
 use jiff::Timestamp;
+use node_storage::internal::restore::Restore;
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -17,6 +18,12 @@ pub(crate) struct RestoreReport {
     pub backup_at: Timestamp,
     /// Whether no member is awaited any more.
     pub finished: bool,
+    /// Whether the objects that are newer than the backup have returned from the escrow.
+    #[serde(default)]
+    pub objects: ObjectsState,
+    /// How many version numbers each dataset and service skips, because they may have been issued since the backup.
+    #[serde(default)]
+    pub skipped_versions: u32,
     /// Tasks of this region that were added or brought up to date.
     pub tasks: u64,
     /// Leases of runs in this region that were added.
@@ -27,6 +34,19 @@ pub(crate) struct RestoreReport {
     pub lost_arrays: Vec<LostArray>,
     /// The other members.
     pub members: Vec<RestoreSource>,
+}
+
+/// What has become of the objects in escrow.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ObjectsState {
+    /// A member that may have them has not responded.
+    Waiting,
+    /// They have returned.
+    Recovered,
+    /// No member has them, or the restore was to rewind them.
+    #[default]
+    AsBackedUp,
 }
 
 /// An array that is newer than the backup.
@@ -84,11 +104,14 @@ pub(crate) enum RestoreState {
 
 impl RestoreReport {
     /// Marks restored records as behind. If the backup was taken while catching up, the earlier gap remains.
-    pub fn begin(records: &Records, backup_at: Timestamp) -> Result<(), StoreError> {
+    pub fn begin(records: &Records, backup_at: Timestamp, objects: ObjectsState) -> Result<(), StoreError> {
         let backup_at =
             REPORT.get(records, &())?.filter(|last| !last.finished).map_or(backup_at, |last| last.backup_at);
         let mut batch = RecordBatch::default();
-        REPORT.put(&mut batch, &(), &Self { backup_at, ..Self::default() });
+        REPORT.put(&mut batch, &(), &Self { backup_at, objects, ..Self::default() });
+
+        let backup_at_ms = backup_at.as_millisecond().unsigned_abs();
+        Restore { backup_at_ms, restored_at_ms: node_api::time::now_ms(), is_caught_up: false }.put(&mut batch);
         records.commit_blocking(batch)
     }
 

@@ -5,7 +5,8 @@
 
 use crate::archive::{CONFIG, DATA, FORMAT, MANIFEST, Manifest, REGISTRY, Reader, VAULT, VAULT_KEY};
 use crate::error::{BackupError, at};
-use crate::report::RestoreReport;
+use crate::escrow;
+use crate::report::{ObjectsState, RestoreReport};
 use consensus_store::Records;
 use node_config::NodeConfig;
 use node_identity::{Identity, Signer};
@@ -31,6 +32,7 @@ pub struct Backup<R> {
     /// The node's configuration file.
     pub config: Vec<u8>,
     rest: Reader<R>,
+    is_rewinding: bool,
 }
 
 /// The result of a restore.
@@ -51,7 +53,14 @@ impl<R: Read> Backup<R> {
             return Err(BackupError::Format(format));
         }
         let manifest = serde_json::from_value(manifest).map_err(|error| BackupError::Damaged(error.to_string()))?;
-        Ok(Self { manifest, config: rest.expect(CONFIG)?, rest })
+        Ok(Self { manifest, config: rest.expect(CONFIG)?, rest, is_rewinding: false })
+    }
+
+    /// Whether the restore keeps the backup's objects, although newer ones are in escrow.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rewinding(self, is_rewinding: bool) -> Self {
+        Self { is_rewinding, ..self }
     }
 
     /// Reads the whole backup and verifies its checksum.
@@ -92,7 +101,14 @@ impl<R: Read> Backup<R> {
         let registry = node_membership::recovery::restore(&staged, &staging.join(REGISTRY))?;
         // The key may have signed more commands since the backup.
         let (identity, records) = (Identity::load(&staged.keys_dir())?, Records::open(&staged.records_dir())?);
-        RestoreReport::begin(&records, self.manifest.created_at)?;
+        let objects = if self.is_rewinding {
+            escrow::begin_history(&records)?;
+            ObjectsState::AsBackedUp
+        } else {
+            escrow::note_baseline(&records, &staged.data.dir)?;
+            ObjectsState::Waiting
+        };
+        RestoreReport::begin(&records, self.manifest.created_at, objects)?;
         Signer::open(&identity, registry.summary.federation, records)?.skip_used_sequences()?;
         let (vault, vault_key) = config.vault_files();
         for (name, target) in [(VAULT, vault), (VAULT_KEY, vault_key)] {

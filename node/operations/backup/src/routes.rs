@@ -1,8 +1,10 @@
-//! `/v1/checkpoints`, the node's part of an online backup, and `/v1/restore`.
+//! `/v1/checkpoints`, the node's part of an online backup, `/v1/backups` and `/v1/restore`.
 
 use crate::report::RestoreReport;
+use crate::schedule::Schedule;
 use crate::{CatchUp, CheckpointView, Checkpoints};
 use axum::http::StatusCode;
+use node_api::backups::BackupStatus;
 use node_api::problem::{ApiError, Code};
 use node_http::extract::{Json, Service};
 use node_http::state::AppState;
@@ -11,7 +13,14 @@ use utoipa_axum::router::OpenApiRouter;
 
 /// The backup routes.
 pub fn router() -> OpenApiRouter<AppState> {
-    node_http::routes![create => Region(Backup), restore_report => Region(Backup)]
+    node_http::routes![create => Region(Backup), backup_status => Region(Inspect), restore_report => Region(Backup)]
+}
+
+/// Reports the newest backup, the schedule, and which members have this region's objects in escrow.
+#[utoipa::path(get, path = "/v1/backups", tag = "backups",
+    responses((status = 200, description = "The status", body = BackupStatus)))]
+async fn backup_status(Service(schedule): Service<Schedule>) -> Json<BackupStatus> {
+    Json(schedule.status())
 }
 
 /// Makes a consistent copy of the node's databases in its data folder, for `causeway backup`.

@@ -3,6 +3,7 @@
 //! On the link, a file is named by its path below the data folder, with slashes.
 
 use node_config::NodeConfig;
+use node_storage::internal::layout::{Mirror, entry_of};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,12 +11,7 @@ use std::path::{Path, PathBuf};
 /// The files of the registry's copies, which are mirrored.
 pub(crate) const REGISTRY_POOL: &str = "standby/registry";
 
-const FILES: &[&str] = &["membership.json", "api.key", "vault", "upgrade-dictionary"];
-const FOLDERS: &[&str] = &["keys", "artifacts", "plugins", REGISTRY_POOL];
-const LOCAL: &[&str] = &["plugins/logs", "plugins/trial"];
 const DRAFTS: &str = "artifacts/partial";
-/// Copied early so that little is left when they are complete or needed. No write waits for them.
-const BACKGROUND: &[&str] = &[DRAFTS, "artifacts/inputs", "plugins/files"];
 
 /// Whether `name` is `folder` or below it. The empty name is the data folder.
 pub(crate) fn is_within(name: &str, folder: &str) -> bool {
@@ -26,20 +22,16 @@ pub(crate) fn is_within(name: &str, folder: &str) -> bool {
 pub(crate) fn is_mirrored(name: &str) -> bool {
     let is_draft = is_within(name, DRAFTS);
     let is_valid = |part: &str| !matches!(part, "" | "." | "..") && (is_draft || !part.starts_with('.'));
-    let is_listed = FILES.contains(&name)
-        || (name.starts_with("audit.") && !name.contains('/'))
-        || FOLDERS.iter().any(|folder| is_within(name, folder));
-    is_listed && name.split('/').all(is_valid) && !LOCAL.iter().any(|folder| is_within(name, folder))
+    !matches!(entry_of(name).mirror, Mirror::Never | Mirror::Separately) && name.split('/').all(is_valid)
 }
 
 pub(crate) fn is_background(name: &str) -> bool {
-    BACKGROUND.iter().any(|folder| is_within(name, folder))
+    entry_of(name).mirror == Mirror::Background
 }
 
 /// Whether a new version of the file may differ anywhere. All others are only appended to, or replaced by other content.
 pub(crate) fn is_rewritten(name: &str) -> bool {
-    let is_listed = ["keys", "artifacts/pins", "plugins/remote"].iter().any(|folder| is_within(name, folder));
-    is_listed || FILES.contains(&name) || (name.ends_with(".json") && !is_background(name))
+    entry_of(name).mirror == Mirror::Rewritten || (name.ends_with(".json") && !is_background(name))
 }
 
 pub(crate) fn child(folder: &str, name: &str) -> String {

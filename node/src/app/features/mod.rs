@@ -76,6 +76,7 @@ features! {
     dependencies::record => node_dependencies::internal::router,
     money::reports => node_reports::routes::router,
     money::credit => node_credit::routes::router,
+    restore::inputs,
     restore::accounts,
     restore::backups,
     snapshots::start => node_volumes::snapshots::router,

@@ -2,19 +2,71 @@
 
 use crate::app::App;
 use anyhow::Context as _;
+use consensus_core::registry::Standing;
 use node_backup::CatchUp;
+use node_backup::internal::{Depositor, Holder, Schedule};
 use node_billing::{Accounts, Bookings};
+use node_membership::roster::Members;
 use node_registry::dictionary::DictionaryService;
 use node_tasks::records::TaskRecords;
 use node_telemetry::background;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Keeps the other members' deposits.
+pub(super) async fn escrow(app: &mut App) -> anyhow::Result<()> {
+    let holder = Holder::start(app.records.clone(), &app.mesh).context("reading the escrow")?;
+
+    let state = (holder.clone(), app.get::<Members>()?);
+    background::every("escrow_expiry", Duration::from_secs(60), &app.stop, state, |(holder, members)| async move {
+        let records = members.borrow().clone();
+        let mut expelled = records.iter().filter(|record| record.standing == Standing::Expelled);
+        expelled.try_for_each(|record| holder.forget(record.member))
+    });
+
+    let restart = app.restart.clone();
+    app.before_stop(async move {
+        if restart.is_cancelled()
+            && let Err(error) = holder.prepare_restart().await
+        {
+            tracing::warn!(%error, "failed to store the state of the escrow");
+        }
+    });
+    Ok(())
+}
+
+/// Keeps this region's deposit and its backups current.
+pub(super) async fn backups(app: &mut App) -> anyhow::Result<()> {
+    let placement = app.placement()?;
+    let members = placement.members.clone();
+    if app.config.backup.escrow {
+        let copies = Arc::clone(placement.negotiation.read_model()).keep_escrowed(app.me, members.clone());
+        background::spawn("escrow_tasks", app.stop.clone().run_until_cancelled_owned(copies));
+    }
+
+    let depositor = Depositor::start(&app.config, app.records.clone(), app.mesh.clone(), members, &app.stop)?;
+    app.provide(depositor.barrier.clone());
+
+    let schedule = Schedule::new(app.get()?, depositor, app.me, app.identity.signing_public());
+    app.provide(schedule).start(app.get()?, &app.metrics, &app.stop);
+    Ok(())
+}
 
 /// Must precede placement, which starts from the merged records.
 pub(super) async fn tasks(app: &mut App) -> anyhow::Result<()> {
     let dictionary: DictionaryService = app.get()?;
     TaskRecords::new(app.records.clone()).serve_copies(&app.mesh, move || dictionary.current());
-    let catch_up = CatchUp::start(app.records.clone(), app.mesh.clone(), app.identity.signing_key().clone()).await;
+    let key = app.identity.signing_key().clone();
+    let catch_up =
+        CatchUp::start_in(Some(app.config.data.dir.clone()), app.records.clone(), app.mesh.clone(), key).await;
     app.provide(catch_up.map_err(anyhow::Error::from_boxed).context("catching up after the restore")?);
+    Ok(())
+}
+
+pub(super) async fn inputs(app: &mut App) -> anyhow::Result<()> {
+    let tasks = app.placement()?.tasks.service();
+    tasks.serve_restored_origins();
+    background::spawn_finite("restore_inputs", app.stop.clone().run_until_cancelled_owned(tasks.recover_inputs()));
     Ok(())
 }
 

@@ -29,6 +29,15 @@ impl Services {
     pub async fn faults(&self) -> Vec<Fault> {
         let mut faults = Vec::new();
         for (key, entry) in self.all.lock().await.iter() {
+            if entry.without_inputs.contains_key(&entry.controller.state().current) {
+                let (project, name) = key;
+                let summary =
+                    format!("service {name} of project {project} has lost its files, and can start no replica");
+                let fault =
+                    Fault::new(&format!("{project}/{name}"), summary, "Repeat `causeway service up`.", Vec::new());
+                faults.push(fault.owned_by(project, Some(owner_of(entry).user)));
+                continue;
+            }
             if !matches!(entry.controller.service_state(now_ms()), ServiceState::Starting | ServiceState::Failed) {
                 continue;
             }

@@ -20,7 +20,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A round waits this long for a submission or a cancellation. The next round repeats it.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Who cancels replicas, in their tasks' histories.
-const USER: &str = "service-controller";
+pub(crate) const USER: &str = "service-controller";
 const SERVICE_STATES: [&str; 7] = ["starting", "scaling", "updating", "ready", "idle", "failed", "stopping"];
 const REPLICA_STATES: [&str; 6] = ["waiting", "starting", "ready", "unready", "draining", "stopping"];
 

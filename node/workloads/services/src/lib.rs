@@ -12,6 +12,7 @@
 mod controller;
 mod dependants;
 mod driver;
+mod orphans;
 pub mod routes;
 mod service;
 mod task;

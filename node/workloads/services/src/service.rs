@@ -2,7 +2,7 @@
 
 use crate::controller::{Controller, Replica, State};
 use crate::driver::Gauges;
-use consensus_store::{Records, StoreError};
+use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::TaskId;
 use cpi::task::TaskDocument;
 use node_api::access::Owner;
@@ -10,6 +10,7 @@ use node_api::problem::{ApiError, Code, FieldError};
 use node_api::services::{ServiceSpec, ServiceView};
 use node_api::time::now_ms;
 use node_gateway::Gateway;
+use node_storage::internal::restore;
 use node_storage::{Table, tables};
 use node_tasks::service::TaskService;
 use node_telemetry::background;
@@ -24,9 +25,10 @@ use tokio_util::sync::CancellationToken;
 const SERVICES: Table<Key, Row> = Table::versioned::<1>(tables::SERVICES);
 const ROUND_EVERY: Duration = Duration::from_millis(500);
 const PROBE_ROUND_EVERY: Duration = Duration::from_secs(1);
+const INPUT_ROUND_EVERY: Duration = Duration::from_secs(5);
 const SERVICES_PER_PROJECT_MAX: usize = 200;
 /// Begins the idempotency keys of replicas.
-const KEY_PREFIX: &str = "service:";
+pub(crate) const KEY_PREFIX: &str = "service:";
 
 /// Project and name.
 pub(crate) type Key = (String, String);
@@ -45,7 +47,7 @@ pub(crate) struct Template {
     /// The resolved document, as JSON.
     pub document: String,
     /// Keeps its uploaded inputs.
-    pin: TaskId,
+    pub pin: TaskId,
     /// The images of its first ready replicas, as `NAME@DIGEST` by their names in the document.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
@@ -62,6 +64,8 @@ pub(crate) struct Entry {
     /// Has every version that the controller has.
     pub templates: BTreeMap<u32, Template>,
     pub controller: Controller,
+    /// The versions whose inputs a restore has lost, each with the error.
+    pub without_inputs: BTreeMap<u32, String>,
     /// The state that is on disk.
     stored: Option<State>,
 }
@@ -144,7 +148,9 @@ impl Services {
         let mut all = this.all.lock().await;
         for (key, Row { incarnation, created_at, templates, state }) in rows {
             let controller = Controller::restore(now_ms(), state.clone());
-            let mut entry = Entry { incarnation, created_at, templates, controller, stored: Some(state) };
+            let without_inputs = BTreeMap::new();
+            let mut entry =
+                Entry { incarnation, created_at, templates, controller, without_inputs, stored: Some(state) };
             if let Err(error) = this.recover(&mut entry).await {
                 tracing::warn!(project = %key.0, service = %key.1, error = %error.detail, "failed to recover a service");
             }
@@ -155,6 +161,11 @@ impl Services {
         drop(all);
         background::every("services", ROUND_EVERY, stop, this.clone(), Self::round);
         background::every("service_probes", PROBE_ROUND_EVERY, stop, this.clone(), Self::probe_round);
+        background::every("service_inputs", INPUT_ROUND_EVERY, stop, this.clone(), Self::check_inputs);
+
+        let services = this.clone();
+        let orphans = restore::reconcile(this.records.clone(), move || services.clone().end_orphans());
+        background::spawn_finite("service_orphans", stop.clone().run_until_cancelled_owned(orphans));
         Ok(this)
     }
 
@@ -169,10 +180,7 @@ impl Services {
                 entry.controller.submitted(now_ms(), number, Ok(*task));
             }
         }
-        for template in entry.templates.values().rev() {
-            let document: TaskDocument = serde_json::from_str(&template.document).map_err(failed)?;
-            self.tasks.pin_template(Some(template.pin), &document).await?;
-        }
+        self.renew_pins(entry).await;
         Ok(())
     }
 
@@ -248,11 +256,22 @@ impl Services {
         };
         let pin = if is_new { Some(self.tasks.pin_template(None, &task).await?) } else { None };
         let created_at = format!("{:.3}", jiff::Timestamp::now());
+
+        let mut passed = RecordBatch::default();
+        if is_new {
+            let counter = format!("service {} {}", key.0, key.1);
+            let skipped = restore::take_skipped(&self.records, &mut passed, &counter).map_err(failed)?;
+            if let Some(entry) = all.get_mut(key) {
+                entry.controller.skip_versions(skipped);
+            }
+        }
+
         let entry = all.entry(key.clone()).or_insert_with(|| Entry {
             incarnation: rand::random(),
             created_at: created_at.clone(),
             templates: BTreeMap::new(),
             controller: Controller::new(),
+            without_inputs: BTreeMap::new(),
             stored: None,
         });
         entry.controller.update(now_ms(), spec, task.max_runtime.ms, is_new);
@@ -263,6 +282,7 @@ impl Services {
             entry.templates.insert(entry.controller.state().current, template);
         }
         let view = self.apply(key, entry).await?;
+        self.records.commit(passed).await.map_err(failed)?;
         self.release_pins(&all).await;
         Ok(view)
     }

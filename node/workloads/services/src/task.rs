@@ -9,7 +9,7 @@ use node_api::tasks::{ReasonView, TaskView};
 const FIRST_PORT: u64 = 61_000;
 const PORTS: u64 = 4_500;
 /// Replicas with the same value avoid each other's regions. Those of an outgoing version must not count.
-const SPREAD_VARIABLE: &str = "SERVICE_VERSION";
+pub(crate) const SPREAD_VARIABLE: &str = "SERVICE_VERSION";
 
 /// Replicas may share a machine's network, so each gets another port. If it is taken, the replacement has the next.
 pub(crate) fn port(incarnation: u64, number: u32) -> u16 {

@@ -50,6 +50,10 @@ impl Services {
 
 fn detail(view: &ServiceView, entry: &Entry) -> Option<String> {
     let state = entry.controller.state();
+    if let Some(error) = entry.without_inputs.get(&state.current) {
+        return Some(format!("no new replica can start until `causeway service up` sends its files again: {error}"));
+    }
+
     let broken = view
         .versions
         .iter()

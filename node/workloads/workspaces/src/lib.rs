@@ -10,6 +10,7 @@
 mod dependants;
 mod idle;
 mod names;
+mod orphans;
 pub mod routes;
 mod service;
 mod task;

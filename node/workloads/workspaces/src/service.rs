@@ -12,6 +12,7 @@ use node_api::problem::{ApiError, Code};
 use node_api::tasks::TaskView;
 use node_api::volumes::NewVolume;
 use node_api::workspaces::{WorkspaceSpec, WorkspaceState, WorkspaceView};
+use node_storage::internal::restore;
 use node_storage::{Table, tables};
 use node_streams::Streams;
 use node_tasks::service::{TaskError, TaskService};
@@ -26,6 +27,8 @@ use tokio_util::sync::CancellationToken;
 
 /// By project and name.
 pub(crate) const WORKSPACES: Table<Key, Row> = Table::versioned::<1>(tables::WORKSPACES);
+/// Begins the idempotency keys of their tasks.
+pub(crate) const KEY_PREFIX: &str = "workspace:";
 const ROUND_EVERY: Duration = Duration::from_secs(2);
 
 pub(crate) type Key = (String, String);
@@ -39,7 +42,7 @@ pub(crate) struct Row {
     /// The current or last task.
     pub task: Option<TaskId>,
     pub without_chips: bool,
-    was_idle: bool,
+    pub was_idle: bool,
     /// Stored before its submission, and repeated after a crash, so that no task runs without an idle stop.
     pub submission: Option<Submission>,
 }
@@ -58,7 +61,7 @@ pub struct Workspaces {
     pub(crate) records: Records,
     pub(crate) tasks: Arc<TaskService>,
     pub(crate) streams: Streams,
-    volumes: Volumes,
+    pub(crate) volumes: Volumes,
     /// Of the running workspaces that stop when they are idle.
     pub(crate) monitors: Arc<Mutex<BTreeMap<TaskId, Monitor>>>,
     /// Serialises the changes of rows.
@@ -92,6 +95,10 @@ impl Workspaces {
         tasks.resolve_with(Arc::new(Names(records.clone())));
         let this = Self { records, tasks, streams, volumes, monitors: Arc::default(), changing: Arc::default() };
         background::every("workspaces", ROUND_EVERY, stop, this.clone(), Self::round);
+
+        let workspaces = this.clone();
+        let orphans = restore::reconcile(this.records.clone(), move || workspaces.clone().adopt_orphans());
+        background::spawn_finite("workspace_orphans", stop.clone().run_until_cancelled_owned(orphans));
         this
     }
 
@@ -100,7 +107,7 @@ impl Workspaces {
         row.ok_or_else(|| ApiError::not_found(format!("workspace {:?} in project {}", key.1, key.0)))
     }
 
-    async fn store(&self, key: &Key, row: &Row) -> Result<(), ApiError> {
+    pub(crate) async fn store(&self, key: &Key, row: &Row) -> Result<(), ApiError> {
         WORKSPACES.store(&self.records, key, row).await.map_err(failed)
     }
 
@@ -204,7 +211,7 @@ impl Workspaces {
         }
         row.submission = Some(Submission {
             principal: owner.to_string(),
-            idempotency_key: format!("workspace:{}", TraceId::random()),
+            idempotency_key: format!("{KEY_PREFIX}{}", TraceId::random()),
             document: serde_json::to_string(&document).map_err(failed)?,
         });
         (row.without_chips, row.was_idle) = (without_chips, false);
@@ -213,7 +220,7 @@ impl Workspaces {
     }
 
     /// Makes the stored submission, if there is one. It is kept only if its outcome is unknown.
-    async fn submit(&self, key: &Key, row: &mut Row) -> Result<(), ApiError> {
+    pub(crate) async fn submit(&self, key: &Key, row: &mut Row) -> Result<(), ApiError> {
         let Some(Submission { principal, idempotency_key, document }) = row.submission.take() else { return Ok(()) };
         let submitted = match serde_json::from_str::<TaskDocument>(&document) {
             Ok(document) => match self.tasks.submit_document(&principal, Some(idempotency_key), document, None).await {

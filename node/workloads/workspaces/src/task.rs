@@ -8,7 +8,7 @@ use node_tasks::routes::DocumentBody;
 use serde_json::{Value, json};
 
 /// Keeps the run alive, and ends it at once when it is stopped.
-const SCRIPT: &str = "trap exit TERM; while :; do sleep 86400 & wait; done";
+pub(crate) const SCRIPT: &str = "trap exit TERM; while :; do sleep 86400 & wait; done";
 /// Enough for JupyterLab or an editor's server.
 const MEMORY: &str = "2 GiB";
 

@@ -3,11 +3,14 @@
 use super::{FILE, NAME, Region, regions};
 use crate::rows::COPIES;
 use consensus_core::negotiation::{FileRef, RunOutcome, TaskState};
+use consensus_store::RecordBatch;
 use cpi::ids::LeaseId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::{Format, TaskDocument, parse_task};
+use node_api::backups::RESTORED_PROJECT;
 use node_runs::channel::RunLease;
 use node_runs::shared::{Delivery, FolderSource as _, StagingRun};
+use node_storage::internal::restore::Restore;
 use node_tasks::service::datasets::DatasetCatalogue as _;
 use node_telemetry::trace::TraceId;
 use node_testkit::{DAY, HOME, HOST, HOUR, MINUTE, POOL, PROJECT, RUN, SECOND, agreed_receipts, run_for, skip};
@@ -157,4 +160,28 @@ async fn an_output_is_charged_as_egress_once_when_it_leaves() {
 
     let amounts: Vec<_> = agreed_receipts(&home.node, &host.node).iter().map(|it| it.amount.micro()).collect();
     assert_eq!(amounts, [NAME.len() as u64]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_output_that_a_restore_has_forgotten_becomes_one_version_with_or_without_its_task() {
+    for project in [PROJECT, RESTORED_PROJECT] {
+        let (_network, mut home, host) = regions().await;
+        let task = document(&format!("outputs: [{{ path: {FILE}, to: \"data:{NAME}\" }}]"));
+        write_output(&host, &task).await;
+        if project == PROJECT {
+            home.node.store_task(&task, TaskState::Succeeded);
+        }
+
+        for restored_at_ms in [1, 2] {
+            let mut batch = RecordBatch::default();
+            Restore { backup_at_ms: 0, restored_at_ms, is_caught_up: true }.put(&mut batch);
+            home.node.records.commit(batch).await.unwrap();
+            home = home.restart_after(MINUTE).await;
+            run_for(10 * SECOND).await;
+
+            let versions = home.datasets.versions(project, &NAME.parse().unwrap()).unwrap();
+            assert_eq!(versions.len(), 1, "{project}");
+            assert!(versions[0].1.stored_in.contains(&HOST));
+        }
+    }
 }

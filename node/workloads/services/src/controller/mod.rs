@@ -83,6 +83,8 @@ pub(crate) struct Controller {
     strict_from: u64,
     /// Since when each region has been connected.
     connected: BTreeMap<String, u64>,
+    /// How many numbers the next version skips.
+    skipped: u32,
 }
 
 impl Controller {
@@ -94,13 +96,14 @@ impl Controller {
             scaler: Scaler::default(),
             strict_from: 0,
             connected: BTreeMap::new(),
+            skipped: 0,
         }
     }
 
     pub fn restore(now: u64, state: State) -> Self {
         let mut scaler = Scaler::default();
         scaler.want(now, state.wanted);
-        Self { state, health: BTreeMap::new(), scaler, strict_from: now + RESTART_GRACE_MS, connected: BTreeMap::new() }
+        Self { state, scaler, strict_from: now + RESTART_GRACE_MS, ..Self::new() }
     }
 
     pub fn state(&self) -> &State {
@@ -115,11 +118,16 @@ impl Controller {
         &self.version().spec
     }
 
+    /// Makes the next version skip `count` numbers, which a restore has forgotten.
+    pub fn skip_versions(&mut self, count: u32) {
+        self.skipped = count;
+    }
+
     /// Changes the settings. With `is_new` they are those of a new version; otherwise the replicas stay.
     pub fn update(&mut self, now: u64, spec: ServiceSpec, max_runtime_ms: u64, is_new: bool) {
         self.scale(spec.min_replicas, spec.max_replicas);
         let last = self.state.versions.keys().next_back().copied().unwrap_or(0);
-        let number = if is_new { last + 1 } else { self.state.current };
+        let number = if is_new { last + 1 + std::mem::take(&mut self.skipped) } else { self.state.current };
         let version = self.state.versions.entry(number).or_default();
         (version.spec, version.max_runtime_ms) = (spec, max_runtime_ms);
         self.select(now, number);

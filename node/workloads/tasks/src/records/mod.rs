@@ -5,6 +5,8 @@
 //! or only replicates it.
 
 mod checkpoints;
+pub(crate) mod copies;
+mod escrow;
 mod extensions;
 mod labels;
 mod log_copies;

@@ -26,7 +26,8 @@ use std::time::Duration;
 const COPIES: Endpoint<Request, Page> =
     Endpoint::new("restore.tasks").bytes_max(1 << 10, 2 << 20).timeout(Duration::from_secs(20));
 const VERSION: u8 = 1;
-const STAGED: Table<(TaskId, MemberId), TaskCopy> = Table::bincode::<VERSION>(tables::RECOVERED_TASKS).under(b"copy/");
+pub(super) const STAGED: Table<(TaskId, MemberId), TaskCopy> =
+    Table::bincode::<VERSION>(tables::RECOVERED_TASKS).under(b"copy/");
 const AWAITED: Table<(), BTreeSet<MemberId>> = Table::versioned::<1>(tables::RECOVERED_TASKS).under(b"awaited");
 /// A page ends after this many rows were read, or once it has this many bytes.
 const PAGE_ROWS: usize = 4096;
@@ -141,7 +142,7 @@ impl TaskRecords {
         Ok(page)
     }
 
-    fn copy_of(&self, task: TaskId) -> Result<Option<TaskCopy>, TaskRecordsError> {
+    pub(super) fn copy_of(&self, task: TaskId) -> Result<Option<TaskCopy>, TaskRecordsError> {
         let (rows, extensions) = (self.task(task)?.zip(self.custody(task)?), self.task_extensions(task)?);
         Ok(rows.map(|(record, custody)| TaskCopy::new(record, custody, extensions)))
     }
@@ -242,6 +243,11 @@ impl TaskRecords {
             }
             self.records.commit_blocking(batch)?;
         }
+    }
+
+    /// The leases of a task at this provider.
+    pub(crate) fn leases_of(&self, task: TaskId) -> Result<Vec<LeaseRecord>, TaskRecordsError> {
+        Ok(LEASES.rows(&self.records).within(&task).values().collect::<Result<_, _>>()?)
     }
 
     /// The members whose copies a restore still waits for. A run of theirs without a lease is not an orphan yet.

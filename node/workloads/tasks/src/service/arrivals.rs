@@ -23,7 +23,7 @@ type Transfers = BTreeMap<(TaskId, Vec<ContentDigest>), watch::Receiver<Option<R
 
 /// Result transfers, shared between the readers that wait for them.
 pub struct Arrivals {
-    fetcher: Arc<dyn ResultFetcher>,
+    pub(super) fetcher: Arc<dyn ResultFetcher>,
     transfers: Arc<Mutex<Transfers>>,
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct InputArtifact<'a> {
     pub path: &'a str,
     pub digest: ContentDigest,
     /// The length that the document or the manifest states.
-    size_bytes: Option<u64>,
+    pub size_bytes: Option<u64>,
 }
 
 impl InputArtifact<'_> {

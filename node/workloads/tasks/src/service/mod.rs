@@ -31,6 +31,7 @@ pub(crate) mod render;
 mod repeats;
 mod reports;
 pub mod resolve;
+mod restored_inputs;
 mod results;
 mod resume;
 pub mod retention;

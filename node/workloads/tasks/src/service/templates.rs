@@ -2,16 +2,19 @@
 
 use super::{TaskError, TaskService};
 use consensus_core::extension::tags;
+use consensus_core::negotiation::{TaskRecord, read_document};
 use cpi::ids::TaskId;
 use cpi::task::TaskDocument;
 use node_artifacts::ArtifactStore;
 use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 impl TaskService {
     /// Makes the checks of a submission, and gives the template's datasets their current versions.
     pub async fn check_template(&self, project: &str, spec: &mut TaskDocument) -> Result<(), TaskError> {
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
+        self.promote_task_inputs(project, spec).await?;
         self.pin_datasets(project, spec).await?;
         self.read(spec, true, &[])?;
         self.check_secrets(project, spec).map_err(TaskError::Refused)
@@ -64,6 +67,29 @@ impl TaskService {
                 }
             }
         }
+    }
+
+    /// The tasks of this origin that `is_wanted` selects among those that are open, or ended at `since_ms` or later.
+    /// Controllers compare them with their own rows.
+    #[doc(hidden)]
+    pub async fn own_tasks(
+        self: &Arc<Self>,
+        since_ms: Option<u64>,
+        is_wanted: fn(&TaskRecord) -> bool,
+    ) -> Result<Vec<(Arc<TaskRecord>, TaskDocument)>, TaskError> {
+        let this = self.clone();
+        let scan = move || -> Result<Vec<(Arc<TaskRecord>, TaskDocument)>, TaskError> {
+            let mut found = Vec::new();
+            for id in this.read_model().ids_before(|state| since_ms.is_some() || !state.is_ended(), None, usize::MAX) {
+                let Some(task) = this.read_model().task(id)? else { continue };
+                let is_recent = task.custody.end.as_ref().is_none_or(|end| since_ms.is_some_and(|at| end.at.0 >= at));
+                if is_recent && task.custody.origin == this.parts.mesh.me() && is_wanted(&task.record) {
+                    found.extend(read_document(&task.record.document).ok().map(|document| (task.record, document)));
+                }
+            }
+            Ok(found)
+        };
+        spawn_blocking(scan).await.map_err(std::io::Error::other)?
     }
 
     /// Agrees to pay for the current run of a task without checkpoints up to now, even if it is interrupted later.

@@ -1,0 +1,42 @@
+//! The response of `/v1/backups`.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The project of whatever was recovered after a restore without its owner. Only region-wide roles reach it.
+pub const RESTORED_PROJECT: &str = "_restored";
+
+/// What a restore of this region could draw on today.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupStatus {
+    /// The newest complete backup, scheduled or not.
+    pub last: Option<BackupView>,
+    /// Whether that is older than `backup.alert_after_s`.
+    pub is_old: bool,
+    /// Whether keys or members have changed so that it cannot be restored as it is.
+    pub is_outdated: bool,
+    /// The seconds between scheduled backups. Absent without a schedule.
+    pub every_s: Option<u64>,
+    /// Why the last scheduled backup failed, until one succeeds.
+    pub error: Option<String>,
+    /// The regions that have the current encrypted copy of this region's objects.
+    pub escrow_regions: Vec<String>,
+    /// Why no such copy can be made.
+    pub escrow_error: Option<String>,
+}
+
+/// A complete backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupView {
+    /// When it began.
+    #[schema(value_type = String, format = DateTime)]
+    pub created_at: jiff::Timestamp,
+    /// Where it was written. Absent for standard output.
+    pub file: Option<String>,
+    /// The size of the files in it.
+    pub size_bytes: u64,
+    /// Whether it includes tasks' files and the contents of datasets.
+    pub artifacts: bool,
+    /// Whether it was written to the file system of the data folder.
+    pub is_on_data_disk: bool,
+}

@@ -1,0 +1,40 @@
+//! The `[backup]` section.
+
+use crate::section::section;
+use crate::validate::Check;
+use std::path::{Path, PathBuf};
+
+section! {
+    /// Scheduled backups, and what other members keep for a restore. See docs/backup.md.
+    pub struct BackupSection {
+        /// Folder for scheduled backups, on another machine or disk. It must exist. Empty: no schedule.
+        pub dir: PathBuf = PathBuf::new(),
+        /// Seconds between scheduled backups, 1 to 2592000. One is also made when new keys or members outdate the last.
+        pub every_s: u64 = 21_600,
+        /// How many scheduled backups are kept, 1 to 10000.
+        pub keep: u32 = 28,
+        /// Whether they include tasks' files and the contents of datasets.
+        pub artifacts: bool = false,
+        /// Age in seconds at which the newest backup raises an alert. 0: twice `every_s`, or 8 days without a schedule.
+        pub alert_after_s: u64 = 0,
+        /// Whether two members in this region's country keep an encrypted copy of its objects, for a restore.
+        pub escrow: bool = true,
+    }
+}
+
+impl BackupSection {
+    /// Whether the node makes backups by itself.
+    pub fn is_scheduled(&self) -> bool {
+        !self.dir.as_os_str().is_empty()
+    }
+}
+
+impl Check {
+    pub(super) fn backup(&mut self, section: &BackupSection, data_dir: &Path) {
+        self.range("backup.every_s", section.every_s, 1..=2_592_000);
+        self.range("backup.keep", section.keep, 1..=10_000);
+
+        let is_inside = section.is_scheduled() && section.dir.starts_with(data_dir);
+        self.require("backup.dir", !is_inside, "a folder outside `data.dir`");
+    }
+}

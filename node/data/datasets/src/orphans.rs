@@ -1,0 +1,207 @@
+//! After a restore, compares the catalogue with the recovered tasks, and with the copies that other regions keep for it.
+//!
+//! The outputs of a task still become its datasets. Any other unknown copy may be the only one, so it is adopted.
+
+use crate::catalogue::reference;
+use crate::outputs::output_id;
+use crate::protocol::CLAIM;
+use crate::rows::{COPIES, DROPS, ORDERS, PURCHASES, VERSIONS, Version, VersionKey, WRITERS};
+use crate::{Datasets, failed};
+use consensus_core::negotiation::TaskRecord;
+use consensus_core::negotiation::recovery::UNVERIFIED_OWNER;
+use consensus_store::RecordBatch;
+use cpi::ids::{MemberId, TaskId};
+use cpi::reason::Reason;
+use cpi::task::job::{DATASET_SCHEME, DatasetRef};
+use node_api::backups::RESTORED_PROJECT;
+use node_api::problem::ApiError;
+use node_mesh::{CallError, Endpoint};
+use node_storage::internal::restore::{self, Restore};
+use node_storage::{Table, tables};
+use node_telemetry::background;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The time of the last restore after which the comparison was completed.
+const RECONCILED: Table<(), u64> = Table::plain(tables::DATASET_STATE).under(b"z");
+
+/// A page of the copies that the region stores for the caller, after the given one.
+const INVENTORY: Endpoint<Option<TaskId>, Vec<ListedCopy>> =
+    Endpoint::new("datasets.inventory").bytes_max(1 << 10, 1 << 20);
+const PAGE_COPIES: usize = 1_000;
+const PAGES_MAX: usize = 20;
+/// Tasks that ended up to this long before the backup count too, because clocks differ.
+const OVERLAP_MS: u64 = 3_600_000;
+
+#[derive(Serialize, Deserialize)]
+struct ListedCopy {
+    id: TaskId,
+    label: String,
+    /// The task, if this is an output that has not been claimed.
+    unclaimed: Option<TaskId>,
+}
+
+fn names_a_dataset(task: &TaskRecord) -> bool {
+    str::from_utf8(&task.document).is_ok_and(|text| text.contains(DATASET_SCHEME))
+}
+
+impl Datasets {
+    pub(crate) fn adopt_orphans(self: &Arc<Self>) {
+        self.parts.mesh.serve(INVENTORY, self.clone(), |this, from, after| async move {
+            this.inventory(from, after).map_err(|reason| reason.detail)
+        });
+
+        let this = self.clone();
+        let adopt = async move {
+            // Outputs need not wait for a member that is offline.
+            if let Err(error) = this.expect_recovered_outputs().await {
+                tracing::warn!(error = error.detail, "failed to find the outputs of recovered tasks; will retry");
+            }
+            restore::reconcile(this.records().clone(), move || this.clone().reconcile_restore()).await;
+        };
+        background::spawn_finite("dataset_orphans", self.parts.stop.clone().run_until_cancelled_owned(adopt));
+    }
+
+    pub(crate) fn unreconciled_restore(&self) -> Result<Option<Restore>, Reason> {
+        let reconciled = RECONCILED.get(self.records(), &()).map_err(failed)?;
+        Ok(restore::last(self.records()).map_err(failed)?.filter(|last| Some(last.restored_at_ms) != reconciled))
+    }
+
+    fn inventory(&self, home: MemberId, after: Option<TaskId>) -> Result<Vec<ListedCopy>, Reason> {
+        let mut page = Vec::new();
+        for row in COPIES.rows(self.records()).within(&home) {
+            let ((_, id), copy) = row.map_err(failed)?;
+            if Some(id) > after && copy.is_complete && page.len() < PAGE_COPIES {
+                page.push(ListedCopy { id, label: copy.label, unclaimed: copy.unclaimed });
+            }
+        }
+        Ok(page)
+    }
+
+    fn keys_by_id(&self) -> Result<BTreeMap<TaskId, VersionKey>, Reason> {
+        VERSIONS.rows(self.records()).map(|row| row.map(|(key, version)| (version.id, key)).map_err(failed)).collect()
+    }
+
+    /// The ids of the versions that exist or are being deleted.
+    fn known_versions(&self) -> Result<BTreeSet<TaskId>, Reason> {
+        let mut known: BTreeSet<TaskId> = self.keys_by_id()?.into_keys().collect();
+        for key in DROPS.rows(self.records()).keys() {
+            known.insert(key.map_err(failed)?.1);
+        }
+        Ok(known)
+    }
+
+    async fn expect_recovered_outputs(&self) -> Result<(), ApiError> {
+        let Some(restore) = self.unreconciled_restore()? else { return Ok(()) };
+        let since_ms = restore.backup_at_ms.saturating_sub(OVERLAP_MS);
+        let tasks = self.tasks()?.own_tasks(Some(since_ms), names_a_dataset).await?;
+
+        let _lock = self.outputs_lock.lock().await;
+        let known = self.known_versions()?;
+        for (record, spec) in tasks {
+            let task = record.task;
+            let Some(entry) = self.parts.negotiation.read_model().task(task).map_err(failed)? else { continue };
+            let outputs = &spec.job.dataset_outputs;
+            let is_claimed = entry.custody.binding.as_ref().is_some_and(|binding| {
+                outputs.iter().any(|output| known.contains(&output_id(task, binding.fence, output.index as u32)))
+            });
+
+            if !outputs.is_empty() && !is_claimed && !WRITERS.contains(self.records(), &task).map_err(failed)? {
+                self.expect(task).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn reconcile_restore(self: Arc<Self>) -> Result<(), ApiError> {
+        let Some(restore) = self.unreconciled_restore()? else { return Ok(()) };
+        self.expect_recovered_outputs().await?;
+
+        let members: Vec<MemberId> = self.parts.members.load().keys().copied().collect();
+        let mut result = Ok(());
+        for member in members {
+            if member != self.me {
+                result = self.adopt_copies_in(member).await.and(result);
+            }
+        }
+
+        result?;
+        Ok(RECONCILED.store(self.records(), &(), &restore.restored_at_ms).await.map_err(failed)?)
+    }
+
+    async fn adopt_copies_in(&self, member: MemberId) -> Result<(), Reason> {
+        let mut after = None;
+        for _ in 0..PAGES_MAX {
+            let page = match self.parts.mesh.call(INVENTORY, member, &after).await {
+                Err(CallError::Unsupported { .. }) => break,
+                page => page.map_err(failed)?,
+            };
+            let Some(last) = page.last() else { break };
+            after = Some(last.id);
+
+            // The outputs of known tasks get their own names first.
+            if self.settle().await?.iter().any(|written| written.provider == member) {
+                return Err(failed(format!("{} has yet to confirm an output", self.region(member))));
+            }
+            let _lock = self.outputs_lock.lock().await;
+            let versions = self.keys_by_id()?;
+            for copy in page {
+                if !self.belongs_to_a_task(&copy)? {
+                    self.adopt_copy(member, &copy, &versions).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a task will claim the copy, or is known not to want it.
+    fn belongs_to_a_task(&self, copy: &ListedCopy) -> Result<bool, Reason> {
+        let Some(task) = copy.unclaimed else { return Ok(false) };
+        let known = self.parts.negotiation.read_model().task(task).map_err(failed)?;
+        let is_whole = known.is_some_and(|known| known.record.principal != UNVERIFIED_OWNER);
+        Ok(is_whole || WRITERS.contains(self.records(), &task).map_err(failed)?)
+    }
+
+    /// Lists the copy under its version, or under a new one.
+    async fn adopt_copy(
+        &self,
+        member: MemberId,
+        copy: &ListedCopy,
+        versions: &BTreeMap<TaskId, VersionKey>,
+    ) -> Result<(), Reason> {
+        let _lock = self.catalogue_lock.lock().await;
+        let is_known = PURCHASES.contains(self.records(), &(copy.id, member)).map_err(failed)?
+            || ORDERS.contains(self.records(), &(copy.id, member)).map_err(failed)?
+            || DROPS.contains(self.records(), &(member, copy.id)).map_err(failed)?;
+        if is_known {
+            return Ok(());
+        }
+
+        let mut batch = RecordBatch::default();
+        let (key, mut version) = match versions.get(&copy.id) {
+            Some(key) => match VERSIONS.get(self.records(), key).map_err(failed)? {
+                Some(version) if !version.stored_in.contains(&member) => (key.clone(), version),
+                _ => return Ok(()),
+            },
+            None => {
+                let content = self.parts.mesh.call(CLAIM, member, &copy.id).await.map_err(failed)?;
+                if content.is_none() {
+                    return Ok(());
+                }
+
+                // Its restrictions are lost, so it goes nowhere else.
+                let residency = [member, self.me].map(|member| format!("@{member}")).into();
+                let version = Version { residency, ..Version::new(copy.id, content, "unknown") };
+                let name = copy.label.parse::<DatasetRef>().map_or_else(|_| "unnamed".to_owned(), |it| it.name);
+                (self.append(&mut batch, RESTORED_PROJECT, &name, &version)?, version)
+            }
+        };
+
+        tracing::warn!(%member, project = key.0, dataset = reference(&key), "adopted a copy that the backup lacks");
+        version.stored_in.push(member);
+        VERSIONS.put(&mut batch, &key, &version);
+        self.buy(&mut batch, &key, copy.id, member);
+        self.records().commit(batch).await.map_err(failed)
+    }
+}

@@ -1,0 +1,298 @@
+//! Keeps this region's deposit current at its holders.
+
+use super::pieces::{Index, Piece};
+use super::rows::{self, FILES, Rows, Section};
+use super::{BYTES_MAX, DEPOSIT, Deposit, EscrowError, OWN, PAGE_BYTES, PIECES_MAX};
+use crate::report::{ObjectsState, REPORT};
+use adapter_contract::sync::lock;
+use consensus_store::{RecordBatch, Records, StoreError, TableWatch};
+use cpi::ids::{ContentDigest, MemberId};
+use futures::future::join_all;
+use node_config::internal::Config;
+use node_membership::known::KnownMembers;
+use node_mesh::{CallError, MeshHandle, PeerEvent};
+use node_storage::internal::layout::ESCROWED;
+use node_storage::internal::restore::EscrowBarrier;
+use node_telemetry::background;
+use node_telemetry::internal::spawn_blocking;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
+
+const HOLDERS: usize = 2;
+/// The interval at which files and members are checked, and failed deposits are repeated.
+const POLL_PERIOD: Duration = Duration::from_secs(5);
+/// The pause after a round grows by 1 ms for this many bytes that it has read, which bounds its share of a core.
+const BYTES_PER_PAUSE_MS: usize = 8 << 10;
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Default)]
+pub(crate) struct Status {
+    /// The regions that have the current deposit.
+    pub regions: Vec<String>,
+    pub error: Option<String>,
+}
+
+/// A handle to the running depositor.
+#[derive(Clone, Default)]
+pub struct Depositor {
+    /// Lets responses wait for a deposit.
+    pub barrier: EscrowBarrier,
+    status: Arc<Mutex<Status>>,
+}
+
+impl Depositor {
+    /// Deposits every change until `stop` is cancelled.
+    pub fn start(
+        config: &Config,
+        records: Records,
+        mesh: MeshHandle,
+        members: KnownMembers,
+        stop: &CancellationToken,
+    ) -> Result<Self, StoreError> {
+        // Every backup must have the key, also one from before a second member joins.
+        if !OWN.contains(&records, &())? {
+            super::begin_history(&records)?;
+        }
+
+        let this = Self::default();
+        let driver = Driver {
+            handle: this.clone(),
+            watch: records.watch(ESCROWED),
+            data_dir: config.data.dir.clone(),
+            is_enabled: config.backup.escrow,
+            records,
+            mesh,
+            members,
+            files: Rows::new(),
+            sections: BTreeMap::new(),
+            sequence: 0,
+            read_bytes: 0,
+            peers: BTreeMap::new(),
+        };
+        background::spawn("escrow", stop.clone().run_until_cancelled_owned(driver.run()));
+        Ok(this)
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        lock(&self.status).clone()
+    }
+}
+
+/// What is known of a member that is or was a holder.
+#[derive(Default)]
+struct Peer {
+    /// The last deposit that it has confirmed.
+    index: Option<Index>,
+    /// Whether that was on the current connection.
+    is_confirmed: bool,
+    is_unsupported: bool,
+}
+
+impl Peer {
+    fn has(&self, index: &Index) -> bool {
+        let is_same = |last: &Index| last.pieces == index.pieces && last.sections == index.sections;
+        self.is_confirmed && self.index.as_ref().is_some_and(is_same)
+    }
+}
+
+struct Driver {
+    handle: Depositor,
+    records: Records,
+    watch: Arc<TableWatch>,
+    data_dir: PathBuf,
+    is_enabled: bool,
+    mesh: MeshHandle,
+    members: KnownMembers,
+    files: Rows,
+    /// The pieces of the sections that have not changed since they were read.
+    sections: BTreeMap<Section, Vec<(ContentDigest, Piece)>>,
+    sequence: u64,
+    read_bytes: usize,
+    peers: BTreeMap<MemberId, Peer>,
+}
+
+impl Driver {
+    async fn run(mut self) {
+        let watch = self.watch.clone();
+        let mut requests = self.handle.barrier.requests();
+        let mut events = self.mesh.events();
+        loop {
+            let ticket = *requests.borrow_and_update();
+            let status = match self.round().await {
+                Ok(regions) => Status { regions, error: None },
+                Err(error) => Status { regions: Vec::new(), error: Some(error.to_string()) },
+            };
+            *lock(&self.handle.status) = status;
+            self.handle.barrier.confirm(ticket);
+
+            if self.read_bytes > 0 {
+                let pause_ms = std::mem::take(&mut self.read_bytes) / BYTES_PER_PAUSE_MS;
+                tokio::select! {
+                    () = tokio::time::sleep(PAUSE_MIN + Duration::from_millis(pause_ms as u64)) => {}
+                    _ = requests.changed() => continue,
+                }
+            }
+            tokio::select! {
+                () = watch.changed() => {}
+                _ = requests.changed() => {}
+                () = background::pause(POLL_PERIOD) => {}
+                event = events.recv() => match event {
+                    Ok(PeerEvent::Connected(member)) => self.reconnected(Some(member)),
+                    Ok(PeerEvent::Disconnected(_)) => {}
+                    Err(RecvError::Lagged(_)) => self.reconnected(None),
+                    Err(RecvError::Closed) => return,
+                },
+            }
+        }
+    }
+
+    /// A member, or any, may have been restarted, restored or upgraded.
+    fn reconnected(&mut self, member: Option<MemberId>) {
+        for (_, peer) in self.peers.iter_mut().filter(|(id, _)| member.is_none_or(|member| member == **id)) {
+            peer.is_confirmed = false;
+            peer.is_unsupported = false;
+        }
+    }
+
+    /// The active members of this region's country that follow it by id, so that each holds few deposits.
+    fn holders(&self) -> Vec<MemberId> {
+        let me = self.mesh.me();
+        let members = self.members.load();
+        let Some(own) = members.get(&me) else { return Vec::new() };
+
+        let others = members.range(me..).skip(1).chain(members.range(..me));
+        let eligible = others.filter(|(_, other)| other.active && other.place.country == own.place.country);
+        eligible.map(|(member, _)| *member).take(HOLDERS).collect()
+    }
+
+    /// Returns the regions that have the current deposit.
+    async fn round(&mut self) -> Result<Vec<String>, EscrowError> {
+        let holders = self.holders();
+        for holder in &holders {
+            self.peers.entry(*holder).or_default();
+        }
+
+        // After a restore, a deposit would replace the one that this node is waiting for.
+        let is_waiting = REPORT.get(&self.records, &())?.is_some_and(|report| report.objects == ObjectsState::Waiting);
+        if self.peers.is_empty() || is_waiting {
+            return Ok(Vec::new());
+        }
+        if self.is_enabled {
+            self.read_changes().await?;
+        }
+
+        let key = OWN.get(&self.records, &())?.ok_or(EscrowError::Damaged)?.key;
+        let digests: Vec<_> = self.sections.values().flatten().map(|(digest, _)| *digest).collect();
+        let bytes: usize = self.sections.values().flatten().map(|(_, piece)| piece.0.len()).sum();
+        let fits = bytes <= BYTES_MAX && digests.len() <= PIECES_MAX;
+        let current = key.index(self.sequence, self.sections.keys().copied().collect(), digests);
+        let withdrawal = key.index(self.sequence, Vec::new(), Vec::new());
+
+        let mut due = Vec::new();
+        let mut calls = Vec::new();
+        for (member, peer) in &self.peers {
+            let index = if fits && holders.contains(member) { &current } else { &withdrawal };
+            if !peer.has(index) && !peer.is_unsupported && self.mesh.is_connected(*member) {
+                due.push((*member, index));
+                calls.push(self.send(*member, peer.index.as_ref(), index));
+            }
+        }
+
+        let results = join_all(calls).await;
+        for ((member, index), result) in due.into_iter().zip(results) {
+            let peer = self.peers.entry(member).or_default();
+            peer.is_confirmed = result.is_ok();
+            match result {
+                Ok(()) => peer.index = Some(index.clone()),
+                Err(EscrowError::Call(CallError::Unsupported { .. })) => peer.is_unsupported = true,
+                Err(error) => tracing::debug!(%member, %error, "failed to update the escrow; will retry"),
+            }
+        }
+
+        if !fits {
+            return Err(EscrowError::TooLarge);
+        }
+        let confirmed = holders.into_iter().filter(|holder| self.is_enabled && self.peers[holder].has(&current));
+        Ok(confirmed.map(|holder| self.members.region(holder)).collect())
+    }
+
+    fn forget_written_tables(&mut self) {
+        for table in self.watch.take() {
+            self.sections.remove(&table.0);
+        }
+    }
+
+    async fn read_changes(&mut self) -> Result<(), EscrowError> {
+        let records = self.records.clone();
+        let data_dir = self.data_dir.clone();
+        let files = spawn_blocking(move || rows::read(&records, &data_dir, FILES)).await??;
+        if files != self.files {
+            self.files = files;
+            self.sections.remove(&FILES);
+        }
+
+        self.forget_written_tables();
+        if self.sections.len() == rows::sections().count() {
+            return Ok(());
+        }
+
+        let mut own = OWN.get(&self.records, &())?.ok_or(EscrowError::Damaged)?;
+        let mut batch = RecordBatch::default();
+        own.sequence += 1;
+        OWN.put(&mut batch, &(), &own);
+        self.records.write_unsynced(batch)?;
+        self.sequence = own.sequence;
+
+        // The deposit must have every write that precedes its sequence.
+        self.forget_written_tables();
+        let changed: Vec<Section> = rows::sections().filter(|section| !self.sections.contains_key(section)).collect();
+        for section in changed {
+            let records = self.records.clone();
+            let data_dir = self.data_dir.clone();
+            let read = move || -> Result<Vec<(ContentDigest, Piece)>, StoreError> {
+                let pieces = own.key.encrypt(&rows::read(&records, &data_dir, section)?);
+                Ok(pieces.into_iter().map(|piece| (piece.digest(), piece)).collect())
+            };
+
+            let pieces = spawn_blocking(read).await??;
+            self.read_bytes += pieces.iter().map(|(_, piece)| piece.0.len()).sum::<usize>();
+            self.sections.insert(section, pieces);
+        }
+        Ok(())
+    }
+
+    /// Begins with the pieces that `last` lacks, so that a small change takes one round trip.
+    async fn send(&self, member: MemberId, last: Option<&Index>, index: &Index) -> Result<(), EscrowError> {
+        let digests = |index: &Index| BTreeSet::from_iter(index.pieces.iter().copied());
+        let mut missing = last.map(|last| &digests(index) - &digests(last)).unwrap_or_default();
+        let mut missing_before = usize::MAX;
+        loop {
+            let deposit = Deposit { index: index.clone(), pieces: self.page_of(&missing) };
+            missing = self.mesh.call(DEPOSIT, member, &deposit).await?.into_iter().collect();
+            if missing.is_empty() {
+                return Ok(());
+            }
+            if missing.len() >= missing_before {
+                return Err(EscrowError::Damaged);
+            }
+            missing_before = missing.len();
+        }
+    }
+
+    fn page_of(&self, digests: &BTreeSet<ContentDigest>) -> Vec<Piece> {
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        for (_, piece) in self.sections.values().flatten().filter(|(digest, _)| digests.contains(digest)) {
+            bytes += piece.0.len();
+            page.push(piece.clone());
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        page
+    }
+}

@@ -1,0 +1,136 @@
+//! Keeps other members' deposits. A member reaches only its own.
+//!
+//! They are not synced: a depositor repeats its deposit whenever it connects.
+
+use super::pieces::{Index, Piece};
+use super::{BYTES_MAX, DEPOSIT, Deposit, EscrowError, FETCH, FIND, Found, PAGE_BYTES, PIECES_MAX};
+use adapter_contract::sync::lock;
+use consensus_store::{RecordBatch, Records, StoreError};
+use cpi::ids::{ContentDigest, MemberId};
+use node_mesh::MeshHandle;
+use node_storage::{Table, tables};
+use node_telemetry::internal::spawn_blocking;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+const INDEXES: Table<MemberId, Index> = Table::versioned::<1>(tables::ESCROW).under(b"index/");
+const PIECES: Table<(MemberId, ContentDigest), Vec<u8>> = Table::plain(tables::ESCROW).under(b"piece/");
+const SIZES: Table<(MemberId, ContentDigest), u64> = Table::plain(tables::ESCROW).under(b"size/");
+/// Carries `Holder::latest` through a restart in place.
+const LATEST: Table<(), BTreeSet<MemberId>> = Table::versioned::<1>(tables::ESCROW).under(b"latest");
+
+/// The deposits at this node. Clones share them.
+#[derive(Clone)]
+pub struct Holder {
+    records: Records,
+    /// The members whose last deposit was completed while this node has been running. The lock serialises changes.
+    latest: Arc<Mutex<BTreeSet<MemberId>>>,
+}
+
+impl Holder {
+    /// Serves the other members.
+    pub fn start(records: Records, mesh: &MeshHandle) -> Result<Self, StoreError> {
+        let latest = LATEST.get(&records, &())?;
+        if latest.is_some() {
+            drop(LATEST.remove(&records, &()));
+        }
+        let this = Self { records, latest: Arc::new(Mutex::new(latest.unwrap_or_default())) };
+
+        mesh.serve(DEPOSIT, this.clone(), |this, from, deposit| respond(move || this.accept(from, &deposit)));
+        mesh.serve(FIND, this.clone(), |this, from, ()| respond(move || this.find(from)));
+        mesh.serve(FETCH, this.clone(), |this, from, digests: Vec<ContentDigest>| {
+            respond(move || this.fetch(from, &digests))
+        });
+        Ok(this)
+    }
+
+    /// Call it before a restart in place, such as the one by which this node follows a restored member into a new epoch.
+    pub async fn prepare_restart(&self) -> Result<(), StoreError> {
+        let latest = lock(&self.latest).clone();
+        LATEST.store(&self.records, &(), &latest).await
+    }
+
+    /// Deletes the deposit of a member that has left.
+    pub fn forget(&self, member: MemberId) -> Result<(), StoreError> {
+        let _changing = lock(&self.latest);
+        if SIZES.rows(&self.records).within(&member).next().is_none() {
+            return Ok(());
+        }
+
+        let mut batch = RecordBatch::default();
+        INDEXES.delete(&mut batch, &member);
+        PIECES.delete_within(&mut batch, &member);
+        SIZES.delete_within(&mut batch, &member);
+        self.records.write_unsynced(batch)
+    }
+
+    fn accept(&self, from: MemberId, deposit: &Deposit) -> Result<Vec<ContentDigest>, EscrowError> {
+        let mut latest = lock(&self.latest);
+        latest.remove(&from);
+
+        let mut wanted: BTreeSet<ContentDigest> = deposit.index.pieces.iter().copied().collect();
+        let mut sizes = BTreeMap::new();
+        for row in SIZES.rows(&self.records).within(&from) {
+            let ((_, digest), size) = row?;
+            sizes.insert(digest, size);
+        }
+
+        let mut batch = RecordBatch::default();
+        for piece in &deposit.pieces {
+            let digest = piece.digest();
+            let size = piece.0.len() as u64;
+            if wanted.contains(&digest) && sizes.insert(digest, size).is_none() {
+                PIECES.put(&mut batch, &(from, digest), &piece.0.to_vec());
+                SIZES.put(&mut batch, &(from, digest), &size);
+            }
+        }
+
+        let bytes: u64 = wanted.iter().filter_map(|digest| sizes.get(digest)).sum();
+        if bytes > BYTES_MAX as u64 || deposit.index.pieces.len() > PIECES_MAX {
+            return Err(EscrowError::TooLarge);
+        }
+
+        // The last deposit stays whole until this one is.
+        let missing: Vec<_> = wanted.iter().copied().filter(|digest| !sizes.contains_key(digest)).collect();
+        if missing.is_empty() {
+            INDEXES.put(&mut batch, &from, &deposit.index);
+        } else if let Some(last) = INDEXES.get(&self.records, &from)? {
+            wanted.extend(last.pieces);
+        }
+        for unused in sizes.into_keys().filter(|digest| !wanted.contains(digest)) {
+            PIECES.delete(&mut batch, &(from, unused));
+            SIZES.delete(&mut batch, &(from, unused));
+        }
+
+        self.records.write_unsynced(batch)?;
+        if missing.is_empty() {
+            latest.insert(from);
+        }
+        Ok(missing)
+    }
+
+    fn find(&self, from: MemberId) -> Result<Option<Found>, EscrowError> {
+        let latest = lock(&self.latest);
+        Ok(INDEXES.get(&self.records, &from)?.map(|index| Found { index, is_latest: latest.contains(&from) }))
+    }
+
+    fn fetch(&self, from: MemberId, digests: &[ContentDigest]) -> Result<Vec<Piece>, EscrowError> {
+        let mut pieces = Vec::new();
+        let mut bytes = 0;
+        for digest in digests {
+            let piece = PIECES.get(&self.records, &(from, *digest))?.ok_or(EscrowError::Damaged)?;
+            bytes += piece.len();
+            pieces.push(Piece(piece.into()));
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        Ok(pieces)
+    }
+}
+
+async fn respond<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, EscrowError> + Send + 'static,
+) -> Result<T, String> {
+    spawn_blocking(work).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+}

@@ -1,0 +1,143 @@
+//! A region that deposits at one holder, and restores of its backups.
+
+use super::pieces::{Key, Piece};
+use super::rows::{self, Rows};
+use super::{Depositor, Holder, Search, begin_history, note_baseline};
+use consensus_store::{RecordBatch, Records};
+use node_config::internal::Config;
+use node_storage::tables::VOLUMES;
+use node_testkit::{HOME, HOST, MINUTE, Network, Node};
+use rand::{RngExt as _, SeedableRng as _};
+
+struct Regions {
+    home: Node,
+    host: Node,
+    depositor: Depositor,
+}
+
+fn set(records: &Records, key: u8, value: Option<&[u8]>) {
+    let mut batch = RecordBatch::default();
+    match value {
+        Some(value) => batch.put(VOLUMES, &[key], value),
+        None => batch.delete(VOLUMES, &[key]),
+    }
+    records.write_unsynced(batch).unwrap();
+}
+
+fn volumes(records: &Records) -> Rows {
+    rows::read(records, "".as_ref(), VOLUMES.0).unwrap()
+}
+
+impl Regions {
+    async fn start() -> Self {
+        let network = Network::default();
+        let home = Node::start(&network, HOME).await;
+        let host = Node::start(&network, HOST).await;
+        Holder::start(host.records.clone(), &host.mesh).unwrap();
+
+        let mut config = Config::default();
+        config.data.dir = home.dir().to_owned();
+        let depositor = Depositor::start(&config, home.records.clone(), home.mesh.clone(), network.members, &home.stop);
+        Self { home, host, depositor: depositor.unwrap() }
+    }
+
+    async fn set(&self, key: u8, value: Option<&[u8]>) {
+        set(&self.home.records, key, value);
+        self.depositor.barrier.wait().await;
+    }
+
+    fn back_up(&self, name: &str) -> Records {
+        let folder = self.home.dir().join(name);
+        self.home.records.checkpoint(&folder).unwrap();
+
+        let backup = Records::open(&folder).unwrap();
+        note_baseline(&backup, self.home.dir()).unwrap();
+        backup
+    }
+
+    /// If there is a deposit, returns whether it is known to be the latest.
+    async fn catch_up(&self, backup: &Records) -> Option<bool> {
+        let mut search = Search::default();
+        assert!(search.ask(backup, &self.home.mesh, vec![HOST]).await.unwrap().is_empty());
+
+        let deposit = search.newest?;
+        deposit.merge(backup, self.home.dir()).unwrap();
+        Some(deposit.is_latest)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_backup_catches_up_with_random_changes() {
+    let regions = Regions::start().await;
+    let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
+    let mut backups = Vec::new();
+    for step in 0..150_u8 {
+        if step.is_multiple_of(50) {
+            backups.push(regions.back_up(&step.to_string()));
+        }
+        let value = vec![step; rng.random_range(0..40)];
+        regions.set(rng.random_range(0..80), rng.random_bool(0.7).then_some(value.as_slice())).await;
+    }
+
+    // This takes several pieces and several messages.
+    let large: Vec<u8> = (0..150_000_u32).flat_map(u32::to_be_bytes).collect();
+    regions.set(200, Some(&large)).await;
+    assert_eq!(regions.depositor.status().regions, ["host"]);
+
+    for backup in backups {
+        assert_eq!(regions.catch_up(&backup).await, Some(true));
+        assert!(volumes(&backup) == volumes(&regions.home.records));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_deposit_leaves_what_has_changed_since_the_restore() {
+    let regions = Regions::start().await;
+    regions.set(1, Some(b"old")).await;
+    let backup = regions.back_up("backup");
+    for key in 1..=3 {
+        regions.set(key, Some(b"deposited")).await;
+    }
+
+    set(&backup, 1, None);
+    set(&backup, 2, Some(b"local"));
+    regions.catch_up(&backup).await.unwrap();
+    assert_eq!(Vec::from_iter(volumes(&backup).into_values()), [b"local".to_vec(), b"deposited".to_vec()]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deposit_from_before_the_backup_or_from_another_history_changes_nothing() {
+    let mut regions = Regions::start().await;
+    regions.set(1, Some(b"old")).await;
+    regions.home.network.cut_off(HOST);
+    regions.set(1, Some(b"new")).await;
+    let backup = regions.back_up("backup");
+
+    regions.home = regions.home.restart_after(MINUTE).await;
+    regions.host = regions.host.restart_after(MINUTE).await;
+    Holder::start(regions.host.records.clone(), &regions.host.mesh).unwrap();
+    regions.home.network.reconnect(HOST);
+    assert_eq!(regions.catch_up(&backup).await, Some(false));
+    assert_eq!(Vec::from_iter(volumes(&backup).into_values()), [b"new"]);
+
+    begin_history(&backup).unwrap();
+    assert_eq!(regions.catch_up(&backup).await, None);
+}
+
+#[test]
+fn one_change_makes_one_new_piece_and_an_altered_deposit_is_refused() {
+    let key = Key::random();
+    let mut rows: Rows = (0..=255).map(|number| ((1, vec![number]), b"secret".to_vec())).collect();
+    let pieces = key.encrypt(&rows);
+    let mut index = key.index(1, vec![1], pieces.iter().map(Piece::digest).collect());
+    assert_eq!(key.decrypt(&index, &pieces).as_ref(), Some(&rows));
+    assert!(pieces.len() > 2 && pieces.iter().all(|piece| !piece.0.windows(6).any(|part| part == b"secret")));
+
+    rows.insert((1, vec![7]), Vec::new());
+    let changed = key.encrypt(&rows);
+    assert_eq!(changed.iter().filter(|piece| !index.pieces.contains(&piece.digest())).count(), 1);
+    assert_eq!(key.decrypt(&index, &changed), None);
+
+    index.pieces.remove(0);
+    assert_eq!(key.decrypt(&index, &pieces[1..]), None);
+}

@@ -1,0 +1,133 @@
+//! Copies the tasks that have no other custodian into a table that other members keep in escrow.
+//!
+//! Those are replicas of services, and all tasks in a federation of two. Without a copy, a restore would lose the owners
+//! of new ones, and run again those that have ended since the backup.
+
+use super::recovery::{Merged, STAGED};
+use super::rows::{OPEN, TOMBSTONES};
+use super::{TaskRecords, TaskRecordsError};
+use crate::negotiation::TaskReadModel;
+use consensus_core::negotiation::TaskState;
+use consensus_core::negotiation::recovery::{TaskCopy, UNVERIFIED_OWNER};
+use consensus_store::RecordBatch;
+use cpi::ids::{MemberId, TaskId};
+use node_membership::known::KnownMembers;
+use node_storage::{Table, tables};
+use node_telemetry::internal::spawn_blocking;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+const ESCROWED: Table<TaskId, TaskCopy> = Table::bincode::<1>(tables::ESCROWED_TASKS).skipping_damaged();
+
+/// The limits of the table. Running tasks come first, and then those that have existed the longest.
+const TASKS_MAX: usize = 1_000;
+const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+/// Tasks that have ended leave the rest to new ones.
+const ENDED_MAX: usize = 250;
+const EVENTS_MAX: u32 = 16;
+/// The pause after a round, and how it grows with each task that the round has read.
+const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_PER_TASK: Duration = Duration::from_millis(5);
+
+impl TaskReadModel {
+    /// Keeps the copies current. It never returns.
+    #[doc(hidden)]
+    pub async fn keep_escrowed(self: Arc<Self>, me: MemberId, members: KnownMembers) {
+        let watch = self.records().records.watch(&[tables::TASK_CUSTODY]);
+        let mut joins = members.changes();
+        loop {
+            while members.load().len() < 2 {
+                let _ = joins.changed().await;
+            }
+
+            let this = self.clone();
+            let read = match spawn_blocking(move || this.update_escrowed(me)).await {
+                Ok(Ok(count)) => count,
+                failure => {
+                    tracing::warn!(?failure, "failed to copy tasks for the escrow; will retry");
+                    TASKS_MAX
+                }
+            };
+            tokio::time::sleep(PAUSE + PAUSE_PER_TASK * read as u32).await;
+            watch.changed().await;
+        }
+    }
+
+    /// Returns how many tasks it has read. Blocking.
+    fn update_escrowed(&self, me: MemberId) -> Result<usize, TaskRecordsError> {
+        let tasks = self.records();
+        let mut stored: BTreeMap<TaskId, TaskCopy> = ESCROWED.rows(&tasks.records).collect::<Result<_, _>>()?;
+
+        let mut ids: BTreeSet<TaskId> = OPEN.rows(&tasks.records).keys().take(TASKS_MAX).collect::<Result<_, _>>()?;
+        ids.extend(self.ids_before(|state| state == TaskState::Running, None, TASKS_MAX));
+        ids.extend(stored.keys());
+
+        let mut copies = Vec::new();
+        for id in &ids {
+            if tasks.custody(*id)?.is_some_and(|custody| custody.origin == me && custody.seats().eq([me])) {
+                copies.extend(tasks.copy_of(*id)?.filter(|copy| copy.record.principal != UNVERIFIED_OWNER));
+            }
+        }
+
+        let mut batch = RecordBatch::default();
+        for mut copy in select(copies) {
+            let id = copy.record.task;
+            if stored.remove(&id).is_none_or(|old| old.custody != copy.custody) {
+                copy.events = tasks.events(id, copy.custody.events.saturating_sub(EVENTS_MAX), EVENTS_MAX as usize)?;
+                ESCROWED.put(&mut batch, &id, &copy);
+            }
+        }
+        for id in stored.keys() {
+            ESCROWED.delete(&mut batch, id);
+        }
+
+        if !batch.is_empty() {
+            tasks.records.write_unsynced(batch)?;
+        }
+        Ok(ids.len())
+    }
+}
+
+/// The copies that fit the table.
+fn select(mut copies: Vec<TaskCopy>) -> Vec<TaskCopy> {
+    let now = node_api::time::now();
+    copies.sort_by_key(|copy| {
+        let until = copy.custody.end.as_ref().map_or(now, |end| end.at);
+        (copy.custody.state != TaskState::Running, Reverse(until.0.saturating_sub(copy.record.submitted.0)))
+    });
+
+    let mut ended = 0;
+    let mut bytes = 0;
+    copies.retain(|copy| {
+        ended += usize::from(copy.custody.closed);
+        bytes += copy.record.document.len();
+        bytes <= DOCUMENT_BYTES_MAX && (!copy.custody.closed || ended <= ENDED_MAX)
+    });
+    copies.truncate(TASKS_MAX);
+    copies
+}
+
+impl TaskRecords {
+    /// Merges the copies that have returned from the escrow. The negotiator must not be running. Blocking.
+    #[doc(hidden)]
+    pub fn merge_escrowed(&self, me: MemberId) -> Result<Merged, TaskRecordsError> {
+        let mut batch = RecordBatch::default();
+        for row in ESCROWED.rows(&self.records) {
+            let (task, mut copy) = row?;
+            if TOMBSTONES.contains(&self.records, &task)? {
+                continue;
+            }
+
+            // If the escrow is late, the task may have been placed again. It then gains only its owner.
+            if let Some(known) = self.copy_of(task)?.filter(|known| known.custody.fence > copy.custody.fence) {
+                copy = TaskCopy::new(copy.record, known.custody, known.extensions);
+            }
+            STAGED.put(&mut batch, &(task, me), &copy);
+        }
+
+        self.records.commit_blocking(batch)?;
+        self.merge_copies(me)
+    }
+}
