@@ -45,7 +45,7 @@ PYTHON ?= python3.12
 PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby sdk backends \
+.PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby mix sdk backends \
 	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
 	test-build test-docs test-nodes test-rust test-simulator test-soak test-marathon test-browser release-tools profiling e2e quick check-slow check-scripts \
 	check-portal
@@ -148,7 +148,7 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh \
 	$(wildcard scripts/backends/kubelet/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh
-LINTED_PYTHON := tests/marathon scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench examples scripts/api scripts/ci scripts/cargo.py tests/counterparts/chat tests/packages/helm
+LINTED_PYTHON := tests/marathon scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py tests/counterparts/chat tests/packages/helm
 
 quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
@@ -242,6 +242,11 @@ soak: release-tools ## five nodes under load and seeded faults for MINUTES minut
 soak-standby: release-tools ## both nodes of a region under seeded faults for MINUTES minutes (needs root)
 	@scripts/setup.sh soak
 	$(RELEASE)/soak --standby --minutes $(MINUTES) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
+
+mix: build ## all features together under seeded events, for about MINUTES minutes, 5 by default (needs root; OLD=path/to/causeway adds an upgrade)
+	@scripts/setup.sh mix
+	$(BIN)/soak --mix --minutes $(if $(filter file,$(origin MINUTES)),5,$(MINUTES)) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak \
+		$(if $(PROGRAMS),--programs $(PROGRAMS)) $(if $(OLD),--old $(OLD)) $(if $(REGIONS),--regions $(REGIONS)) $(if $(EVENTS),--events $(EVENTS))
 
 upgrade-test: build ## a rolling upgrade from the last release under load (OLD_COMMIT=151be17, or OLD=path/to/causeway)
 	old=$$($(if $(OLD),realpath -e -- "$(OLD)",scripts/old-release.sh $(OLD_COMMIT))) \

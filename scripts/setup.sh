@@ -3,7 +3,7 @@
 # why it is needed, and installs it where that is allowed: with apt, or for building and packaging also with dnf.
 #
 #   scripts/setup.sh          install what is missing
-#   scripts/setup.sh test     also what `make test` needs; likewise `soak`, `lint`, `node`, `browser`, `package`, `image`, `helm` and `host`
+#   scripts/setup.sh test     also what `make test` needs; likewise `soak`, `mix`, `lint`, `node`, `browser`, `package`, `image`, `helm` and `host`
 #   scripts/setup.sh --check  only say what is missing; exit code 1 if anything is
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -76,7 +76,10 @@ case ${1:-} in
                 want python3 "the trial"                          command -v python3 ;;
 esac
 case ${1:-} in
-  test | soak) want nftables "the firewalls of runs and tests"     test -x /usr/sbin/nft
+  mix)         want libfaketime "starts nodes at a later date"     test -d "/usr/lib/$(uname -m)-linux-gnu/faketime"
+               want python3 "the stand-in cloud and the service"   command -v python3 ;;&
+  test | soak | mix)
+               want nftables "the firewalls of runs and tests"     test -x /usr/sbin/nft
                want iproute2 "builds the networks of tests"        command -v ip
                want util-linux "creates their namespaces"          command -v unshare ;;
 esac

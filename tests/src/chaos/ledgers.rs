@@ -58,8 +58,20 @@ pub async fn audit(nodes: &[NodeProcess], elapsed_ms: &BTreeMap<String, i64>) ->
     }
 }
 
-fn check(regions: &BTreeMap<&str, Records>, elapsed_ms: &BTreeMap<String, i64>) -> anyhow::Result<Audited> {
-    let (mut audited, mut by_task) = (Audited::default(), BTreeMap::<&str, Vec<&Value>>::new());
+/// Checks once that each ledger adds up and that the parties agree, except on trade with the regions in `departed`.
+pub async fn compare_ledgers(nodes: &[&NodeProcess], departed: &[String]) -> anyhow::Result<()> {
+    let mut regions = BTreeMap::new();
+    for node in nodes {
+        let mut records = Records::read(node).await?;
+        records.sales.retain(|_, sale| !departed.iter().any(|name| sale["buyer"] == *name));
+        records.purchases.retain(|_, bought| !departed.iter().any(|name| bought["provider"] == *name));
+        regions.insert(node.region.as_str(), records);
+    }
+    compare(&regions).map(drop)
+}
+
+fn compare(regions: &BTreeMap<&str, Records>) -> anyhow::Result<Audited> {
+    let mut audited = Audited::default();
     for (name, records) in regions {
         records.check_ledger().with_context(|| format!("the ledger of {name}"))?;
         for (id, sale) in &records.sales {
@@ -73,7 +85,6 @@ fn check(regions: &BTreeMap<&str, Records>, elapsed_ms: &BTreeMap<String, i64>) 
                 ensure!(sale["state"] == "confirmed", "no final receipt is agreed: {sale}");
                 audited.confirmed += 1;
             }
-            by_task.entry(text(sale, "task")).or_default().push(sale);
         }
         for (id, bought) in &records.purchases {
             // A provider that was killed before it stored the meter has no sale.
@@ -85,6 +96,17 @@ fn check(regions: &BTreeMap<&str, Records>, elapsed_ms: &BTreeMap<String, i64>) 
             ensure!(owed[0] == -owed[1], "{name} and {other} hold the balances {owed:?} with each other");
         }
     }
+    Ok(audited)
+}
+
+fn check(regions: &BTreeMap<&str, Records>, elapsed_ms: &BTreeMap<String, i64>) -> anyhow::Result<Audited> {
+    let mut audited = compare(regions)?;
+
+    let mut by_task = BTreeMap::<&str, Vec<&Value>>::new();
+    for sale in regions.values().flat_map(|records| records.sales.values()) {
+        by_task.entry(text(sale, "task")).or_default().push(sale);
+    }
+
     for (task, elapsed_ms) in elapsed_ms {
         let runs = by_task.remove(task.as_str()).unwrap_or_default();
         let confirmed = runs.iter().filter(|run| run["state"] == "confirmed");

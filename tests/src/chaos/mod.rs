@@ -16,7 +16,7 @@ mod promises;
 mod registrations;
 mod tasks;
 
-pub use self::ledgers::{Audited, audit};
+pub use self::ledgers::{Audited, audit, compare_ledgers};
 
 use self::point::{Point, Role, Stage};
 use self::promises::{Promises, TaskEvent};

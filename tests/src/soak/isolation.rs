@@ -48,6 +48,7 @@ pub async fn enter(extra: &[&std::ffi::OsStr]) -> anyhow::Result<Option<ExitStat
     command.args(std::env::args_os().skip(1)).args(extra).env(MARKER, "1").env("TMPDIR", temporary.path());
     // The nodes' discovery files name PIDs and addresses that mean nothing outside.
     command.env("CAUSEWAY_NODES_DIR", temporary.path().join("nodes"));
+    command.env("XDG_STATE_HOME", temporary.path().join("state"));
     let mut child = command.stdin(Stdio::piped()).process_group(0).spawn().context("starting unshare")?;
     let stdin = child.stdin.take();
     tokio::select! {
@@ -73,7 +74,7 @@ fn folders_in(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 /// Kills the runs below the top-level cgroup `name` and removes it, on cgroup v1 or v2.
-pub(super) fn remove_cgroup(name: &str) {
+pub fn remove_cgroup(name: &str) {
     let root = Path::new("/sys/fs/cgroup");
     let parents: Vec<PathBuf> = folders_in(root).chain([root.to_owned()]).map(|mount| mount.join(name)).collect();
     for _ in 0..100 {

@@ -24,6 +24,9 @@ pub mod pair;
 mod report;
 mod verify;
 
+pub use self::load::has_ended;
+pub use self::verify::{check_log, check_receipts};
+
 use self::cluster::Cluster;
 use self::load::Load;
 use self::report::Report;

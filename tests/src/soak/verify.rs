@@ -131,7 +131,8 @@ async fn receipts(cluster: &Cluster, acknowledged: &Acknowledged) -> anyhow::Res
     Ok(format!("{} that clients saw as confirmed are unchanged at both parties", acknowledged.receipts.len()))
 }
 
-fn check_receipts<'a>(acknowledged: impl IntoIterator<Item = &'a Value>, stored: &[Value]) -> anyhow::Result<()> {
+/// Checks that each receipt that was seen as confirmed is stored unchanged.
+pub fn check_receipts<'a>(acknowledged: impl IntoIterator<Item = &'a Value>, stored: &[Value]) -> anyhow::Result<()> {
     let by_id: BTreeMap<_, _> = stored.iter().map(|receipt| (receipt["id"].as_str(), receipt)).collect();
     for seen in acknowledged {
         let now = by_id.get(&seen["id"].as_str()).with_context(|| format!("{seen} is lost"))?;
@@ -157,13 +158,19 @@ pub fn histories(load: &Load) -> anyhow::Result<String> {
 /// Checks that no node panicked or saw a peer sign conflicting statements.
 pub fn logs(cluster: &Cluster) -> anyhow::Result<String> {
     for node in cluster.network.nodes.iter().filter(|node| node.log.exists()) {
-        let log = std::fs::read(&node.log)?;
-        let log = String::from_utf8_lossy(&log);
-        if let Some(line) = log.lines().find(|line| line.contains("panicked") || line.contains("equivocation")) {
-            bail!("{}: {line}", node.region);
-        }
+        check_log(&node.log).with_context(|| node.region.clone())?;
     }
     Ok("no panic and no equivocation".to_owned())
+}
+
+/// Fails with the first line of a log that reports a panic or an equivocation.
+pub fn check_log(path: &std::path::Path) -> anyhow::Result<()> {
+    let log = std::fs::read(path)?;
+    let log = String::from_utf8_lossy(&log);
+    match log.lines().find(|line| line.contains("panicked") || line.contains("equivocation")) {
+        Some(line) => bail!("{line}"),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
-//! Runs the soak test: `soak --minutes 30 --seed 1`. See `docs/soak.md`.
+//! Runs the soak test: `soak --minutes 30 --seed 1`. See `docs/soak.md`, and `docs/mix.md` for `--mix`.
+
+mod mix;
 
 use anyhow::{Context as _, bail};
 use clap::Parser;
@@ -28,12 +30,17 @@ struct Arguments {
     /// Tests a region with a standby node instead: both of its nodes get faults, and `--rate` counts its submissions.
     #[arg(long, conflicts_with = "interval")]
     standby: bool,
+    /// Tests all features together instead: users' actions and operators' events, in one to three regions with workers.
+    #[arg(long, conflicts_with_all = ["interval", "rate", "standby"])]
+    mix: bool,
     /// Where to create the folder for this run's report and logs [default: the temporary folder]
     #[arg(long)]
     output: Option<PathBuf>,
     /// The run's folder, which the outer process passes to the isolated one.
     #[arg(long, hide = true)]
     folder: Option<PathBuf>,
+    #[command(flatten)]
+    mix_options: mix::MixOptions,
 }
 
 #[tokio::main(worker_threads = 2)]
@@ -74,8 +81,15 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         rate: arguments.rate,
         folder: arguments.folder.context("no --folder")?,
     };
-    let standby = arguments.standby;
-    let test = async { if standby { e2e::soak::pair::run(&options).await } else { e2e::soak::run(&options).await } };
+    let test = async {
+        if arguments.mix {
+            mix::run(options, arguments.mix_options).await
+        } else if arguments.standby {
+            e2e::soak::pair::run(&options).await
+        } else {
+            e2e::soak::run(&options).await
+        }
+    };
     tokio::select! {
         passed = Box::pin(test) => Ok(if passed? { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
         () = isolation::interrupted() => Ok(ExitCode::from(INTERRUPTED)),

@@ -1,0 +1,215 @@
+//! Events at nodes: outages, standbys, restores, upgrades and the passing of time.
+
+use crate::mix::findings::Findings;
+use crate::mix::objects::{self, Kind};
+use crate::mix::region::{DISK_MIB, Node};
+use crate::mix::world::World;
+use crate::mix::{checks, text};
+use anyhow::{Context as _, ensure};
+use rand::RngExt as _;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::Duration;
+
+/// The time in which workers and partners learn of a standby.
+const STANDBY_ANNOUNCEMENT: Duration = Duration::from_secs(8);
+
+pub fn restart(world: &mut World, at: usize, outage: Duration) -> anyhow::Result<()> {
+    let node = &mut world.regions[at].node;
+    node.stop(&world.shell)?;
+    sleep(outage);
+    node.start(&world.shell)
+}
+
+pub fn kill(world: &mut World, at: usize, outage: Duration) -> anyhow::Result<()> {
+    let node = &mut world.regions[at].node;
+    node.process.kill()?;
+    sleep(outage);
+    node.start(&world.shell)
+}
+
+pub fn pause(world: &World, at: usize, outage: Duration) -> anyhow::Result<()> {
+    let pid = world.regions[at].node.process.pid().context("the node is not running")?;
+    world.shell.run(&format!("kill -STOP {pid}"))?;
+    sleep(outage);
+    world.shell.run(&format!("kill -CONT {pid}")).map(drop)
+}
+
+/// Cuts a node off from the other regions. Its clients and workers still reach it.
+pub fn partition(world: &World, at: usize, outage: Duration) -> anyhow::Result<()> {
+    let port = world.regions[at].node.port + 1;
+    let all: Vec<String> = world.regions.iter().map(|region| (region.node.port + 1).to_string()).collect();
+
+    // A TCP connection does not show who dialled it, so the others keep only QUIC.
+    let rules = format!("udp sport {port} drop; udp dport {port} drop; tcp dport {{ {} }} drop;", all.join(","));
+    world
+        .shell
+        .run(&format!("nft 'table inet fault {{ chain cut {{ type filter hook input priority 0; {rules} }}; }}'"))?;
+    sleep(outage);
+    world.shell.run("nft delete table inet fault").map(drop)
+}
+
+pub fn rotate_keys(world: &World, at: usize) -> anyhow::Result<()> {
+    world.regions[at].operate("member rotate-keys --yes").map(drop)
+}
+
+pub fn fill_disk(world: &mut World, at: usize, outage: Duration) -> anyhow::Result<()> {
+    let region = &mut world.regions[at];
+    let disk = &region.node.disk;
+    world.shell.eventually(|| disk.resize(disk.used_bytes()?))?;
+    sleep(outage);
+    disk.resize(u64::from(DISK_MIB) << 20)?;
+
+    // A node that cannot write its records stops, and its service manager restarts it.
+    world.shell.eventually(|| {
+        if region.node.process.ended()?.is_some() {
+            region.node.start(&world.shell)?;
+        }
+        region.check_ready()
+    })
+}
+
+/// Returns a standby that is in sync, and has followed some of the users' actions.
+fn add_standby(world: &mut World, at: usize, findings: &mut Findings) -> anyhow::Result<Node> {
+    let region = &world.regions[at];
+    let mut standby = Node::new(&world.shell, &region.name)?;
+
+    let mut config = std::fs::read_to_string(&region.node.process.config)?.replace(&region.node.name, &standby.name);
+    for offset in 0..4 {
+        for prefix in ["127.0.0.1:", "/udp/", "/tcp/"] {
+            let old = format!("{prefix}{}", region.node.port + offset);
+            config = config.replace(&old, &format!("{prefix}{}", standby.port + offset));
+        }
+    }
+    std::fs::write(&standby.process.config, config)?;
+
+    region.operate(&format!("standby invite | causeway standby join - --config {}.toml", standby.name))?;
+    standby.start(&world.shell)?;
+    wait_for_sync(world, at)?;
+
+    sleep(STANDBY_ANNOUNCEMENT);
+    objects::act(world, findings);
+    wait_for_sync(world, at)?;
+    Ok(standby)
+}
+
+fn wait_for_sync(world: &World, at: usize) -> anyhow::Result<()> {
+    world.shell.eventually(|| {
+        let status = world.regions[at].get("standby")?;
+        let has_witness = status["automatic"] == true || world.regions.len() < 3;
+        ensure!(status["in_sync"] == true && has_witness, "the standby cannot take over: {status}");
+        Ok(())
+    })
+}
+
+pub fn take_over(world: &mut World, at: usize, findings: &mut Findings) -> anyhow::Result<()> {
+    let standby = add_standby(world, at, findings)?;
+    std::mem::replace(&mut world.regions[at].node, standby).wipe(&world.shell)?;
+
+    let region = &world.regions[at];
+    if world.regions.len() < 3 {
+        world.shell.eventually(|| region.check_ready().or_else(|_| region.operate("standby promote").map(drop)))?;
+    }
+    region.wait_until_ready()?;
+    world.shell.eventually(|| region.operate("standby remove --yes")).map(drop)
+}
+
+pub fn switch(world: &mut World, at: usize, findings: &mut Findings) -> anyhow::Result<()> {
+    let standby = add_standby(world, at, findings)?;
+    world.regions[at].operate("standby promote")?;
+
+    let mut former = std::mem::replace(&mut world.regions[at].node, standby);
+    world.wait_until_whole()?;
+    wait_for_sync(world, at)?;
+
+    world.regions[at].operate("standby remove --yes")?;
+    former.wipe(&world.shell)
+}
+
+/// Backs a node up, lets the users go on, destroys its disk and restores it.
+pub fn restore(world: &mut World, at: usize, findings: &mut Findings) -> anyhow::Result<()> {
+    let has_artifacts = world.random.random_bool(0.5);
+    let config = format!("--config {}.toml", world.regions[at].node.name);
+    let flag = if has_artifacts { "--artifacts" } else { "" };
+    world.shell.run(&format!("causeway backup backup.tar {config} {flag}"))?;
+
+    let backed_up = world.objects.len();
+    objects::act(world, findings);
+    sleep(Duration::from_secs(world.random.random_range(1..=6)));
+
+    let has_custodians = world.regions.len() == 3;
+    for (index, object) in world.objects.iter_mut().enumerate() {
+        let is_new = index >= backed_up;
+        let is_in_custody = has_custodians && object.kind.is_task() && object.kind != Kind::Array;
+        object.allowed.absence |= object.home == at && is_new && !is_in_custody;
+
+        if object.home == at || object.provider == at {
+            // The other tasks have not written anything yet.
+            let has_content = object.is_written || matches!(object.kind, Kind::Dataset | Kind::Array);
+            let is_in_backup = has_artifacts && object.is_written;
+            object.allowed.loss |= object.kind.is_stored() && has_content && !is_in_backup;
+            object.saved = object.saved.take().filter(|_| has_artifacts || has_custodians);
+        }
+    }
+
+    let region = &mut world.regions[at];
+    let is_only_voter = !has_custodians && text(&region.get("registry")?, "leader_region") == region.name;
+    region.node.wipe(&world.shell)?;
+    world.shell.run(&format!("causeway restore backup.tar {config}; rm backup.tar"))?;
+    if is_only_voter {
+        world.shell.run(&format!("causeway registry recover {config} --yes"))?;
+    }
+    region.node.start(&world.shell)
+}
+
+/// Restarts one machine after another with the new program. The users go on while the versions are mixed.
+pub fn upgrade(world: &mut World, findings: &mut Findings) -> anyhow::Result<()> {
+    world.shell.install(&world.shell.programs.join("causeway"), "")?;
+
+    for at in 0..world.regions.len() {
+        restart(world, at, Duration::ZERO)?;
+        world.wait_until_whole()?;
+        objects::act(world, findings);
+        checks::settle(world, findings);
+
+        for worker in &mut world.regions[at].workers {
+            worker.restart(&world.shell)?;
+        }
+    }
+    Ok(())
+}
+
+/// The library that shifts a process's clock.
+pub fn faketime() -> anyhow::Result<String> {
+    let path = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+    ensure!(Path::new(&path).exists(), "{path} is missing; run `scripts/setup.sh mix`");
+    Ok(path)
+}
+
+/// Restarts all nodes and workers at a later date.
+pub fn skip_days(world: &mut World, days: u32, findings: &mut Findings) -> anyhow::Result<()> {
+    checks::settle(world, findings);
+    for region in &mut world.regions {
+        region.node.stop(&world.shell)?;
+    }
+
+    // Results expire after a week, and long tasks and bookings end within a month.
+    for object in &mut world.objects {
+        let has_term = object.kind.is_long_task() || object.kind == Kind::Booking;
+        object.allowed.loss |= object.kind.has_results() || (has_term && days > 30);
+        object.allowed.absence |= (object.kind.has_results() || has_term) && days > 90;
+    }
+
+    let variables = format!("LD_PRELOAD={} FAKETIME=+{days}d FAKETIME_DONT_FAKE_MONOTONIC=1", faketime()?);
+    world.shell.install(&world.shell.programs.join("causeway"), &variables)?;
+    for region in &mut world.regions {
+        region.node.start(&world.shell)?;
+        for worker in &mut region.workers {
+            worker.restart(&world.shell)?;
+        }
+    }
+    world.wait_until_whole()?;
+
+    // Tokens expire too.
+    world.regions.iter_mut().try_for_each(|region| region.add_user())
+}

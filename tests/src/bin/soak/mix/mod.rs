@@ -1,0 +1,149 @@
+//! The soak's mix: users' actions on every kind of object, and one seeded event after another, in regions that `setup`
+//! made. `docs/mix.md` describes it.
+//!
+//! ```text
+//! shell     the programs under test, and the journal of commands
+//! region    one region's node, workers and tenant
+//! world     the federation, and what was acknowledged to its users
+//! objects   the kinds of object, and how users create, change and delete them
+//! events    the schedule, and how each event is applied and healed
+//! registry  the clients that use the registry during an event
+//! checks    what must hold once things have settled
+//! findings  violations and coverage
+//! ```
+//!
+//! All of it blocks, on a thread of its own.
+
+mod checks;
+mod events;
+mod findings;
+mod objects;
+mod region;
+mod registry;
+mod shell;
+mod world;
+
+use self::events::Event;
+use self::findings::{Check, Findings};
+use self::shell::Shell;
+use self::world::World;
+use anyhow::Context as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use serde_json::Value;
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The usual time of an event with its checks. A run has a fixed number of events, so that a seed repeats them.
+const ROUND: Duration = Duration::from_secs(30);
+
+/// The options of `--mix`.
+#[derive(clap::Args)]
+#[command(next_help_heading = "Options of --mix")]
+pub struct MixOptions {
+    /// The folder of the programs under test [default: that of this program]
+    #[arg(long, requires = "mix")]
+    programs: Option<PathBuf>,
+    /// The `causeway` of an earlier release. The regions begin with it, and the first event upgrades them.
+    #[arg(long, requires = "mix")]
+    old: Option<PathBuf>,
+    /// The number of regions [default: by the seed]
+    #[arg(long, requires = "mix", value_parser = clap::value_parser!(u8).range(1..=3))]
+    regions: Option<u8>,
+    /// These events in this order, instead of the seed's.
+    #[arg(long, requires = "mix", value_delimiter = ',')]
+    events: Vec<Event>,
+    /// Seconds for which a check may fail before that is a violation.
+    #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u64).range(10..=3600))]
+    settle: u64,
+}
+
+/// Runs the mix inside the soak's namespaces, prints the report and returns whether all checks passed.
+pub async fn run(soak: e2e::soak::Options, options: MixOptions) -> anyhow::Result<bool> {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+
+    let runtime = tokio::runtime::Handle::current();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || {
+        let _context = runtime.enter();
+        let _ = sender.send(run_blocking(&soak, &options));
+    });
+
+    let _cleanup = Cleanup;
+    receiver.await.context("the mix panicked")?
+}
+
+/// Removes what would outlast the namespaces, also after an interruption.
+struct Cleanup;
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        e2e::ring::kill_runs_below(&std::env::temp_dir());
+        e2e::soak::isolation::remove_cgroup(&region::cgroup());
+    }
+}
+
+fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Result<bool> {
+    let mut random = ChaCha8Rng::seed_from_u64(soak.seed);
+    let regions = options.regions.map_or(1 + (soak.seed % 3) as usize, usize::from);
+    let count = (soak.duration.as_secs() / ROUND.as_secs()) as usize;
+    let mut events = events::schedule(&mut random, regions, count, options)?;
+    println!("regions: {regions}; events: {events:?}");
+
+    let shell = Rc::new(Shell::new(options, &soak.folder)?);
+    let mut findings = Findings::new(soak.seed, Rc::clone(&shell));
+
+    // If a federation does not recover, the remaining events get a new one.
+    while !events.is_empty() {
+        let has_cloud = random.random_ratio(1, 3) || events.contains(&Event::MachineReleased);
+        let mut world = match World::start(Rc::clone(&shell), random.random(), regions, has_cloud) {
+            Ok(world) => world,
+            Err(error) => {
+                findings.add(Check::Recovery, "setup", &error);
+                break;
+            }
+        };
+
+        if let Err(error) = run_events(&mut world, &mut events, &mut findings) {
+            findings.add(Check::Recovery, &world.regions[0].name, &error);
+        }
+    }
+
+    for log in e2e::ring::files_below(&shell.logs) {
+        findings.record(Check::Recovery, &log.display().to_string(), e2e::soak::check_log(&log));
+    }
+    findings.write(&soak.folder)
+}
+
+fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Findings) -> anyhow::Result<()> {
+    findings.begin("the start");
+    objects::replenish(world, findings);
+    checks::settle(world, findings);
+
+    while let Some(event) = events.pop_front() {
+        objects::delete_some(world, findings);
+        objects::act(world, findings);
+        events::inject(world, event, findings)?;
+        checks::settle(world, findings);
+    }
+
+    findings.begin("the deletion of everything");
+    checks::finish(world, findings);
+    Ok(())
+}
+
+/// A field's text, or an empty one.
+fn text<'a>(view: &'a Value, field: &str) -> &'a str {
+    view[field].as_str().unwrap_or_default()
+}
+
+/// The elements of a field that is a list.
+fn elements<'a>(view: &'a Value, field: &str) -> &'a [Value] {
+    view[field].as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Handle::current().block_on(future)
+}

@@ -1,0 +1,347 @@
+//! One region as its operator makes it: a node from `setup`, workers, prices and a tenant. Each machine has a tmpfs.
+
+use super::shell::{Shell, append};
+use super::{block_on, text};
+use anyhow::{Context as _, ensure};
+use e2e::ring::{Disk, items, kill_runs_below};
+use node_cli::{CliError, Client};
+use node_lab::process::NodeProcess;
+use serde_json::Value;
+use std::path::PathBuf;
+use std::process::Child;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A tmpfs takes only the memory that its files need.
+pub const DISK_MIB: u32 = 32 << 10;
+/// The size of a task chooses its pool: only the rack has much memory, and the other pools have more cores.
+pub const RACK_SIZE: &str = "--cores 8 --memory 16G";
+const SPOT_SIZE: &str = "--cores 32 --memory 256M";
+const CLOUD_SIZE: &str = "cpu_milli = 64000, memory_bytes = 419430400";
+const CLOUD_EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/elastic");
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The parent of the runs' cgroups.
+pub fn cgroup() -> String {
+    std::env::temp_dir().file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// The machine of a node. Dropping it destroys the machine.
+pub struct Node {
+    pub name: String,
+    pub process: NodeProcess,
+    pub disk: Disk,
+    /// The API's port. Those of the mesh, the workers and the standby follow.
+    pub port: usize,
+}
+
+impl Node {
+    pub fn new(shell: &Shell, region: &str) -> anyhow::Result<Self> {
+        let name = shell.name(&format!("{region}-node"));
+        let folder = shell.folder.join(&name);
+        let mut process = NodeProcess::new(&shell.launcher(), region, &folder, &folder.with_extension("toml"));
+        process.log = shell.logs.join(&name).with_extension("log");
+
+        let port = 10_000 + 4 * (shell.number() % 5000);
+        Ok(Self { name, process, disk: Disk::mount(&folder, DISK_MIB)?, port })
+    }
+
+    pub fn start(&mut self, shell: &Shell) -> anyhow::Result<()> {
+        shell.note(&format!("{} starts", self.name));
+        self.process.start()
+    }
+
+    pub fn stop(&mut self, shell: &Shell) -> anyhow::Result<()> {
+        shell.note(&format!("{} gets SIGTERM", self.name));
+        self.process.ask_to_stop();
+
+        let status = shell.eventually(|| self.process.ended()?.context("the node does not stop"))?;
+        ensure!(status.success(), "the node stopped with {status}:\n{}", self.process.last_words());
+        Ok(())
+    }
+
+    /// Kills its processes and empties its disk.
+    pub fn wipe(&mut self, shell: &Shell) -> anyhow::Result<()> {
+        shell.note(&format!("{} gets SIGKILL", self.name));
+        self.process.kill()?;
+        kill_runs_below(&self.process.data_dir);
+        shell.run(&format!("find {} -mindepth 1 -delete", self.name)).map(drop)
+    }
+}
+
+/// The machine of a worker. Dropping it destroys the machine.
+pub struct Worker {
+    pub name: String,
+    pub pool: String,
+    pub folder: PathBuf,
+    pub disk: Disk,
+    process: Child,
+}
+
+impl Worker {
+    /// Restarts its process, which the runs outlive.
+    pub fn restart(&mut self, shell: &Shell) -> anyhow::Result<()> {
+        self.process.kill()?;
+        self.process.wait()?;
+        self.process = shell.spawn(&self.name, &format!("causeway worker run --dir \"$PWD\"/{}", self.name))?;
+        Ok(())
+    }
+
+    pub fn cut_power(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        kill_runs_below(&self.folder);
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.cut_power();
+    }
+}
+
+/// The stand-in cloud of `examples/elastic`.
+pub struct Cloud {
+    /// Has a folder for each machine.
+    pub folder: PathBuf,
+    process: Child,
+}
+
+impl Drop for Cloud {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        kill_runs_below(&self.folder);
+    }
+}
+
+pub struct Region {
+    pub name: String,
+    pub node: Node,
+    pub workers: Vec<Worker>,
+    pub cloud: Option<Cloud>,
+    /// The pool for everything but spot and elastic tasks.
+    pub rack: String,
+    pub project: String,
+    pub user: String,
+    shell: Rc<Shell>,
+}
+
+impl Region {
+    /// A region with an empty machine.
+    pub fn new(shell: Rc<Shell>) -> anyhow::Result<Self> {
+        let name = shell.name("r");
+        Ok(Self {
+            node: Node::new(&shell, &name)?,
+            name,
+            workers: Vec::new(),
+            cloud: None,
+            rack: String::new(),
+            project: String::new(),
+            user: String::new(),
+            shell,
+        })
+    }
+
+    /// Runs a verb as the operator.
+    pub fn operate(&self, verb: &str) -> anyhow::Result<String> {
+        self.shell.run(&format!("causeway --data-dir {} {verb}", self.node.name))
+    }
+
+    /// The command line with which the user runs a verb.
+    pub fn user_line(&self, verb: &str) -> String {
+        let Self { node, user, project, .. } = self;
+        format!("causeway --data-dir {} --api-key-file {user}.key --project {project} {verb}", node.name)
+    }
+
+    /// Runs a verb as the user.
+    pub fn act(&self, verb: &str) -> anyhow::Result<String> {
+        self.shell.run(&self.user_line(verb))
+    }
+
+    /// Like [`Self::act`], with standard input.
+    pub fn act_on(&self, verb: &str, input: &str) -> anyhow::Result<String> {
+        self.shell.run(&format!("printf %s '{}' | {}", input.replace('\'', r"'\''"), self.user_line(verb)))
+    }
+
+    /// Submits a task, and returns its id.
+    pub fn submit(&self, document: &Value) -> anyhow::Result<String> {
+        self.act_on("task run - -o name", &document.to_string())
+    }
+
+    pub fn client(&self) -> anyhow::Result<Client> {
+        self.node.process.client(REQUEST_TIMEOUT)
+    }
+
+    /// Gets a resource below `/v1`, if it exists.
+    pub fn find(&self, project: Option<&str>, path: &str) -> anyhow::Result<Option<Value>> {
+        let client = self.client()?.in_project(project.map(str::to_owned));
+        match block_on(client.get(&format!("/v1/{path}"), vec![])) {
+            Ok(view) => Ok(Some(view)),
+            Err(CliError::Problem(problem)) if problem.status == 404 => Ok(None),
+            Err(error) => Err(error).with_context(|| format!("getting {path} at {}", self.name)),
+        }
+    }
+
+    pub fn get(&self, path: &str) -> anyhow::Result<Value> {
+        self.find(None, path)?.with_context(|| format!("{} has no {path}", self.name))
+    }
+
+    /// All items of a list below `/v1`.
+    pub fn list(&self, project: Option<&str>, path: &str, filter: &[(&str, &str)]) -> anyhow::Result<Vec<Value>> {
+        let client = self.client()?.in_project(project.map(str::to_owned));
+        let query = filter.iter().map(|(name, value)| (*name, Some((*value).to_owned()))).collect();
+
+        let page = block_on(client.list(&format!("/v1/{path}"), query, true));
+        Ok(items(&page.with_context(|| format!("listing {path} at {}", self.name))?))
+    }
+
+    /// What the members of all projects see in a list.
+    pub fn list_owned(&self, path: &str) -> anyhow::Result<Vec<Value>> {
+        let mut owned = Vec::new();
+        for project in self.list(None, "projects", &[])? {
+            let listed = self.list(Some(text(&project, "name")), path, &[])?;
+            owned.extend(listed.into_iter().filter(|view| view["project"] == project["name"]));
+        }
+        Ok(owned)
+    }
+
+    pub fn check_ready(&self) -> anyhow::Result<()> {
+        let state = block_on(self.client()?.readiness())?;
+        ensure!(state["ready"] == true, "{state}");
+        Ok(())
+    }
+
+    pub fn wait_until_ready(&self) -> anyhow::Result<()> {
+        let ready = self.shell.eventually(|| self.check_ready());
+        ready.with_context(|| format!("{} is not ready:\n{}\n", self.name, self.node.process.last_words()))
+    }
+
+    pub fn wait_for_worker(&self, name: &str) -> anyhow::Result<()> {
+        self.shell.eventually(|| {
+            let view = self.get(&format!("workers/{name}"))?;
+            ensure!(view["state"] == "ready", "{name} is {}: {}", view["state"], view["notes"]);
+            Ok(())
+        })
+    }
+
+    /// Starts the node after `setup`. Only workers run tasks.
+    pub fn start(&mut self, has_cloud: bool) -> anyhow::Result<()> {
+        // With the default, a charge would show only after five minutes.
+        let settings = format!(
+            "\n[billing]\ninterim_every_s = 5\n\
+             [adapters.remote]\nlisten = '127.0.0.1:{}'\n[standby]\nlisten = '127.0.0.1:{}'\n",
+            self.node.port + 2,
+            self.node.port + 3
+        );
+        append(&self.node.process.config, &settings)?;
+        if has_cloud {
+            self.start_cloud()?;
+        }
+
+        self.node.start(&self.shell)?;
+        self.wait_until_ready()?;
+        for pool in self.list(None, "pools", &[])?.iter().filter(|pool| pool["region"] == self.name) {
+            self.operate(&format!("pool cordon {}", text(pool, "name")))?;
+        }
+
+        if has_cloud {
+            self.shell.eventually(|| self.operate("pool elastic burst --from cloud --max 3 --idle 10s"))?;
+            self.set_prices("burst")?;
+        }
+        self.add_project()
+    }
+
+    fn start_cloud(&mut self) -> anyhow::Result<()> {
+        let name = self.shell.name("cloud");
+        let process = self.shell.spawn(&name, &format!("python3 -B '{CLOUD_EXAMPLE}/cloud.py' {name} 1"))?;
+        self.cloud = Some(Cloud { folder: self.shell.folder.join(&name), process });
+
+        let log = self.shell.logs.join(&name).with_extension("log");
+        let port = self.shell.eventually(|| Ok(std::fs::read_to_string(&log)?.trim().parse::<u16>()?))?;
+
+        let plugins = self.shell.folder.join(format!("plugins-{name}")).display().to_string();
+        let program = self.shell.programs.join("causeway-adapter-rest").display().to_string();
+        self.shell.run(&format!("mkdir -m 700 '{plugins}'; install --strip '{program}' '{plugins}/rest'"))?;
+        let digest = self.shell.query(&format!("sha256sum '{plugins}/rest' | cut -c -64"))?;
+
+        let settings = format!(
+            "[adapters.host]\nplugins_dir = '{plugins}'\n\
+             [[adapters.plugin]]\nname = 'cloud'\npath = '{plugins}/rest'\nsha256 = 'sha256:{digest}'\n\
+             credentials = ['cloud/key']\n\
+             [adapters.plugin.config]\nrules = '{CLOUD_EXAMPLE}/rules.toml'\nfiles_dir = '{plugins}-files'\n\
+             url = 'http://127.0.0.1:{port}'\ninsecure = true\n\
+             [[pools]]\nname = 'cloud'\nbackend = 'cloud'\nclass = 'GC'\nfirmness = 'held'\n\
+             [[pools.classes]]\nname = 'wide'\ncpu_model = 'GENCPU'\nservers = 8\n\
+             per_server = {{ {CLOUD_SIZE}, storage_bytes = 4294967296, chip_milli = 0 }}\n"
+        );
+        append(&self.node.process.config, &settings)?;
+        self.shell.run(&format!("causeway vault put cloud/key --file {name}/key --config {}.toml", self.node.name))?;
+        Ok(())
+    }
+
+    /// Makes a new project the one that the users work in.
+    pub fn add_project(&mut self) -> anyhow::Result<()> {
+        self.project = self.shell.name("project");
+        self.operate(&format!("project create {}", self.project))?;
+        self.add_user()
+    }
+
+    /// Makes a new owner of the project the one who acts.
+    pub fn add_user(&mut self) -> anyhow::Result<()> {
+        let user = self.shell.name("user");
+        self.operate(&format!("user create {user}"))?;
+        self.operate(&format!("role grant admin --user {user} --project {}", self.project))?;
+
+        let issued: Value = serde_json::from_str(&self.operate(&format!("token create --user {user} -o json"))?)?;
+        self.shell.query(&format!("umask 077; echo '{}' >{user}.key", text(&issued, "token")))?;
+        self.user = user;
+        Ok(())
+    }
+
+    /// Makes a new pool the rack.
+    pub fn add_rack(&mut self, workers: usize) -> anyhow::Result<()> {
+        let rack = self.shell.name("rack");
+        for _ in 0..workers {
+            self.add_worker(&rack, RACK_SIZE)?;
+        }
+
+        self.set_prices(&rack)?;
+        self.rack = rack;
+        Ok(())
+    }
+
+    pub fn add_spot_pool(&mut self) -> anyhow::Result<()> {
+        self.add_worker("spare", SPOT_SIZE)?;
+        self.operate("pool change spare --currency CNY --core-price 1")?;
+        self.operate("pool change spare --spot-discount 50 --spot-notice 5s").map(drop)
+    }
+
+    fn set_prices(&self, pool: &str) -> anyhow::Result<()> {
+        let tariff = format!(
+            "name = '{pool}'\npool = '{pool}'\ncurrency = 'CNY'\nfirst_day = 2020-01-01\n\
+             [price]\ncpu_core_hour = 1\nmemory_gib_hour = 0.1\nchip_hour = 0\nstorage_tb_month = 100000\n"
+        );
+        std::fs::write(self.shell.folder.join("tariff.toml"), tariff)?;
+        self.operate("tariff set tariff.toml").map(drop)
+    }
+
+    pub fn add_worker(&mut self, pool: &str, size: &str) -> anyhow::Result<()> {
+        let name = self.shell.name("w");
+        let folder = self.shell.folder.join(&name);
+        let disk = Disk::mount(&folder, DISK_MIB)?;
+
+        let invitation: Value = serde_json::from_str(&self.operate(&format!("worker invite --pool {pool} -o json"))?)?;
+        std::fs::write(folder.with_extension("token"), text(&invitation, "token"))?;
+        let options = format!("--name {name} --dir \"$PWD\"/{name} --foreground {size} --storage 20G");
+        let process = self.shell.spawn(&name, &format!("causeway worker join - {options} <{name}.token"))?;
+        let mut worker = Worker { name, pool: pool.to_owned(), folder, disk, process };
+        self.wait_for_worker(&worker.name)?;
+
+        // The file ends in the table `[local]`.
+        append(&worker.folder.join("worker.toml"), &format!("cgroup = '{}'\n", cgroup()))?;
+        worker.restart(&self.shell)?;
+        self.workers.push(worker);
+        Ok(())
+    }
+}

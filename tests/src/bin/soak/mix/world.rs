@@ -1,0 +1,140 @@
+//! The federation under test, and what it has acknowledged to its users.
+
+use super::objects::Object;
+use super::region::Region;
+use super::shell::Shell;
+use anyhow::{Context as _, ensure};
+use e2e::ring::enterprise;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// By position, as in [`e2e::ring::identifier`].
+const CITIES: [&str; 3] = ["Beijing", "Dalian", "Jinhua"];
+/// Enough for a booking, a gang of two and a spare.
+const SELLER_WORKERS: usize = 4;
+
+pub struct World {
+    pub shell: Rc<Shell>,
+    pub random: ChaCha8Rng,
+    /// A new member takes the position of one that has left.
+    pub regions: Vec<Region>,
+    /// The names of the regions that have left.
+    pub departed: Vec<String>,
+    /// The position of the region that owns most objects.
+    pub buyer: usize,
+    /// The position of the region that has most workers.
+    pub seller: usize,
+    pub has_cloud: bool,
+    pub objects: Vec<Object>,
+    /// Each dataset version that was ever acknowledged, as `PROJECT/NAME@VERSION`.
+    pub versions: BTreeSet<String>,
+    /// By id, the receipts between two regions that were seen as confirmed.
+    pub receipts: BTreeMap<String, Value>,
+}
+
+impl World {
+    pub fn start(shell: Rc<Shell>, seed: u64, regions: usize, has_cloud: bool) -> anyhow::Result<Self> {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let buyer = random.random_range(0..regions);
+        let mut world = Self {
+            shell,
+            random,
+            regions: Vec::new(),
+            departed: Vec::new(),
+            buyer,
+            seller: (buyer + 1) % regions,
+            has_cloud,
+            objects: Vec::new(),
+            versions: BTreeSet::new(),
+            receipts: BTreeMap::new(),
+        };
+
+        for at in 0..regions {
+            world.add_region(at)?;
+        }
+        world.wait_until_whole()?;
+        Ok(world)
+    }
+
+    /// Sets up a region, and inserts it at position `at`.
+    pub fn add_region(&mut self, at: usize) -> anyhow::Result<()> {
+        let mut region = Region::new(Rc::clone(&self.shell))?;
+        self.set_up(&region, at)?;
+
+        region.start(self.has_cloud && at == self.seller)?;
+        region.add_rack(self.rack_size(at))?;
+        if at == self.seller {
+            region.add_spot_pool()?;
+        }
+
+        self.regions.insert(at, region);
+        Ok(())
+    }
+
+    pub fn rack_size(&self, at: usize) -> usize {
+        if at == self.seller { SELLER_WORKERS } else { 1 }
+    }
+
+    fn set_up(&self, region: &Region, at: usize) -> anyhow::Result<()> {
+        let Region { name, node, .. } = region;
+        let code = enterprise(at);
+        let files = format!("--config \"$PWD\"/{0}.toml --data-dir \"$PWD\"/{0}", node.name);
+        let listeners = format!("--address 127.0.0.1 --http-port {} --port {}", node.port, node.port + 1);
+        let setup = format!("causeway setup {files} {listeners} --city {}", CITIES[at]);
+
+        let Some((inviter, voters)) = self.regions.split_first() else {
+            return self.shell.run(&format!("{setup} --found --name {name} --enterprise {code}")).map(drop);
+        };
+        let invite = format!("causeway setup --config {}.toml --invite {name}={code}", inviter.node.name);
+        self.shell.eventually(|| self.shell.run(&invite))?;
+
+        let mut joining = self.shell.spawn(&node.name, &format!("{setup} --join {name}.token"))?;
+        for voter in voters {
+            self.shell.eventually(|| voter.operate(&format!("member approve {name}")))?;
+        }
+        ensure!(joining.wait()?.success(), "{name} cannot join:\n{}", node.process.last_words());
+        Ok(())
+    }
+
+    /// Waits until all nodes and workers are ready, and the regions see each other.
+    pub fn wait_until_whole(&self) -> anyhow::Result<()> {
+        for region in &self.regions {
+            region.wait_until_ready()?;
+            for worker in &region.workers {
+                region.wait_for_worker(&worker.name)?;
+            }
+            self.shell.eventually(|| self.check_view(region)).with_context(|| format!("at {}", region.name))?;
+        }
+        Ok(())
+    }
+
+    fn check_view(&self, region: &Region) -> anyhow::Result<()> {
+        let pools = region.list(None, "pools", &[])?;
+        let members = region.list(None, "members", &[])?;
+
+        for other in &self.regions {
+            let has_rack = pools.iter().any(|pool| pool["name"] == other.rack && pool["stale"] != true);
+            ensure!(has_rack, "the pool {} is not listed", other.rack);
+
+            let member = members.iter().find(|member| member["region"] == other.name).context("a member is missing")?;
+            ensure!(member["connection"] != "away", "{} is away", other.name);
+
+            let is_voter = member["role"] == "voter" || member["role"] == "leader";
+            ensure!(is_voter || self.regions.len() < 3, "{} is no voter", other.name);
+        }
+        Ok(())
+    }
+
+    pub fn has_left(&self, region: &Value) -> bool {
+        self.departed.iter().any(|name| region == name)
+    }
+
+    /// Draws the position of a region, which is mostly `usual`.
+    pub fn draw_region(&mut self, usual: usize) -> usize {
+        let any = self.random.random_range(0..self.regions.len());
+        if self.random.random_ratio(1, 4) { any } else { usual }
+    }
+}
