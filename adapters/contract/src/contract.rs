@@ -13,7 +13,7 @@ use crate::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
 };
 use crate::ticket::RunnerTicket;
-use crate::volume::{VolumeReport, VolumeRequest};
+use crate::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeRequest};
 use async_trait::async_trait;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
@@ -427,10 +427,23 @@ pub trait Adapter: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// The calls by which checkpoints and outputs move as chunks. Without them they move as whole files.
+    #[doc(hidden)]
+    fn chunks(&self) -> Option<&dyn crate::chunks::ChunkBackend> {
+        None
+    }
+
     /// Creates, grows, inspects or deletes a lasting volume. Only with the job feature `LASTING_VOLUMES`.
     async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
         let _ = request;
         Err(AdapterError::unsupported("keep lasting volumes"))
+    }
+
+    /// Reads a lasting volume for a snapshot. If the backend cannot, a task reads it.
+    #[doc(hidden)]
+    async fn export_volume(&self, request: ExportRequest) -> Result<ExportPiece, AdapterError> {
+        let _ = request;
+        Err(AdapterError::unsupported("export volumes"))
     }
 
     /// Returns whether one rank of a [gang](crate::gang) is ready for its command. With `release`, lets that start.

@@ -73,3 +73,27 @@ pub struct VolumeReport {
     /// The worker that has it, and that worker's server class.
     pub host: Option<(String, String)>,
 }
+
+/// Asks for a piece of a volume's files as a tar stream. Pieces are read in order, and only the last can be read again.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct ExportRequest {
+    /// The volume.
+    pub id: TaskId,
+    /// The worker that has it.
+    pub host: Option<String>,
+    /// Names the stream. A new one ends the volume's previous.
+    pub stream: u64,
+    /// The bytes of it that the caller has.
+    pub offset: u64,
+}
+
+/// A piece of that stream. It is empty if the next is not ready yet.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct ExportPiece {
+    /// At most 1 MiB.
+    pub bytes: Vec<u8>,
+    /// Whether the stream is complete with it.
+    pub is_last: bool,
+}

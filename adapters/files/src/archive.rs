@@ -4,6 +4,7 @@
 //! program is changing, so every path is opened relative to a descriptor and the kernel never follows a link
 //! (`tree`). All calls block.
 
+mod export;
 mod merge;
 mod pack;
 #[cfg(test)]
@@ -11,6 +12,8 @@ pub(crate) mod tests;
 pub(crate) mod tree;
 mod unpack;
 
+#[doc(hidden)]
+pub use export::export;
 pub use merge::Merge;
 pub use pack::{Packed, Skipped, pack, pack_to_file};
 pub(crate) use pack::{Packer, header, relative_link, to_file};

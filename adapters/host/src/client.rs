@@ -3,6 +3,7 @@
 use adapter_protocol::wire::MESSAGE_BYTES_MAX;
 use adapter_protocol::wire::proto::adapter_client::AdapterClient;
 use adapter_protocol::wire::proto::checks_client::ChecksClient;
+use adapter_protocol::wire::proto::exports_client::ExportsClient;
 use adapter_protocol::wire::proto::failover_client::FailoverClient;
 use adapter_protocol::wire::proto::folders_client::FoldersClient;
 use adapter_protocol::wire::proto::host_client::HostClient;
@@ -24,6 +25,7 @@ pub(super) struct Client {
     pub(super) usage: LiveUsageClient<Channel>,
     pub(super) host: HostClient<Channel>,
     pub(super) checks: ChecksClient<Channel>,
+    pub(super) exports: ExportsClient<Channel>,
     pub(super) images: ImagesClient<Channel>,
     pub(super) jobs: JobsClient<Channel>,
     pub(super) volumes: VolumesClient<Channel>,
@@ -41,6 +43,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
         usage: LiveUsageClient::new(channel.clone()),
         host: HostClient::new(channel.clone()),
         checks: ChecksClient::new(channel.clone()),
+        exports: ExportsClient::new(channel.clone()),
         images: ImagesClient::new(channel.clone()),
         volumes: VolumesClient::new(channel.clone()),
         jobs: JobsClient::new(channel)

@@ -16,7 +16,7 @@ use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{
     Capabilities, InventoryEvent, PowerAction, ProvisionRequest, Reservation, ReserveRequest, Resource, ResourceTag,
 };
-use adapter_contract::volume::{VolumeReport, VolumeRequest};
+use adapter_contract::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeRequest};
 use adapter_protocol::wire::{
     LOG_CHUNK_BYTES_MAX, PROTOCOL_MACHINES, proto, reason_from_wire, resource_of, write_mounts,
 };
@@ -173,6 +173,17 @@ impl Adapter for PluginAdapter {
             Some(link) => link.gateway.job_features().with(JobFeatures(own.0 & JobFeatures::LASTING_VOLUMES.0)),
             None => own,
         }
+    }
+
+    async fn export_volume(&self, request: ExportRequest) -> Result<ExportPiece, AdapterError> {
+        let export = |mut client: Client, request| async move {
+            or_default(client.exports.export_volume(request).await.map(|response| response.map(Some)))
+        };
+        let wire = proto::ExportRequest { id: request.id.to_string(), stream: request.stream, offset: request.offset };
+
+        let piece: Option<proto::ExportPiece> = self.call("export_volume", wire, export).await?;
+        let piece = piece.ok_or_else(|| AdapterError::unsupported("export volumes"))?;
+        Ok(ExportPiece { bytes: piece.bytes, is_last: piece.last })
     }
 
     async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {

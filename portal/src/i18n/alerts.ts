@@ -88,7 +88,7 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   credit_note_rejected: '请查看驳回理由；如有异议，可再次申请。',
   credit_note_requested: '请批准或驳回该费用减免申请。',
   denial_burst: SUSPICIOUS,
-  snapshot_overdue: '请运行 `causeway volume snapshots`，并查看其中列出的任务。',
+  snapshot_overdue: '请运行 `causeway volume snapshots` 查看原因。',
   storage_engine_failed: '请恢复存储服务、扩容，或更正其配置与凭据。其间新数据暂存于节点磁盘。',
   dependency_removed: '请替换被删除的对象，并重新启动已结束的工作。',
   disk_full: FREE_SPACE,

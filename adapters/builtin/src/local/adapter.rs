@@ -22,7 +22,7 @@ use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::Capabilities;
 use adapter_contract::usage::Sample;
-use adapter_contract::volume::{VolumeReport, VolumeRequest};
+use adapter_contract::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeRequest};
 use adapter_files::log;
 use adapter_machine::internal::{Accelerators, LocalConfig, LocalOptions};
 use async_trait::async_trait;
@@ -131,6 +131,7 @@ impl LocalAdapter {
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(disk.clone().run(config.runs_dir.clone())));
             let cache = mounts::OwnCache::open(&config.runs_dir, &options).map_err(folder_error(&given))?;
             let inner = Arc::new(Runs {
+                exports: Default::default(),
                 space: space::Space::open(&config.runs_dir),
                 cache,
                 disk,
@@ -377,6 +378,10 @@ impl Adapter for LocalAdapter {
         let latest = adapter_files::checkpoint::latest(&self.folder(key))
             .map_err(|error| AdapterError::passing(ReasonCode::Internal, format!("reading the checkpoint: {error}")))?;
         Ok(latest.filter(|found| found.sequence > after))
+    }
+
+    async fn export_volume(&self, request: ExportRequest) -> Result<ExportPiece, AdapterError> {
+        self.inner.exports.read(&self.inner.config.runs_dir, &request).await
     }
 
     async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {

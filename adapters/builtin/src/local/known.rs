@@ -43,6 +43,7 @@ pub(super) struct Known {
 }
 
 pub(super) struct Runs {
+    pub(super) exports: super::exports::Exports,
     pub(super) space: super::space::Space,
     pub(super) config: LocalConfig,
     /// The current pools; at first those of `config`.

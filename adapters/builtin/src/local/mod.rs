@@ -20,6 +20,7 @@ mod check;
 mod clock;
 mod container;
 mod disk;
+mod exports;
 pub mod folder;
 pub mod group;
 mod inputs;

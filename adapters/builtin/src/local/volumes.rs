@@ -13,6 +13,7 @@ use adapter_contract::job::RunMount;
 use adapter_contract::sync::lock;
 use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
 use adapter_files::space::{Ledger, Occupant};
+use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
 use cpi::units::ByteSize;
 use std::fs::{self, File};
@@ -36,6 +37,10 @@ static RESERVING: Mutex<()> = Mutex::new(());
 pub(super) struct Volume(PathBuf);
 
 impl Volume {
+    pub fn named(runs_dir: &Path, id: TaskId) -> Self {
+        Self(runs_dir.join(VOLUMES).join(id.to_string()))
+    }
+
     /// The volume that `mount` shows, if it is one. The name of its parent does not count, because that may be a link.
     pub fn of(mount: &RunMount) -> Option<Self> {
         let folder = mount.source.parent().filter(|_| mount.writable && mount.source.ends_with(FILES))?;
@@ -102,7 +107,7 @@ fn disk_error(error: &io::Error) -> AdapterError {
 
 /// Carries out a request. Blocking; a deletion lasts until the files are gone.
 pub(super) fn manage(runs_dir: &Path, ledger: &Ledger, request: &VolumeRequest) -> Result<VolumeReport, AdapterError> {
-    let volume = Volume(runs_dir.join(VOLUMES).join(request.id.to_string()));
+    let volume = Volume::named(runs_dir, request.id);
     let disk = |error: io::Error| disk_error(&error);
     match (request.action, volume.size()) {
         (VolumeAction::Check, None) => check_space(ledger, request.size_bytes)?,
@@ -132,7 +137,6 @@ pub(super) fn manage(runs_dir: &Path, ledger: &Ledger, request: &VolumeRequest) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cpi::ids::TaskId;
 
     #[test]
     fn a_volume_is_created_once_grows_and_is_deleted() {

@@ -67,6 +67,7 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
     let folders = FoldersServer::from_arc(Arc::clone(&service));
     let host = HostServer::from_arc(Arc::clone(&service));
     let checks = crate::wire::proto::checks_server::ChecksServer::from_arc(Arc::clone(&service));
+    let exports = crate::wire::proto::exports_server::ExportsServer::from_arc(Arc::clone(&service));
     let images = crate::wire::proto::images_server::ImagesServer::from_arc(Arc::clone(&service));
     let volumes = VolumesServer::from_arc(Arc::clone(&service));
     let tunnel = TunnelServer::from_arc(Arc::clone(&service));
@@ -80,6 +81,7 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
         .add_service(host)
         .add_service(checks)
         .add_service(images)
+        .add_service(exports)
 }
 
 pub(super) fn builder() -> Server {

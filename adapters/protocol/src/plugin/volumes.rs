@@ -1,9 +1,9 @@
-//! The gRPC service `Volumes`, which forwards to the adapter.
+//! The gRPC services `Volumes` and `Exports`, which forward to the adapter.
 
 use super::credentials;
 use super::service::{Answer, Service, wrong};
-use crate::wire::{proto, status_of};
-use adapter_contract::volume::VolumeRequest;
+use crate::wire::{WireError, proto, status_of};
+use adapter_contract::volume::{ExportRequest, VolumeRequest};
 use tonic::{Request, Response};
 
 #[tonic::async_trait]
@@ -17,5 +17,17 @@ impl proto::volumes_server::Volumes for Service {
             Ok(Response::new(report.into()))
         })
         .await
+    }
+}
+
+#[tonic::async_trait]
+impl proto::exports_server::Exports for Service {
+    async fn export_volume(&self, request: Request<proto::ExportRequest>) -> Answer<proto::ExportPiece> {
+        let proto::ExportRequest { id, stream, offset } = request.into_inner();
+        let id = id.parse().map_err(|_| wrong(WireError::new("id", "26 characters of Crockford base32")))?;
+
+        let request = ExportRequest { id, host: None, stream, offset };
+        let piece = self.adapter()?.export_volume(request).await.map_err(|error| status_of(&error))?;
+        Ok(Response::new(proto::ExportPiece { bytes: piece.bytes, last: piece.is_last }))
     }
 }

@@ -1,8 +1,29 @@
 //! Request and response types of a volume's snapshots and moves.
 
 use crate::datasets::DatasetView;
+use cpi::ids::{MemberId, TaskId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+/// The one file of a snapshot. A dataset's own files have no modes, and no links that leave it.
+pub const ARCHIVE: &str = "causeway-volume.tar";
+
+/// A snapshot that a volume's region takes without a task.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SnapshotOrder {
+    /// Stands in for the task that would have written it.
+    pub id: TaskId,
+    /// The volume.
+    pub volume: TaskId,
+    /// The region that owns it.
+    pub home: MemberId,
+    /// The region that keeps it.
+    pub host: MemberId,
+    /// The project that owns it.
+    pub project: String,
+    /// The dataset that gets the version.
+    pub dataset: String,
+}
 
 /// How a volume's snapshots are taken. In a request, an absent field keeps its value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -65,7 +86,7 @@ pub struct VolumeSnapshotsView {
     pub next_at: Option<String>,
     /// What is in progress.
     pub activity: VolumeActivity,
-    /// The task that does it. Cancelling that ends the activity, and leaves the volume as it was.
+    /// The task that does it, if any. Cancelling that ends the activity, and leaves the volume as it was.
     pub task: Option<String>,
     /// Why the last snapshot or move failed.
     pub problem: Option<String>,

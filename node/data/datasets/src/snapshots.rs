@@ -1,13 +1,120 @@
-//! What the snapshots of volumes, which are versions of datasets, need of the catalogue.
+//! What the snapshots of volumes, which are versions of datasets, need of the catalogue. One that no task writes is
+//! kept and claimed like the output of a task that has the id of its order.
 
+use crate::outputs::output_id;
+use crate::rows::{Content, StoredCopy, Version, WRITERS, Writer, Written};
 use crate::{Datasets, failed};
-use cpi::ids::TaskId;
+use adapter_files::folder::{FilePart, Manifest};
+use cpi::ids::{Epoch, Fence, TaskId};
+use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::DatasetRef;
 use node_api::datasets::DatasetView;
 use node_api::problem::ApiError;
+use node_api::time::now_ms;
+use node_api::volume_snapshots::{ARCHIVE, SnapshotOrder, VolumeSnapshotSettings};
+use node_artifacts::ArtifactStore;
+use std::io::Read;
+
+fn fence_of(order: &SnapshotOrder) -> Fence {
+    Fence { epoch: Epoch { counter: 0, member: order.home }, attempt: 0 }
+}
 
 #[doc(hidden)]
 impl Datasets {
+    /// An empty version with a snapshot's restrictions. They are those of the last, unless `settings` states others.
+    fn restricted_version(
+        &self,
+        order: &SnapshotOrder,
+        settings: &VolumeSnapshotSettings,
+    ) -> Result<Version, ApiError> {
+        let last = self.version_views(&order.project, &order.dataset)?.pop().unwrap_or_default();
+        Ok(Version {
+            residency: settings.residency.clone().unwrap_or(last.residency),
+            classifications: settings.classification.clone().map_or(last.classifications, |name| vec![name]),
+            ..Version::new(order.id, None, "")
+        })
+    }
+
+    /// Checks a snapshot's restrictions, and its project's quota or funds.
+    pub async fn admit_snapshot(
+        &self,
+        order: &SnapshotOrder,
+        settings: &VolumeSnapshotSettings,
+        bytes: u64,
+    ) -> Result<(), ApiError> {
+        self.check_admits("the snapshot", &self.restricted_version(order, settings)?, order.host)?;
+        if order.host == self.me {
+            self.store().project_bytes().check(&order.project)?;
+        }
+        self.check_funds(&order.project, order.host, bytes).await?;
+        Ok(())
+    }
+
+    /// Stores a volume of `pool` that holds about `bytes`, as an unclaimed copy.
+    pub async fn keep_snapshot(
+        &self,
+        order: &SnapshotOrder,
+        pool: &str,
+        bytes: u64,
+        mut archive: Box<dyn Read + Send>,
+    ) -> Result<(), Reason> {
+        let dataset = order.dataset.parse::<DatasetRef>().map_err(failed)?;
+        let id = output_id(order.id, fence_of(order), 0);
+        if self.copy(order.home, id)?.is_some() {
+            return Ok(());
+        }
+        self.check_guest_room(order.home, bytes)?;
+
+        let put = move |store: &ArtifactStore| {
+            store.put_reader(&mut *archive).map_err(|error| Reason::new(ReasonCode::DiskFull, error.to_string()))
+        };
+        let stored = self.with_store(put).await?;
+        let size_bytes = stored.size_bytes;
+        let file = FilePart { path: ARCHIVE.to_owned(), digest: stored.digest, size_bytes, executable: false };
+        let manifest = Manifest::new(Vec::new(), vec![file]).to_bytes();
+        let manifest = self.store().put_bytes(manifest.into()).await.map_err(failed)?;
+
+        let content = Content { digest: manifest.digest, size_bytes: manifest.size_bytes + size_bytes };
+        let project = (order.home == self.me).then(|| order.project.clone());
+        let mut copy = StoredCopy::new(content, format!("data:{dataset}"), project);
+        copy.unclaimed = Some(order.id);
+        copy.egress = self.egress_price(order.home, pool, size_bytes).await?;
+
+        let is_kept = self.add_copy(order.home, id, copy).await?;
+        if is_kept { Ok(()) } else { Err(failed("the snapshot is not in the store")) }
+    }
+
+    /// Adds a stored snapshot to the catalogue, unless it is there. Returns false while its host does not respond.
+    pub async fn claim_snapshot(
+        &self,
+        order: &SnapshotOrder,
+        settings: &VolumeSnapshotSettings,
+        user: &str,
+    ) -> Result<bool, ApiError> {
+        let lock = self.outputs_lock.lock().await;
+        let versions = self.version_views(&order.project, &order.dataset)?;
+        if versions.iter().any(|version| version.task == Some(order.id.to_string())) {
+            return Ok(true);
+        }
+
+        let Version { residency, classifications, .. } = self.restricted_version(order, settings)?;
+        let written = Written {
+            provider: order.host,
+            fence: fence_of(order),
+            project: order.project.clone(),
+            user: user.to_owned(),
+            outputs: vec![(0, order.dataset.clone())],
+            residency,
+            classifications,
+            copies: settings.copies.unwrap_or(2),
+        };
+        let writer = Writer { submitted_ms: now_ms(), result: Some(written) };
+        WRITERS.store(self.records(), &order.id, &writer).await.map_err(failed)?;
+        drop(lock);
+
+        self.has_outputs_of(order.id).await
+    }
+
     /// The versions of a dataset, oldest first.
     pub fn version_views(&self, project: &str, name: &str) -> Result<Vec<DatasetView>, ApiError> {
         let versions = self.versions(project, &name.parse::<DatasetRef>().map_err(failed)?)?;

@@ -72,7 +72,7 @@ impl Hosting {
     }
 
     /// Reads a volume on behalf of its owner, or of this region's operator.
-    fn find(&self, from: Option<MemberId>, id: TaskId) -> Result<Option<Hosted>, Reason> {
+    pub fn find(&self, from: Option<MemberId>, id: TaskId) -> Result<Option<Hosted>, Reason> {
         match HOSTED_VOLUMES.get(&self.parts.records, &id).map_err(failed)? {
             Some(hosted) if from.is_some_and(|from| from != hosted.owner) => {
                 Err(Reason::new(ReasonCode::NotPermitted, "the volume belongs to another region"))

@@ -3,20 +3,23 @@
 use super::App;
 use async_trait::async_trait;
 use cpi::ids::TaskId;
+use cpi::reason::Reason;
 use cpi::task::job::TaskDocument;
 use node_api::datasets::DatasetView;
 use node_api::problem::{ApiError, Code};
+use node_api::volume_snapshots::{SnapshotOrder, VolumeSnapshotSettings};
 use node_datasets::Datasets;
 use node_dependencies::internal::{Dependencies, Kind};
 use node_tasks::service::{TaskError, TaskService};
 use node_volumes::snapshots::{SnapshotPorts, Snapshots, TaskOutcome};
+use std::io::Read;
 use std::sync::Arc;
 
 pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
     let ports = Ports { tasks: app.placement()?.tasks.service(), datasets: app.get()?, dependencies: app.get()? };
-    let snapshots = Snapshots::new(app.get()?, Arc::new(ports));
+    let snapshots = Snapshots::new(app.get()?, Arc::new(ports), &app.stop);
 
-    snapshots.start(app.get()?, &app.stop);
+    snapshots.start(app.get()?);
     app.provide(snapshots);
     Ok(())
 }
@@ -57,6 +60,34 @@ impl SnapshotPorts for Ports {
         }
         let is_done = task.state == "succeeded" && self.datasets.has_outputs_of(id).await?;
         Ok(if is_done { TaskOutcome::Succeeded } else { TaskOutcome::Open })
+    }
+
+    async fn admit(
+        &self,
+        order: &SnapshotOrder,
+        settings: &VolumeSnapshotSettings,
+        bytes: u64,
+    ) -> Result<(), ApiError> {
+        self.datasets.admit_snapshot(order, settings, bytes).await
+    }
+
+    async fn keep(
+        &self,
+        order: &SnapshotOrder,
+        pool: &str,
+        bytes: u64,
+        content: Box<dyn Read + Send>,
+    ) -> Result<(), Reason> {
+        self.datasets.keep_snapshot(order, pool, bytes, content).await
+    }
+
+    async fn claim(
+        &self,
+        order: &SnapshotOrder,
+        settings: &VolumeSnapshotSettings,
+        user: &str,
+    ) -> Result<bool, ApiError> {
+        self.datasets.claim_snapshot(order, settings, user).await
     }
 
     fn versions(&self, project: &str, dataset: &str) -> Result<Vec<DatasetView>, ApiError> {

@@ -12,7 +12,7 @@ use adapter_contract::internal::steady_ms;
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::resources::Capabilities;
 use adapter_contract::sync::lock;
-use adapter_contract::volume::{VolumeReport, VolumeRequest};
+use adapter_contract::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeRequest};
 use adapter_host::WORKER_POOL;
 use async_trait::async_trait;
 use consensus_gang::internal::Verdict;
@@ -143,6 +143,10 @@ impl Adapter for Workers {
     fn job_features(&self) -> JobFeatures {
         let common = self.abilities().map(|(features, _)| features.0).reduce(|a, b| a & b);
         JobFeatures(common.unwrap_or_default())
+    }
+
+    async fn export_volume(&self, request: ExportRequest) -> Result<ExportPiece, AdapterError> {
+        self.export_worker_volume(request).await
     }
 
     async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {

@@ -2,7 +2,7 @@
 
 use super::{Worker, Workers};
 use adapter_contract::contract::{Adapter as _, AdapterError};
-use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
+use adapter_contract::volume::{ExportPiece, ExportRequest, VolumeAction, VolumeReport, VolumeRequest};
 use cpi::reason::ReasonCode;
 use std::collections::BTreeSet;
 
@@ -23,6 +23,13 @@ impl Workers {
     async fn booked(&self) -> BTreeSet<String> {
         let Some(negotiation) = self.negotiation.get() else { return BTreeSet::new() };
         negotiation.inspect(|machine| machine.provider().booked_workers()).await.unwrap_or_default()
+    }
+
+    pub(super) async fn export_worker_volume(&self, request: ExportRequest) -> Result<ExportPiece, AdapterError> {
+        let name = request.host.clone().unwrap_or_default();
+        let worker = self.get(&name).filter(|worker| worker.adapter.connection().is_some());
+        let offline = || AdapterError::passing(ReasonCode::AdapterDown, format!("worker {name} is offline"));
+        worker.ok_or_else(offline)?.adapter.export_volume(request).await
     }
 
     /// Finds a worker with space. Those that are not booked come first, then those with the most chips, and the id

@@ -1,4 +1,4 @@
-//! The tasks that take and restore a snapshot. Its form is that of `causeway volume save`.
+//! The tasks that restore a snapshot, and take one where the backend cannot. Its form is that of `causeway volume save`.
 
 use super::dataset_of;
 use cpi::dictionary::Dictionary;
@@ -6,12 +6,10 @@ use cpi::task::job::TaskDocument;
 use cpi::task::{Format, parse_task, validate_task};
 use node_api::datasets::DatasetView;
 use node_api::problem::ApiError;
-use node_api::volume_snapshots::VolumeSnapshotSettings;
+use node_api::volume_snapshots::{ARCHIVE, VolumeSnapshotSettings};
 use node_api::volumes::VolumeView;
 use serde_json::{Value, json};
 
-/// The one file of a snapshot. A dataset's own files have no modes, and no links that leave it.
-const ARCHIVE: &str = "causeway-volume.tar";
 /// The time limit is an hour, plus the time that a copy takes at this many bytes per second.
 const RATE_MIN: u64 = 20 << 20;
 /// Space beyond the files, for their headers and their growth: this much, and a quarter.

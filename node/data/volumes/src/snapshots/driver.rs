@@ -1,5 +1,6 @@
 //! Takes the next step of each snapshot and move, begins the scheduled ones, and deletes the oldest of those.
 
+use super::export::{EXPORT, ExportStatus};
 use super::{KEPT_DEFAULT, Key, Operation, Row, Snapshots, TaskOutcome, VOLUME_SNAPSHOTS, dataset_of, documents};
 use crate::failed;
 use consensus_store::RecordBatch;
@@ -10,10 +11,12 @@ use node_alerts::{Alerts, Fault};
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::time::now_ms;
+use node_api::volume_snapshots::SnapshotOrder;
 use node_api::volumes::VolumeState;
+use node_mesh::CallError;
+use node_storage::internal::restore;
 use node_telemetry::background;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 const ROUND_EVERY: Duration = Duration::from_secs(2);
 const STEPS_AT_ONCE: usize = 8;
@@ -21,6 +24,8 @@ const STEPS_AT_ONCE: usize = 8;
 const RETRY_MS: u64 = 3_600_000;
 /// A snapshot is overdue once it has taken its interval, and at least this long.
 const OVERDUE_MS_MIN: u64 = 3_600_000;
+/// A snapshot fails if its region does not respond within this time. Once it has, it is waited for.
+const FIRST_RESPONSE_MS: u64 = 120_000;
 
 enum StepError {
     /// The step is repeated in the next round.
@@ -40,8 +45,9 @@ fn refusal(error: ApiError) -> StepError {
 }
 
 impl Snapshots {
-    /// Works in the background until `stop`, and alerts the owners of schedules that make no snapshots.
-    pub fn start(&self, alerts: Alerts, stop: &CancellationToken) {
+    /// Works in the background, and alerts the owners of schedules that make no snapshots.
+    pub fn start(&self, alerts: Alerts) {
+        let stop = &self.stop;
         background::every("volume_snapshots", ROUND_EVERY, stop, (self.clone(), alerts), |(this, alerts)| async move {
             this.round().await;
             alerts.observe("snapshot_overdue", (Duration::ZERO, Duration::ZERO), ROUND_EVERY, this.faults());
@@ -68,11 +74,11 @@ impl Snapshots {
             let is_slow = row.operation.is_some_and(|it| now_ms().saturating_sub(it.began_ms) > overdue_ms);
             let why = match row.problem.filter(|_| row.retry_ms > 0) {
                 Some(problem) => problem,
-                None => is_slow.then(|| "its task is still waiting or running".to_owned())?,
+                None => is_slow.then(|| "it is still in progress".to_owned())?,
             };
 
             let summary = format!("the scheduled snapshot of volume {name} is overdue: {why:.300}");
-            let next_step = format!("See `causeway volume snapshots {name}`, and the task that it names.");
+            let next_step = format!("See `causeway volume snapshots {name}`.");
             let fault = Fault::new(&format!("{project}/{name}"), summary, &next_step, Vec::new());
             Some(fault.owned_by(&project, Some(&row.user)))
         };
@@ -83,12 +89,21 @@ impl Snapshots {
         let _turn = self.turn(key).await;
         let Some(mut row) = VOLUME_SNAPSHOTS.get(self.records(), key).map_err(failed)? else { return Ok(()) };
 
+        // A move may have been completed after the backup, so either volume may have the current files.
+        let restored_at_ms = restore::last(self.records()).map_err(failed)?.map_or(0, |last| last.restored_at_ms);
+        if let Some(operation) = row.operation.take_if(|operation| operation.began_ms < restored_at_ms) {
+            let problem = |other: String| format!("the region was restored meanwhile; compare the volume with {other}");
+            row.problem = operation.successor.map(problem);
+            self.store(key, &row).await?;
+        }
+
         if self.id_of(key)? != Some(row.volume) {
             self.abandon(key, &mut row).await?;
             return Ok(VOLUME_SNAPSHOTS.remove(self.records(), key).await.map_err(failed)?);
         }
         if row.operation.is_none() && row.due_ms().is_some_and(|due_ms| due_ms <= now_ms()) {
             row.operation = Some(Operation { is_scheduled: true, ..Operation::begin(&row.user) });
+            self.store(key, &row).await?;
         }
         let Some(operation) = row.operation.clone() else { return Ok(()) };
 
@@ -116,6 +131,9 @@ impl Snapshots {
     }
 
     async fn step(&self, key: &Key, row: Row, operation: Operation) -> Result<(), StepError> {
+        if let Some(id) = operation.export.filter(|_| operation.snapshot.is_none()) {
+            return self.follow_export(key, row, operation, id).await;
+        }
         let Some(task) = operation.task else { return self.submit(key, row, operation).await };
 
         match (self.ports.outcome(task).await?, operation.restoring()) {
@@ -124,6 +142,54 @@ impl Snapshots {
             (TaskOutcome::Succeeded, Some(successor)) => self.finish_move(key, row, successor).await,
             (TaskOutcome::Succeeded, None) => self.finish_snapshot(key, row, operation, task).await,
         }
+    }
+
+    async fn follow_export(
+        &self,
+        key: &Key,
+        mut row: Row,
+        mut operation: Operation,
+        id: TaskId,
+    ) -> Result<(), StepError> {
+        let Some(owned) = self.volumes.find(&key.0, &key.1).map_err(ApiError::from)? else { return Ok(()) };
+        match owned.status.state {
+            VolumeState::Ready => {}
+            VolumeState::Creating => return Ok(()),
+            state => return Err(StepError::Final(format!("the volume has the state {}", state.name()))),
+        }
+
+        let mesh = &self.volumes.parts.mesh;
+        let order = SnapshotOrder {
+            id,
+            volume: owned.id,
+            home: mesh.me(),
+            host: owned.member,
+            project: key.0.clone(),
+            dataset: dataset_of(&key.1),
+        };
+        if operation.successor.is_some() {
+            self.check_unused(key).await.map_err(refusal)?;
+        }
+        if !operation.is_exporting && (order.host == order.home || mesh.is_connected(order.host)) {
+            self.ports.admit(&order, &row.settings, owned.status.used_bytes.unwrap_or(0)).await.map_err(refusal)?;
+        }
+
+        let may_wait = operation.is_exporting || now_ms() < operation.began_ms + FIRST_RESPONSE_MS;
+        match mesh.call(EXPORT, order.host, &order).await {
+            Ok(ExportStatus::Running) if operation.is_exporting => return Ok(()),
+            Ok(ExportStatus::Running) => operation.is_exporting = true,
+            Ok(ExportStatus::Unsupported) | Err(CallError::Unsupported { .. }) => operation.export = None,
+            Ok(ExportStatus::Stored) => {
+                let is_listed = self.ports.claim(&order, &row.settings, &operation.user).await?;
+                return if is_listed { self.finish_snapshot(key, row, operation, id).await } else { Ok(()) };
+            }
+            Ok(ExportStatus::Failed(why)) => return Err(StepError::Final(format!("{why:.500}"))),
+            Err(_) if may_wait => return Ok(()),
+            Err(error) => return Err(StepError::Final(format!("the volume's region does not respond ({error})"))),
+        }
+
+        row.operation = Some(operation);
+        Ok(self.store(key, &row).await?)
     }
 
     async fn submit(&self, key: &Key, mut row: Row, mut operation: Operation) -> Result<(), StepError> {
@@ -179,7 +245,7 @@ impl Snapshots {
     ) -> Result<(), StepError> {
         let versions = self.ports.versions(&key.0, &dataset_of(&key.1))?;
         let written = versions.iter().find(|version| version.task == Some(task.to_string()));
-        let written = written.ok_or_else(|| StepError::Final(format!("the snapshot of task {task} is gone")))?;
+        let written = written.ok_or_else(|| StepError::Final("the new snapshot is gone".to_owned()))?;
 
         if operation.is_scheduled {
             row.scheduled_ms = operation.began_ms;

@@ -1,7 +1,7 @@
 //! Snapshots of volumes, on request and on a schedule, and moves by means of them. This is no API.
 //!
-//! A snapshot is a version of the dataset `volume.NAME`, which a task writes. It therefore works on every backend, and
-//! is pinned, copied, repaired and charged like any other version.
+//! A snapshot is a version of the dataset `volume.NAME`, so it is pinned, copied, repaired and charged like any other.
+//! The volume's region streams it from the backend (`export`). If the backend cannot do that, a task writes it.
 //!
 //! ```text
 //! move: create a second volume -> snapshot -> restore into the second -> exchange the names -> delete the first
@@ -11,6 +11,7 @@
 
 mod documents;
 mod driver;
+mod export;
 mod routes;
 
 pub use routes::router;
@@ -20,18 +21,23 @@ use async_trait::async_trait;
 use consensus_core::time::Timestamp;
 use consensus_store::Records;
 use cpi::ids::{ContentDigest, TaskId};
+use cpi::reason::Reason;
 use cpi::task::job::TaskDocument;
 use node_api::access::Owner;
 use node_api::datasets::DatasetView;
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::time::{now_ms, rfc3339};
-use node_api::volume_snapshots::{VolumeActivity, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView};
+use node_api::volume_snapshots::{
+    SnapshotOrder, VolumeActivity, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView,
+};
 use node_api::volumes::{NewVolume, VolumeState, VolumeView};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
+use std::io::Read;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use tokio::sync::MutexGuard;
+use tokio_util::sync::CancellationToken;
 
 /// A project and the name of a volume.
 type Key = (String, String);
@@ -64,6 +70,27 @@ pub trait SnapshotPorts: Send + Sync {
 
     /// How a submitted task stands.
     async fn outcome(&self, task: TaskId) -> Result<TaskOutcome, ApiError>;
+
+    /// Checks that the restrictions and limits of a project allow a snapshot of about `bytes`.
+    async fn admit(&self, order: &SnapshotOrder, settings: &VolumeSnapshotSettings, bytes: u64)
+    -> Result<(), ApiError>;
+
+    /// At the host: stores `content`, of about `bytes` from `pool`, until its owner claims it.
+    async fn keep(
+        &self,
+        order: &SnapshotOrder,
+        pool: &str,
+        bytes: u64,
+        content: Box<dyn Read + Send>,
+    ) -> Result<(), Reason>;
+
+    /// Makes a stored snapshot the next version of its dataset, once. Returns false while its host does not respond.
+    async fn claim(
+        &self,
+        order: &SnapshotOrder,
+        settings: &VolumeSnapshotSettings,
+        user: &str,
+    ) -> Result<bool, ApiError>;
 
     /// The versions of a dataset, oldest first.
     fn versions(&self, project: &str, dataset: &str) -> Result<Vec<DatasetView>, ApiError>;
@@ -124,6 +151,10 @@ struct Operation {
     user: String,
     began_ms: u64,
     is_scheduled: bool,
+    /// The id of the order to the volume's region, until that is done or a task must take the snapshot.
+    export: Option<TaskId>,
+    /// Whether that region has responded to it.
+    is_exporting: bool,
     /// For a move: the name of the second volume.
     successor: Option<String>,
     /// For a move: the version to restore, once it exists.
@@ -135,7 +166,12 @@ struct Operation {
 
 impl Operation {
     fn begin(user: &str) -> Self {
-        Self { user: user.to_owned(), began_ms: now_ms(), ..Self::default() }
+        Self {
+            user: user.to_owned(),
+            began_ms: now_ms(),
+            export: Some(TaskId((rand::random::<u128>() >> 8).to_be_bytes())),
+            ..Self::default()
+        }
     }
 }
 
@@ -145,6 +181,8 @@ pub struct Snapshots {
     volumes: Volumes,
     ports: Arc<dyn SnapshotPorts>,
     turns: Arc<Turns>,
+    exports: Arc<Mutex<export::Exports>>,
+    stop: CancellationToken,
 }
 
 fn dataset_of(volume: &str) -> String {
@@ -164,9 +202,12 @@ pub(crate) fn check_not_moving(records: &Records, project: &str, name: &str) -> 
 }
 
 impl Snapshots {
-    /// Nothing proceeds before [`Self::start`].
-    pub fn new(volumes: Volumes, ports: Arc<dyn SnapshotPorts>) -> Self {
-        Self { volumes, ports, turns: Arc::new(Turns::new()) }
+    /// Serves the owners of this region's volumes until `stop`. Its own snapshots wait for [`Self::start`].
+    pub fn new(volumes: Volumes, ports: Arc<dyn SnapshotPorts>, stop: &CancellationToken) -> Self {
+        let this = Self { volumes, ports, turns: Arc::new(Turns::new()), exports: Arc::default(), stop: stop.clone() };
+        let mesh = &this.volumes.parts.mesh;
+        mesh.serve(export::EXPORT, this.clone(), |this, from, order| async move { Ok(this.respond(from, order)) });
+        this
     }
 
     fn records(&self) -> &Records {
@@ -265,7 +306,11 @@ impl Snapshots {
     pub(crate) async fn relocate(&self, key: &Key, user: &str, request: VolumeMove) -> Result<(), ApiError> {
         let _turn = self.turn(key).await;
         let mut row = self.row(key)?;
-        row.check_idle(&key.1)?;
+        // An export may wait for a region that never returns, and has no task to cancel.
+        let is_exporting = row.operation.as_ref().is_some_and(|it| it.export.is_some() && it.snapshot.is_none());
+        if !(is_exporting && request.snapshot.is_some()) {
+            row.check_idle(&key.1)?;
+        }
         self.check_unused(key).await?;
 
         let volume = self.volumes.get(&key.0, &key.1).await?;
@@ -281,6 +326,8 @@ impl Snapshots {
             }
             None => {}
         }
+
+        self.abandon(key, &mut row).await?;
 
         let owner = Owner { user, project: &key.0 };
         let pool = self.volumes.find(&key.0, &key.1)?.map(|owned| owned.status.pool);

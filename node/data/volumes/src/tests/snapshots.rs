@@ -4,10 +4,12 @@ use super::*;
 use crate::snapshots::{SnapshotPorts, Snapshots, TaskOutcome, check_not_moving};
 use async_trait::async_trait;
 use cpi::ids::TaskId;
+use cpi::reason::Reason;
 use cpi::task::job::TaskDocument;
 use node_api::datasets::DatasetView;
 use node_api::problem::{ApiError, Code};
-use node_api::volume_snapshots::{VolumeActivity, VolumeMove, VolumeSnapshotSettings};
+use node_api::volume_snapshots::{SnapshotOrder, VolumeActivity, VolumeMove, VolumeSnapshotSettings};
+use std::io::Read;
 use std::sync::{Arc, Mutex};
 
 #[derive(Default)]
@@ -50,6 +52,18 @@ impl SnapshotPorts for Tasks {
         Ok(if has_failed { TaskOutcome::Failed("exit 2".to_owned()) } else { TaskOutcome::Succeeded })
     }
 
+    async fn admit(&self, _: &SnapshotOrder, _: &VolumeSnapshotSettings, _: u64) -> Result<(), ApiError> {
+        Ok(())
+    }
+
+    async fn keep(&self, _: &SnapshotOrder, _: &str, _: u64, _: Box<dyn Read + Send>) -> Result<(), Reason> {
+        panic!("this backend exports nothing");
+    }
+
+    async fn claim(&self, _: &SnapshotOrder, _: &VolumeSnapshotSettings, _: &str) -> Result<bool, ApiError> {
+        panic!("this backend exports nothing");
+    }
+
     fn versions(&self, _: &str, _: &str) -> Result<Vec<DatasetView>, ApiError> {
         Ok(self.0.lock().unwrap().versions.clone())
     }
@@ -69,12 +83,18 @@ fn key() -> (String, String) {
 }
 
 fn service(home: &Region, tasks: &Arc<Tasks>) -> Snapshots {
-    Snapshots::new(home.volumes.clone(), tasks.clone())
+    Snapshots::new(home.volumes.clone(), tasks.clone(), &home.node.stop)
+}
+
+async fn regions() -> (Network, Region, Region) {
+    let (network, home, host) = super::regions().await;
+    service(&host, &Arc::default());
+    (network, home, host)
 }
 
 /// Runs enough rounds for a move and its deletions, and returns the versions.
 async fn settle(snapshots: &Snapshots) -> Vec<u32> {
-    for _ in 0..10 {
+    for _ in 0..12 {
         snapshots.round().await;
         run_for(5 * SECOND).await;
     }
@@ -120,16 +140,20 @@ async fn a_move_keeps_tasks_out_and_survives_a_restart_after_every_step() {
     let (_network, mut home, host) = regions().await;
     home.create().await;
     let tasks = Arc::new(Tasks::default());
-    service(&home, &tasks).relocate(&key(), "ada", homewards(None)).await.unwrap();
+    let mut snapshots = service(&home, &tasks);
+    snapshots.relocate(&key(), "ada", homewards(None)).await.unwrap();
 
-    for _ in 0..6 {
+    for _ in 0..8 {
         assert!(check_not_moving(&home.node.records, PROJECT, NAME).is_err());
         assert_eq!(host.node.backend.sizes(), [GIB]);
-        service(&home, &tasks).round().await;
+        snapshots.round().await;
+
+        drop(snapshots);
         home = home.restart_after(MINUTE).await;
+        snapshots = service(&home, &tasks);
     }
 
-    assert_eq!(settle(&service(&home, &tasks)).await, [1]);
+    assert_eq!(settle(&snapshots).await, [1]);
     assert_eq!(tasks.0.lock().unwrap().tasks.len(), 2);
     check_not_moving(&home.node.records, PROJECT, NAME).unwrap();
     assert_eq!([home.stored().name, home.stored().region], [NAME, "home"]);
@@ -141,10 +165,11 @@ async fn a_move_keeps_tasks_out_and_survives_a_restart_after_every_step() {
 async fn a_move_that_fails_or_meets_a_user_leaves_the_volume_as_it_was() {
     let (_network, home, _host) = regions().await;
     let id = home.create().await.id;
+    let tasks = Arc::new(Tasks::default());
+    let snapshots = service(&home, &tasks);
 
     for failing in [Some("snapshot"), Some("restore"), None] {
-        let tasks = Arc::new(Tasks(Mutex::new(State { failing, ..State::default() })));
-        let snapshots = service(&home, &tasks);
+        tasks.0.lock().unwrap().failing = failing;
         snapshots.relocate(&key(), "ada", homewards(None)).await.unwrap();
         if failing.is_none() {
             tasks.0.lock().unwrap().users.push("task late".to_owned());

@@ -9,11 +9,10 @@ use clap::Args;
 use cpi::task::job::DatasetRef;
 use cpi::task::{Format, ParsedTask, Places};
 use node_api::datasets::DatasetView;
+use node_api::volume_snapshots::ARCHIVE;
 use node_api::volumes::VolumeView;
 use serde_json::{Value, json};
 
-/// The one file of a saved volume. A dataset's own files have no modes, and no links that leave it.
-const ARCHIVE: &str = "causeway-volume.tar";
 /// The time limit is an hour, plus the time that a copy takes at this many bytes per second.
 const RATE_MIN: u64 = 20 << 20;
 /// Space beyond the files' lengths, for their headers: this much, and a quarter.
