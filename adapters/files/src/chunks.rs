@@ -18,7 +18,7 @@ pub const CHUNK_BYTES_MIN: usize = 256 << 10;
 pub const CHUNK_BYTES_MAX: usize = 4 << 20;
 /// The length of a list's entry: the chunk's SHA-256, and its length as a big-endian 32-bit number.
 pub const ENTRY_BYTES: usize = 36;
-const AVERAGE_BYTES: usize = 1 << 20;
+pub(crate) const AVERAGE_BYTES: usize = 1 << 20;
 /// Enough for about 8 TiB.
 const LIST_BYTES_MAX: u64 = 256 << 20;
 
@@ -26,7 +26,7 @@ const LIST_BYTES_MAX: u64 = 256 << 20;
 const WRITES_WAITING: usize = 32;
 
 /// One entry of a [`ChunkList`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct Chunk {
     /// The digest of its bytes.
@@ -35,8 +35,40 @@ pub struct Chunk {
     pub size_bytes: u64,
 }
 
+#[doc(hidden)]
 impl Chunk {
-    fn of_entry(entry: &[u8; ENTRY_BYTES]) -> Self {
+    pub fn new(digest: ContentDigest, size_bytes: u64) -> Self {
+        Self { digest, size_bytes }
+    }
+
+    /// Hashes `bytes`.
+    pub fn of(bytes: &[u8]) -> Self {
+        let mut hasher = crate::store::Hasher::default();
+        hasher.update(bytes);
+        Self::new(hasher.finish(), bytes.len() as u64)
+    }
+
+    /// Fails with `InvalidData` unless `bytes` are this chunk.
+    pub fn verify(&self, bytes: &[u8]) -> io::Result<()> {
+        if Self::of(bytes) == *self {
+            return Ok(());
+        }
+        Err(io::Error::new(io::ErrorKind::InvalidData, format!("chunk {} does not match its digest", self.digest)))
+    }
+
+    /// Whether a chunk can have this size.
+    pub fn is_valid(&self) -> bool {
+        (1..=CHUNK_BYTES_MAX as u64).contains(&self.size_bytes)
+    }
+
+    pub fn to_entry(self) -> [u8; ENTRY_BYTES] {
+        let mut entry = [0; ENTRY_BYTES];
+        entry[..32].copy_from_slice(&self.digest.0);
+        entry[32..].copy_from_slice(&u32::try_from(self.size_bytes).unwrap_or(u32::MAX).to_be_bytes());
+        entry
+    }
+
+    pub fn of_entry(entry: &[u8; ENTRY_BYTES]) -> Self {
         let [digest @ .., a, b, c, d] = *entry;
         Self { digest: ContentDigest(digest), size_bytes: u32::from_be_bytes([a, b, c, d]).into() }
     }
@@ -76,6 +108,12 @@ impl ChunkList {
             return Err(ChunkListError(format!("its chunks have {total} bytes; expected {size_bytes}")));
         }
         Ok(list)
+    }
+
+    /// A list of `chunks`, which may be shorter than [`Self::parse`] allows.
+    #[doc(hidden)]
+    pub fn of(chunks: &[Chunk]) -> Self {
+        Self(crate::store::encode_chunks(chunks))
     }
 
     /// The encoded list.
@@ -146,8 +184,7 @@ impl Chunker {
         let (cutter, mut at) = (FastCDC::new(&self.buffer, CHUNK_BYTES_MIN, self.average_bytes, CHUNK_BYTES_MAX), 0);
         while self.buffer.len() - at > kept {
             let (_, end) = cutter.cut(at, self.buffer.len() - at);
-            self.list.0.extend_from_slice(&ContentDigest::of(&self.buffer[at..end]).0);
-            self.list.0.extend_from_slice(&((end - at) as u32).to_be_bytes());
+            self.list.0.extend_from_slice(&Chunk::of(&self.buffer[at..end]).to_entry());
             at = end;
         }
         let left = self.buffer.len() - at;

@@ -1,0 +1,268 @@
+//! Cuts files into chunks, and builds a folder's manifest. Chunks are hashed and stored in parallel batches.
+
+use super::entry::{INHERITED, WRITER};
+use super::{ChunkSink, Content, Entry, FolderManifest, for_each, invalid};
+use crate::chunks::{AVERAGE_BYTES, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, Chunk};
+use fastcdc::v2020::FastCDC;
+use std::collections::VecDeque;
+use std::io::{self, Read};
+use std::ops::Range;
+use std::sync::OnceLock;
+use tar::EntryType;
+
+/// The most that waits to be hashed and stored.
+const BATCH_BYTES_MAX: usize = 32 << 20;
+/// Content is cut once this much is buffered.
+const BUFFER_BYTES: usize = 3 * CHUNK_BYTES_MAX;
+/// Added to a file's size when a pack's end is chosen, so that a pack of tiny files has about 1,000.
+const PACKED_FILE_COST: usize = 1 << 10;
+/// The most entries that wait for their chunks.
+const WAITING_MAX: usize = 32 << 10;
+
+/// Cuts content at the same boundaries as [`crate::chunks::Chunker`], and passes the chunks to a sink.
+pub struct Cutter {
+    threads: usize,
+    buffer: Vec<u8>,
+    batch: Vec<(Vec<u8>, OnceLock<Chunk>)>,
+    batch_bytes: usize,
+    /// The chunks that the sink has taken, in order.
+    stored: Vec<Chunk>,
+}
+
+impl Cutter {
+    pub fn new(threads: usize) -> Self {
+        Self { threads, buffer: Vec::new(), batch: Vec::new(), batch_bytes: 0, stored: Vec::new() }
+    }
+
+    /// Appends content.
+    pub fn write(&mut self, bytes: &[u8], sink: &dyn ChunkSink) -> io::Result<()> {
+        for part in bytes.chunks(CHUNK_BYTES_MAX) {
+            self.buffer.extend_from_slice(part);
+            if self.buffer.len() >= BUFFER_BYTES {
+                self.cut(CHUNK_BYTES_MAX, sink)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the content, and returns its chunks.
+    pub fn finish(mut self, sink: &dyn ChunkSink) -> io::Result<Vec<Chunk>> {
+        self.cut(0, sink)?;
+        self.flush(sink)?;
+        Ok(self.stored)
+    }
+
+    /// Fills the buffer up to `length`. Returns false if the content ended before.
+    fn fill(&mut self, content: &mut dyn Read, length: usize) -> io::Result<bool> {
+        let lacking = length - self.buffer.len();
+        self.buffer.reserve(lacking);
+        Ok(Read::take(content, lacking as u64).read_to_end(&mut self.buffer)? == lacking)
+    }
+
+    /// Cuts the buffer and the rest of `content`.
+    fn cut_to_end(&mut self, content: &mut dyn Read, sink: &dyn ChunkSink) -> io::Result<()> {
+        while self.fill(content, BUFFER_BYTES)? {
+            self.cut(CHUNK_BYTES_MAX, sink)?;
+        }
+        self.cut(0, sink)
+    }
+
+    /// Cuts chunks until at most `kept` bytes are left.
+    fn cut(&mut self, kept: usize, sink: &dyn ChunkSink) -> io::Result<()> {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        let boundaries = FastCDC::new(&buffer, CHUNK_BYTES_MIN, AVERAGE_BYTES, CHUNK_BYTES_MAX);
+        let mut at = 0;
+        while buffer.len() - at > kept {
+            let (_, end) = boundaries.cut(at, buffer.len() - at);
+            self.queue(buffer[at..end].to_vec(), sink)?;
+            at = end;
+        }
+
+        buffer.copy_within(at.., 0);
+        buffer.truncate(buffer.len() - at);
+        self.buffer = buffer;
+        Ok(())
+    }
+
+    /// The index that the next chunk gets in `stored`.
+    fn next_index(&self) -> usize {
+        self.stored.len() + self.batch.len()
+    }
+
+    fn queue(&mut self, bytes: Vec<u8>, sink: &dyn ChunkSink) -> io::Result<()> {
+        self.batch_bytes += bytes.len();
+        self.batch.push((bytes, OnceLock::new()));
+
+        let is_full = self.batch_bytes >= BATCH_BYTES_MAX.min(self.threads.saturating_mul(CHUNK_BYTES_MAX));
+        if is_full { self.flush(sink) } else { Ok(()) }
+    }
+
+    fn flush(&mut self, sink: &dyn ChunkSink) -> io::Result<()> {
+        for_each(&self.batch, self.threads, &|(bytes, chunk)| sink.put(chunk.get_or_init(|| Chunk::of(bytes)), bytes))?;
+        self.stored.extend(self.batch.drain(..).filter_map(|(_, chunk)| chunk.into_inner()));
+        self.batch_bytes = 0;
+        Ok(())
+    }
+}
+
+/// Passes the chunks of one file to `sink`, and returns them.
+pub fn cut(content: &mut dyn Read, sink: &dyn ChunkSink, threads: usize) -> io::Result<Vec<Chunk>> {
+    let mut cutter = Cutter::new(threads);
+    cutter.cut_to_end(content, sink)?;
+    cutter.finish(sink)
+}
+
+/// Where the content of a waiting entry will be.
+enum Place {
+    /// The entry has it already.
+    Known,
+    /// Indexes of the cutter's chunks.
+    Chunks(Range<usize>),
+    /// `pack` is an index of [`FolderWriter::packs`].
+    Packed { pack: usize, offset: u32, file: Chunk },
+}
+
+/// Builds a manifest. Small files share packs, whose ends depend on their paths, so that a changed file changes only
+/// its own pack. Discard the writer after an error.
+pub struct FolderWriter<'a> {
+    sink: &'a dyn ChunkSink,
+    cutter: Cutter,
+    open_pack: Vec<u8>,
+    /// The index of each closed pack among the cutter's chunks.
+    packs: Vec<usize>,
+    waiting: VecDeque<(Entry, Place)>,
+    manifest: FolderManifest,
+}
+
+impl<'a> FolderWriter<'a> {
+    pub fn new(sink: &'a dyn ChunkSink, threads: usize) -> Self {
+        Self {
+            sink,
+            cutter: Cutter::new(threads),
+            open_pack: Vec::new(),
+            packs: Vec::new(),
+            waiting: VecDeque::new(),
+            manifest: FolderManifest::default(),
+        }
+    }
+
+    /// Adds a folder, a link, or a file whose chunks are stored already.
+    pub fn add(&mut self, entry: Entry) -> io::Result<()> {
+        self.enqueue(entry, Place::Known)
+    }
+
+    /// Adds a file with all of `content` in place of the entry's.
+    pub fn add_file(&mut self, entry: Entry, content: &mut dyn Read) -> io::Result<()> {
+        let first = self.cutter.next_index();
+        if self.cutter.fill(content, CHUNK_BYTES_MIN)? {
+            self.cutter.cut_to_end(content, self.sink)?;
+        }
+
+        let place = if self.cutter.buffer.is_empty() {
+            Place::Chunks(first..self.cutter.next_index())
+        } else {
+            self.pack_buffer(&entry)?
+        };
+        self.enqueue(entry, place)
+    }
+
+    /// Adds the files, folders and symbolic links of a tar archive, with the marks of a gang's ranks.
+    pub fn add_archive(&mut self, tar: &mut dyn Read) -> io::Result<()> {
+        let mut archive = tar::Archive::new(tar);
+        for item in archive.entries()? {
+            let mut item = item?;
+            let header = item.header();
+            let kind = header.entry_type();
+            let user = header.username().ok().flatten();
+            let entry = Entry {
+                writer: user.and_then(|name| name.strip_prefix(WRITER)?.parse().ok()),
+                is_inherited: header.groupname_bytes() == Some(INHERITED.as_bytes()),
+                ..Entry::new(item.path()?.into_owned(), header.mode()?, header.mtime().unwrap_or(0), Content::Folder)
+            };
+
+            match kind {
+                EntryType::Directory => self.add(entry)?,
+                EntryType::Symlink => {
+                    let target = item.link_name()?.unwrap_or_default().into_owned();
+                    self.add(Entry { content: Content::Link(target), ..entry })?;
+                }
+                EntryType::Regular => {
+                    let size_bytes = item.size();
+                    let mut content = item.by_ref().take(size_bytes);
+                    self.add_file(entry, &mut content)?;
+                    if content.limit() > 0 {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                }
+                _ => return Err(invalid(format!("{:?} is no file, folder or link", entry.path))),
+            }
+        }
+
+        // The writer of a pipe would fail if the last blocks were not read.
+        io::copy(archive.into_inner(), &mut io::sink()).map(drop)
+    }
+
+    pub fn finish(mut self) -> io::Result<FolderManifest> {
+        self.close_pack()?;
+        self.flush()?;
+        Ok(self.manifest)
+    }
+
+    /// Moves the small file in the cutter's buffer to the open pack.
+    fn pack_buffer(&mut self, entry: &Entry) -> io::Result<Place> {
+        let length = self.cutter.buffer.len();
+        if self.open_pack.len() + length > CHUNK_BYTES_MAX {
+            self.close_pack()?;
+        }
+
+        let file = Chunk::of(&self.cutter.buffer);
+        let place = Place::Packed { pack: self.packs.len(), offset: self.open_pack.len() as u32, file };
+        self.open_pack.append(&mut self.cutter.buffer);
+
+        let [a, b, c, d, ..] = Chunk::of(entry.name()).digest.0;
+        if (u32::from_be_bytes([a, b, c, d]) as usize) % AVERAGE_BYTES < length + PACKED_FILE_COST {
+            self.close_pack()?;
+        }
+        Ok(place)
+    }
+
+    fn close_pack(&mut self) -> io::Result<()> {
+        if self.open_pack.is_empty() {
+            return Ok(());
+        }
+        self.packs.push(self.cutter.next_index());
+        self.cutter.queue(std::mem::take(&mut self.open_pack), self.sink)
+    }
+
+    fn enqueue(&mut self, entry: Entry, place: Place) -> io::Result<()> {
+        self.waiting.push_back((entry, place));
+        if self.waiting.len() >= WAITING_MAX {
+            self.flush()?;
+            // The open pack holds back all entries after its first file.
+            if self.waiting.len() >= WAITING_MAX / 2 {
+                self.close_pack()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the batch, and moves the entries before the open pack to the manifest.
+    fn flush(&mut self) -> io::Result<()> {
+        self.cutter.flush(self.sink)?;
+        let stored = &self.cutter.stored;
+
+        while let Some((entry, place)) = self.waiting.front_mut() {
+            match place {
+                Place::Known => {}
+                Place::Chunks(range) => entry.content = Content::File(stored[range.clone()].to_vec()),
+                Place::Packed { pack, offset, file } => {
+                    let Some(index) = self.packs.get(*pack) else { break };
+                    entry.content = Content::Packed { pack: stored[*index], offset: *offset, file: *file };
+                }
+            }
+            self.manifest.push(entry)?;
+            self.waiting.pop_front();
+        }
+        Ok(())
+    }
+}
