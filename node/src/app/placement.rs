@@ -44,7 +44,7 @@ use node_supply::plugins::{Plugins, PluginsError, StoredPoolsError};
 use node_supply::pools::PoolService;
 use node_supply::{digests, operations};
 use node_tasks::negotiation;
-use node_tasks::negotiation::{CopyRepair, Inbox, NegotiationHandle, NegotiationParts, Scorer, disk_watch, roster_age};
+use node_tasks::negotiation::{Inbox, NegotiationHandle, NegotiationParts, Scorer, disk_watch, roster_age};
 use node_tasks::observer::RunObserver;
 use node_tasks::port::Tasks;
 use node_tasks::records::{TaskRecords, TaskRecordsError};
@@ -367,6 +367,7 @@ impl Placement {
         };
         let collected = (store.clone(), Arc::clone(negotiation.read_model()), retention);
         background::every("artifact_collection", storage::COLLECT_EVERY, stop, collected, storage::collect);
+        storage::keep_chunks(&store, &parts.records, stop);
         let kept = TaskRetention {
             results_ms: config.artifacts.result_ttl_s.saturating_mul(1000),
             tasks_ms: config.data.task_ttl_s.saturating_mul(1000),
@@ -395,8 +396,6 @@ impl Placement {
             .noting_egress(note_egress)
             .noting_transfers(move |member, transfer| learner.note_transfer(member, transfer));
         let (fetcher, results_ms) = (Arc::new(fetcher), config.artifacts.result_ttl_s.saturating_mul(1000));
-        let repair = CopyRepair::new(*me, Arc::clone(negotiation.read_model()), fetcher.clone(), results_ms);
-        background::spawn("copy_repair", repair.run(stop.clone()));
         let service = TaskService::new(TaskParts {
             negotiation: negotiation.clone(),
             members: members.clone(),
@@ -414,6 +413,8 @@ impl Placement {
         });
         let service = Arc::new(service.with_checkpoints(run_services.checkpoints.clone()));
         service.resolve_with(models);
+        let dataset_repair = datasets.0.repairer(config.negotiation.custodian_regions.clone());
+        node_tasks::copies::start(&service, run_services.checkpoints.clone(), dataset_repair, stop);
         background::spawn("log_copies", Arc::clone(&service).keep_logs_copied(stop.clone()));
         Ok(Self {
             tasks: Arc::new(Tasks::start(service, stop.clone())),

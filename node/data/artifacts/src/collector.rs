@@ -1,11 +1,10 @@
 //! Garbage collection of unpinned artifacts and expired run results.
 
 use crate::pins::{PinOwner, ms_of};
-use crate::store::{ArtifactStore, length_of};
+use crate::store::{ArtifactStore, digest_at, stored_files};
 use adapter_contract::contract::RunKey;
 use std::io;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Grace periods before garbage collection.
@@ -52,28 +51,23 @@ impl ArtifactStore {
         for entry in std::fs::read_dir(self.root().join("partial"))? {
             let path = entry?.path();
             if old(&path) {
-                let _ = std::fs::remove_file(path);
+                self.remove_partial(&path);
             }
         }
-        for folder in std::fs::read_dir(self.root().join("sha256"))? {
-            for entry in std::fs::read_dir(folder?.path())? {
-                let entry = entry?;
-                let path = entry.path();
-                let hex = path.file_stem().unwrap_or_default().to_string_lossy();
-                let Ok(digest) = format!("sha256:{hex}").parse() else { continue };
-                // Hold the lock during removal, so a concurrent pin either protects the artifact or finds it already
-                // gone.
-                let mut pins = self.pins();
-                let size = entry.metadata().map_or(0, |meta| length_of(&path, &meta));
-                if !pins.is_pinned(&digest) && old(&path) && std::fs::remove_file(&path).is_ok() {
-                    removed += 1;
-                    pins.cached.remove(&digest);
-                    pins.claimed.remove(&digest);
-                    self.inner.count.fetch_sub(1, Ordering::Relaxed);
-                    self.inner.bytes.fetch_sub(size, Ordering::Relaxed);
-                }
+        self.idle_journals(limit).iter().for_each(|journal| self.remove_partial(&journal.path));
+        self.expire_sessions(now);
+
+        for path in stored_files(self.root())? {
+            let Some(digest) = digest_at(&path) else { continue };
+            // Hold the lock during removal, so a concurrent pin either protects the artifact or finds it already gone.
+            let pins = self.pins();
+            let is_expired = !pins.is_pinned(&digest) && self.find(&digest).is_some_and(|path| old(&path));
+            if is_expired && self.remove_unpinned(pins, &digest).is_ok() {
+                removed += 1;
             }
         }
+
+        self.objects().purge();
         self.clear_stale_holders()?;
         self.clear_stale_lists()?;
         Ok(removed)

@@ -1,10 +1,9 @@
-//! An artifact being written: hashed and encrypted into a temporary file, then renamed once it is complete and synced.
+//! An artifact being written as one file, because it is small or its sender has no chunks. It is hashed and encrypted
+//! into a temporary file, then renamed once it is complete and synced.
 
 use crate::error::PutError;
 use crate::store::ArtifactStore;
-use adapter_files::chunks::BackgroundChunker;
 use cpi::ids::{ContentDigest, MemberId};
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use node_storage::encrypted::cipher::{HEAD_BYTES, PIECE_BYTES, SEALED_PIECE_BYTES, Seal, offset_of};
 use node_storage::encrypted::keys::NodeKeys;
 use sha2::Digest as _;
@@ -43,13 +42,10 @@ pub(super) struct Draft {
     /// Buffered plaintext, at most one piece. It is held back until we know whether it is the last piece.
     piece: Vec<u8>,
     hash: sha2::Sha256,
-    chunker: Option<BackgroundChunker>,
     size: u64,
     unseen: u64,
     /// The last background sync. The kernel reports a write error only once, so its result must not be lost.
     write_back: Option<JoinHandle<std::io::Result<()>>>,
-    /// Whether to drop what is synced from the page cache.
-    pub is_uncached: bool,
     store: ArtifactStore,
     /// Whether to keep the partial file on drop.
     resumable: bool,
@@ -65,12 +61,6 @@ impl Draft {
         Ok(Self::of(store, path, file.map_err(PutError::disk)?, Seal::new(store.keys())))
     }
 
-    /// Also computes and stores the chunk list, if the content is large.
-    pub fn with_list(mut self) -> Self {
-        self.chunker = Some(BackgroundChunker::default());
-        self
-    }
-
     /// Resumes the partial file of a transfer from `from`, even one of an earlier process, or starts a new one.
     pub fn resume(
         store: &ArtifactStore,
@@ -79,29 +69,7 @@ impl Draft {
         turn: DraftLock,
     ) -> Result<Self, PutError> {
         let path = store.partial_path(from, digest);
-        let partial = PartialFile::read(&path, store.keys(), digest, false);
-        Self::continuing(store, path, digest, partial, Some(turn))
-    }
-
-    /// Like [`Self::resume`], for a `path` at which only one content is ever written. A torn end is cut off.
-    pub fn resume_fixed(
-        store: &ArtifactStore,
-        path: PathBuf,
-        digest: &ContentDigest,
-        turn: Option<DraftLock>,
-    ) -> Result<Self, PutError> {
-        let partial = PartialFile::read(&path, store.keys(), digest, true);
-        Self::continuing(store, path, digest, partial, turn)
-    }
-
-    fn continuing(
-        store: &ArtifactStore,
-        path: PathBuf,
-        digest: &ContentDigest,
-        partial: Option<PartialFile>,
-        turn: Option<DraftLock>,
-    ) -> Result<Self, PutError> {
-        let mut draft = match partial {
+        let mut draft = match PartialFile::read(&path, store.keys(), digest) {
             Some(PartialFile { file, seal, hash, pieces }) => {
                 let mut draft = Self::of(store, path, file, seal);
                 (draft.pieces, draft.hash, draft.size) = (pieces, hash, pieces * PIECE_BYTES);
@@ -113,7 +81,8 @@ impl Draft {
                 draft
             }
         };
-        (draft.resumable, draft._turn) = (true, turn);
+        draft.resumable = true;
+        draft._turn = Some(turn);
         Ok(draft)
     }
 
@@ -125,11 +94,9 @@ impl Draft {
             pieces: 0,
             piece: Vec::new(),
             hash: sha2::Sha256::new(),
-            chunker: None,
             size: 0,
             unseen: 0,
             write_back: None,
-            is_uncached: false,
             store: store.clone(),
             resumable: false,
             _turn: None,
@@ -160,9 +127,6 @@ impl Draft {
             self.unseen = 0;
             self.store.check_space()?;
         }
-        if let Some(chunker) = &mut self.chunker {
-            chunker.update(bytes).map_err(PutError::Disk)?;
-        }
         self.hash.update(bytes);
         while !bytes.is_empty() {
             if self.piece.len() as u64 == PIECE_BYTES {
@@ -183,17 +147,9 @@ impl Draft {
         if self.pieces.is_multiple_of(WRITE_BACK_PIECES) && self.write_back.as_ref().is_none_or(JoinHandle::is_finished)
         {
             self.await_write_back()?;
-            let (file, is_uncached) = (self.file.try_clone().map_err(PutError::disk)?, self.is_uncached);
-            let length = i64::try_from(offset_of(self.pieces)).unwrap_or(0);
-            let sync = move || -> std::io::Result<()> {
-                file.sync_data()?;
-                if is_uncached {
-                    let _ = posix_fadvise(&file, 0, length, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-                }
-                Ok(())
-            };
+            let file = self.file.try_clone().map_err(PutError::disk)?;
             // Without a thread, the final sync does all the work.
-            self.write_back = std::thread::Builder::new().spawn(sync).ok();
+            self.write_back = std::thread::Builder::new().spawn(move || file.sync_data()).ok();
         }
         Ok(())
     }
@@ -212,12 +168,9 @@ impl Draft {
             return Err(PutError::Mismatch { found: digest, expected });
         }
         let stored = Stored { digest, size_bytes: self.size };
-        if let Some(list) = self.chunker.take().and_then(BackgroundChunker::finish) {
-            store.save_list(&digest, &list);
-        }
         // If the artifact is already stored, just restart its grace period.
         if store.touch(&digest) {
-            store.await_standby(&digest)?;
+            store.await_standby(&digest).map_err(PutError::Disk)?;
             return Ok(stored);
         }
         self.write_piece(true)?;
@@ -225,11 +178,10 @@ impl Draft {
         self.await_write_back()?;
         self.file.sync_all().map_err(PutError::disk)?;
         let path = self.path.take().expect("a draft is finished once");
-        store.name(&path, &digest).map_err(|error| {
+        store.name(&path, &digest, None).map_err(|error| {
             let _ = std::fs::remove_file(&path);
             PutError::disk(error)
         })?;
-        store.await_standby(&digest)?;
         Ok(stored)
     }
 
@@ -259,9 +211,8 @@ struct PartialFile {
 
 impl PartialFile {
     /// Returns `None` if any piece fails to decrypt, even just a torn last one. Encrypting different bytes under the
-    /// same piece number would reuse the nonce and reveal both, so the caller must start over with a new key. If the
-    /// bytes cannot differ (`is_fixed`), the file is cut before that piece instead.
-    fn read(path: &Path, keys: &NodeKeys, digest: &ContentDigest, is_fixed: bool) -> Option<Self> {
+    /// same piece number would reuse the nonce and reveal both, so the caller must start over with a new key.
+    fn read(path: &Path, keys: &NodeKeys, digest: &ContentDigest) -> Option<Self> {
         let file = File::options().read(true).write(true).open(path).ok()?;
         let mut head = [0; HEAD_BYTES as usize];
         file.read_exact_at(&mut head, 0).ok()?;
@@ -277,12 +228,6 @@ impl PartialFile {
             hash.update(&piece);
             pieces += 1;
         }
-        if sealed != pieces * SEALED_PIECE_BYTES {
-            if !is_fixed {
-                return None;
-            }
-            file.set_len(offset_of(pieces)).ok()?;
-        }
-        Some(Self { file, seal, hash, pieces })
+        (sealed == pieces * SEALED_PIECE_BYTES).then_some(Self { file, seal, hash, pieces })
     }
 }

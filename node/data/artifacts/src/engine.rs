@@ -272,4 +272,8 @@ impl ObjectStore for Engine {
     fn is_retiring(&self) -> bool {
         self.settings.url.is_empty()
     }
+
+    fn retire(&self) -> io::Result<()> {
+        if self.all().is_empty() { Ok(()) } else { self.change_stores(Vec::clear) }
+    }
 }

@@ -1,5 +1,6 @@
 //! Errors from storing an artifact.
 
+use adapter_files::space::NoSpace;
 use cpi::ids::ContentDigest;
 use std::io;
 
@@ -8,7 +9,8 @@ use std::io;
 pub enum PutError {
     /// The disk is full, or free space is below the configured minimum.
     #[error(
-        "the disk is full: {free_bytes} bytes are free and {free_bytes_min} must stay free (`data.free_bytes_min`)"
+        "the disk is full: {free_bytes} bytes are free and {free_bytes_min} must stay free (`data.free_bytes_min`), which \
+        leaves too little for this write and those in flight"
     )]
     DiskFull {
         /// Bytes currently free.
@@ -47,8 +49,15 @@ pub enum PutError {
 }
 
 impl PutError {
+    pub(crate) fn no_space(refusal: NoSpace) -> Self {
+        Self::DiskFull { free_bytes: refusal.free_bytes, free_bytes_min: refusal.free_bytes_min }
+    }
+
     /// Classifies a failed write.
     pub fn disk(error: io::Error) -> Self {
+        if let Some(refusal) = error.get_ref().and_then(|cause| cause.downcast_ref::<NoSpace>()) {
+            return Self::no_space(*refusal);
+        }
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 Self::DiskFull { free_bytes: 0, free_bytes_min: 0 }

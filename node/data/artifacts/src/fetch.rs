@@ -218,6 +218,12 @@ impl ArtifactFetcher {
         Self { bytes_max, ..self }
     }
 
+    /// The member whose store this is.
+    #[doc(hidden)]
+    pub fn member(&self) -> MemberId {
+        self.me
+    }
+
     /// The destination store.
     pub fn store(&self) -> &ArtifactStore {
         &self.store

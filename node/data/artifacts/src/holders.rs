@@ -21,7 +21,12 @@ impl ArtifactStore {
 
     /// Whether the artifact is stored and may be reused for `member`.
     pub fn has_for(&self, member: MemberId, digest: &ContentDigest) -> bool {
-        self.holder_path(member, digest).exists() && self.has(digest)
+        self.is_holder(member, digest) && self.has(digest)
+    }
+
+    /// Like [`Self::has_for`], also for a damaged artifact.
+    pub(super) fn is_holder(&self, member: MemberId, digest: &ContentDigest) -> bool {
+        self.holder_path(member, digest).exists()
     }
 
     /// Removes the records of artifacts that are no longer stored. Blocking.

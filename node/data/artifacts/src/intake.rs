@@ -2,16 +2,21 @@
 
 use crate::draft::{Draft, Stored};
 use crate::error::PutError;
+use crate::layout::{Layout, Summary};
+use crate::objects::{Hold, THREADS, if_found, remove_file, sync_path};
+use crate::room::Promise;
 use crate::store::{ArtifactStore, length_of};
+use adapter_files::chunks::{CHUNKED_BYTES_MIN, ChunkList};
+use adapter_files::store::{Chunk, ChunkSink, Cutter, Hasher};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use futures::{Stream, StreamExt as _};
 use node_telemetry::internal::spawn_blocking;
-use sha2::{Digest as _, Sha256};
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl ArtifactStore {
@@ -33,7 +38,7 @@ impl ArtifactStore {
         let (chunks, mut received) = tokio::sync::mpsc::channel::<Bytes>(8);
         let store = self.clone();
         let writer = spawn_blocking(move || {
-            let mut draft = store.draft()?;
+            let mut draft = Intake::new(&store, store.promise_as_needed())?;
             while let Some(chunk) = received.blocking_recv() {
                 draft.write(&chunk, bytes_max)?;
             }
@@ -58,8 +63,7 @@ impl ArtifactStore {
         if let Some(broken) = broken {
             return Err(broken);
         }
-        let store = self.clone();
-        let finished = spawn_blocking(move || draft.finish(&store, expected));
+        let finished = spawn_blocking(move || draft.finish(expected));
         finished.await.map_err(|error| PutError::Disk(io::Error::other(error)))?
     }
 
@@ -75,17 +79,17 @@ impl ArtifactStore {
         // Restart the grace period of an existing copy, because the caller pins it only later.
         if self.touch(&expected) {
             // The digest comes from a backend or a runner. Verify it, or a run could claim any stored content.
-            let (mut hash, mut size_bytes) = (Sha256::new(), 0);
+            let (mut hash, mut size_bytes) = (Hasher::default(), 0);
             each_chunk(&mut file, |chunk| {
                 hash.update(chunk);
                 size_bytes += chunk.len() as u64;
                 Ok(())
             })?;
-            let found = ContentDigest(hash.finalize().into());
+            let found = hash.finish();
             if found != expected {
                 return Err(PutError::Mismatch { found, expected });
             }
-            self.await_standby(&expected)?;
+            self.await_standby(&expected).map_err(PutError::Disk)?;
             return Ok(Stored { digest: expected, size_bytes });
         }
         let bytes = file.metadata().map_err(PutError::Source)?.len();
@@ -95,50 +99,154 @@ impl ArtifactStore {
         }
         self.admit(None, expected, bytes, 0)?;
         let left = self.total_bytes_max().saturating_sub(self.totals().1).max(bytes);
-        let mut draft = self.draft()?;
+        let mut draft = Intake::new(self, self.promise(bytes).map_err(PutError::no_space)?)?;
         each_chunk(&mut file, |chunk| draft.write(chunk, object_bytes_max.min(left)))?;
-        draft.finish(self, Some(expected))
+        draft.finish(Some(expected))
+    }
+
+    /// Stores all of `content`, enforcing the store's size limits. Blocking.
+    #[doc(hidden)]
+    pub fn put_reader(&self, content: &mut dyn Read) -> Result<Stored, PutError> {
+        let mut intake = Intake::new(self, self.promise_as_needed())?;
+        each_chunk(content, |bytes| {
+            intake.write(bytes, self.object_bytes_max())?;
+            self.check_limit(intake.size_bytes)
+        })?;
+        intake.finish(None)
     }
 
     /// Blocks until the region's standby, if there is one, has the artifact too.
-    pub(super) fn await_standby(&self, digest: &ContentDigest) -> Result<(), PutError> {
-        adapter_files::mirror::flush(&self.path(digest)).map_err(PutError::Disk)
+    pub(super) fn await_standby(&self, digest: &ContentDigest) -> io::Result<()> {
+        self.find(digest).map_or(Ok(()), |path| adapter_files::mirror::flush(&path))
     }
 
-    fn draft(&self) -> Result<Draft, PutError> {
-        self.check_space()?;
-        let number = self.inner.drafts.fetch_add(1, Ordering::Relaxed);
-        Draft::begin(self, self.root().join("partial").join(format!(".draft-{number}"))).map(Draft::with_list)
-    }
-
-    /// Moves a verified file to its final path. `from` must be in `partial/` and already synced.
-    pub(super) fn name(&self, from: &Path, digest: &ContentDigest) -> io::Result<()> {
-        let to = self.path(digest);
+    /// Moves a verified file to its final path, in place of whatever the artifact had, and waits for the standby. `from`
+    /// must be in `partial/` and already synced. With a `summary`, it is a layout.
+    pub(super) fn name(&self, from: &Path, digest: &ContentDigest, summary: Option<Arc<Summary>>) -> io::Result<()> {
+        let (to, size_bytes) = match &summary {
+            Some(summary) => (self.layout_path(digest), summary.size_bytes),
+            None => (self.path(digest), length_of(&self.path(digest), &from.metadata()?)),
+        };
         let folder = to.parent().expect("an artifact's path has a parent folder");
         if !folder.is_dir() {
             std::fs::create_dir_all(folder)?;
-            File::open(self.root().join("sha256"))?.sync_all()?;
+            sync_path(&self.root().join("sha256"))?;
         }
         std::fs::set_permissions(from, std::fs::Permissions::from_mode(0o400))?;
+
         // Under the lock, only the first of two concurrent writers counts the artifact, and the collector cannot delete
         // the new file based on the old one's age.
         let mut pins = self.pins();
         pins.cached.remove(digest);
-        let (size, is_new) = (length_of(&to, &std::fs::metadata(from)?), !to.exists());
+        let previous = self.find(digest);
         std::fs::rename(from, &to)?;
+        // The previous layout keeps its objects until this one is durable.
+        let _replaced = self.catalog().replace(digest, summary);
         self.altered().remove(digest);
-        if is_new {
+        if previous.is_none() {
             self.inner.count.fetch_add(1, Ordering::Relaxed);
-            self.inner.bytes.fetch_add(size, Ordering::Relaxed);
+            self.inner.bytes.fetch_add(size_bytes, Ordering::Relaxed);
         }
         drop(pins);
+
         self.note_refusal(None, *digest, None);
-        File::open(folder)?.sync_all()
+        sync_path(folder)?;
+        adapter_files::mirror::flush(&to)?;
+
+        if let Some(previous) = previous.filter(|previous| *previous != to) {
+            // The blocks are freed when the file is closed, after the lock is released.
+            let _open = if_found(File::open(&previous))?;
+            let pins = self.pins();
+            if self.find(digest).as_ref() != Some(&previous) {
+                remove_file(&previous)?;
+            }
+            drop(pins);
+            sync_path(folder)?;
+        }
+        Ok(())
+    }
+}
+
+/// Content of unknown length. It is stored whole if it turns out to be small, and in chunks otherwise.
+struct Intake {
+    sink: ObjectSink,
+    size_bytes: u64,
+    /// All of it, while it is small.
+    start: Vec<u8>,
+    cutter: Cutter,
+    hasher: Hasher,
+}
+
+struct ObjectSink {
+    store: ArtifactStore,
+    hold: Hold,
+    space: Promise,
+}
+
+impl ChunkSink for ObjectSink {
+    fn put(&self, chunk: &Chunk, bytes: &[u8]) -> io::Result<()> {
+        self.store.objects().write(chunk, bytes, &self.hold, &self.space).map(drop)
+    }
+}
+
+impl Intake {
+    fn new(store: &ArtifactStore, space: Promise) -> Result<Self, PutError> {
+        store.check_space()?;
+        let threads = if store.objects().active_engine().is_some() { THREADS } else { 2 };
+        Ok(Self {
+            sink: ObjectSink { store: store.clone(), hold: store.objects().hold(), space },
+            size_bytes: 0,
+            start: Vec::new(),
+            cutter: Cutter::new(threads),
+            hasher: Hasher::default(),
+        })
+    }
+
+    /// Appends `bytes`, up to a total of `bytes_max`.
+    fn write(&mut self, bytes: &[u8], bytes_max: u64) -> Result<(), PutError> {
+        self.size_bytes += bytes.len() as u64;
+        if self.size_bytes > bytes_max {
+            return Err(PutError::TooLarge { bytes_max });
+        }
+        if self.size_bytes < CHUNKED_BYTES_MIN {
+            self.start.extend_from_slice(bytes);
+            return Ok(());
+        }
+
+        let start = std::mem::take(&mut self.start);
+        for part in [start.as_slice(), bytes] {
+            self.hasher.update(part);
+            self.cutter.write(part, &self.sink).map_err(PutError::disk)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if `expected` is given and the content digest differs.
+    fn finish(self, expected: Option<ContentDigest>) -> Result<Stored, PutError> {
+        let store = &self.sink.store;
+        if self.size_bytes < CHUNKED_BYTES_MIN {
+            drop(self.sink.space);
+            store.check_space_for(self.size_bytes)?;
+            let mut draft = Draft::begin(store, store.draft_path("draft"))?;
+            draft.write(&self.start, u64::MAX)?;
+            return draft.finish(store, expected);
+        }
+
+        let found = self.hasher.finish();
+        if let Some(expected) = expected.filter(|expected| *expected != found) {
+            return Err(PutError::Mismatch { found, expected });
+        }
+
+        let chunks = self.cutter.finish(&self.sink).map_err(PutError::disk)?;
+        let rows = chunks.iter().map(|chunk| (*chunk, store.objects().keys.shared_id(chunk))).collect();
+        let stored = store.add_layout(found, &Layout::file(rows)).map_err(PutError::disk)?;
+        store.save_list(&found, &ChunkList::of(&chunks));
+        Ok(stored)
     }
 }
 
 /// Passes the rest of `file` to `take` in chunks.
-fn each_chunk(file: &mut File, mut take: impl FnMut(&[u8]) -> Result<(), PutError>) -> Result<(), PutError> {
+fn each_chunk(file: &mut dyn Read, mut take: impl FnMut(&[u8]) -> Result<(), PutError>) -> Result<(), PutError> {
     let mut chunk = vec![0; 256 << 10];
     loop {
         match file.read(&mut chunk).map_err(PutError::Source)? {

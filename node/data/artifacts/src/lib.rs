@@ -5,7 +5,9 @@
 //! `node-storage`, and the streams to `node-mesh`.
 //!
 //! ```text
-//! artifacts/sha256/<2>/<hex>.sealed   encrypted artifacts; always complete and verified
+//! artifacts/sha256/<2>/<hex>.sealed   small artifacts, encrypted; always complete and verified
+//! artifacts/sha256/<2>/<hex>.chunks   the layouts of large files and of folders (`layout`)
+//! artifacts/objects/<2>/<hex>         their chunks, each stored once, unless an engine has them (`objects`)
 //! artifacts/pins/<owner>              the artifacts that a task or run needs, and the members that may fetch them
 //! artifacts/holders/<hex>.<member>    empty; the member is known to have that content
 //! artifacts/chunks/                   the chunk lists of large artifacts (`chunked`)
@@ -14,7 +16,7 @@
 //! ```
 //!
 //! A member may fetch an artifact only if it takes part in a task that pins it. Unpinned artifacts are removed after a
-//! configurable time, one day by default. Cached copies are removed earlier if their space is needed (`room`).
+//! configurable time, one day by default. Cached copies are removed earlier if their space is needed (`eviction`).
 //!
 //! Knowing a digest gives no access to its content. A stored artifact replaces a transfer from a member only if that
 //! member is a known holder: it sent the content before, its run produced it, or it proves that it has it (`proof`).
@@ -22,16 +24,22 @@
 mod chunked;
 mod collector;
 mod deletion;
+#[doc(hidden)]
+pub mod downloads;
 mod draft;
+mod engine;
 mod error;
+mod eviction;
 mod fetch;
 mod folders;
 mod holders;
 mod inputs;
 mod intake;
 mod lasting;
+mod layout;
 mod limits;
 pub mod metrics;
+mod objects;
 mod pins;
 mod plain;
 pub mod port;
@@ -42,9 +50,12 @@ mod protocol;
 mod release;
 mod room;
 pub mod routes;
+mod runs;
 mod serve;
 pub mod store;
+mod upkeep;
 pub mod usage;
+mod verify;
 
 pub use collector::Retention;
 pub use deletion::Deletion;
@@ -60,6 +71,14 @@ pub use progress::{Progress, ask_progress};
 pub use protocol::{TIMED_BYTES_MIN, Transfer, is_artifact_header};
 pub use serve::ArtifactServer;
 pub use store::{ArtifactStore, StoreStats};
+
+/// Plumbing between the node's crates. This is no API: any release may change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::engine::Engine;
+    pub use crate::objects::ObjectStore;
+    pub use crate::upkeep::Upkeep;
+}
 
 #[cfg(test)]
 mod tests;

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 /// Collects the copies of one run for [`ArtifactStore::lay_out_from`]. The last clone deletes those that are left.
@@ -56,8 +55,7 @@ pub(crate) struct PlainCopy {
 impl PlainCopy {
     /// Blocking.
     pub fn create(store: &ArtifactStore, start: u64) -> Option<Self> {
-        let number = store.inner.drafts.fetch_add(1, Ordering::Relaxed);
-        let path = store.root().join("partial").join(format!(".plain-{number}"));
+        let path = store.draft_path("plain");
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path).ok()?;
         Some(Self { path, start, file: RwLock::new(Some(file)) })
     }

@@ -18,7 +18,7 @@ const UPLOADS: Table<(ContentDigest, String), u64> = Table::plain(tables::ARTIFA
 #[derive(Clone)]
 pub struct ProjectArtifacts {
     pub(crate) store: ArtifactStore,
-    records: Records,
+    pub(crate) records: Records,
     pub(crate) sessions: std::sync::Arc<crate::chunked::upload::Sessions>,
 }
 
@@ -62,6 +62,7 @@ impl ProjectArtifacts {
     /// Removes the rows of artifacts that are no longer stored. Blocking.
     pub fn prune(&self) -> Result<(), StoreError> {
         self.sessions.drop_idle();
+        crate::downloads::prune(&self.records, &self.store)?;
         for key in UPLOADS.rows(&self.records).keys() {
             let key = key?;
             if self.store.size(&key.0).is_none() {
@@ -80,6 +81,18 @@ impl ProjectArtifacts {
 
 /// Whether `caller` may download an artifact, or use it as an input.
 pub async fn may_read(state: &AppState, caller: &Caller, digest: &ContentDigest) -> Result<bool, ApiError> {
+    let artifacts = state.extension::<ProjectArtifacts>();
+    let folders = artifacts.map(|artifacts| artifacts.store.catalog().folders_of(digest)).unwrap_or_default();
+    for folder in folders {
+        if may_read_named(state, caller, &folder).await? {
+            return Ok(true);
+        }
+    }
+    may_read_named(state, caller, digest).await
+}
+
+/// Like [`may_read`], by one of the artifact's names.
+async fn may_read_named(state: &AppState, caller: &Caller, digest: &ContentDigest) -> Result<bool, ApiError> {
     if caller.rights().everywhere(Permission::Outputs) && caller.rights().everywhere(Permission::Logs) {
         return Ok(true);
     }

@@ -25,6 +25,9 @@ impl ArtifactStore {
         digest: ContentDigest,
         challenge: Challenge,
     ) -> io::Result<Option<(u64, [u8; 32])>> {
+        if !self.has(&digest) {
+            return Ok(None);
+        }
         let Some(mut content) = self.open_content(&digest).await? else { return Ok(None) };
         let size_bytes = content.size_bytes();
         let mut hash = Sha256::new();

@@ -100,6 +100,11 @@ pub(super) enum Chunked {
     List { task: TaskId, digest: ContentDigest },
     /// After `Here` the requester sends ranges, each as a 64-bit offset and a 32-bit length, and gets their bytes.
     Ranges { task: TaskId, digest: ContentDigest },
+    /// Like `List`, for a folder that is named by its manifest, and therefore has no list. Its salt and its manifest take
+    /// the list's place.
+    Manifest { task: TaskId, digest: ContentDigest },
+    /// Like `Ranges`, within the distinct chunks of such a folder, end to end.
+    FolderRanges { task: TaskId, digest: ContentDigest },
 }
 
 /// The list is being computed.
@@ -107,7 +112,7 @@ pub(super) const LIST_PENDING: u8 = 0;
 /// Then come a byte with the most streams that are of use, 32 bytes that stand for the task's project or are zero, the
 /// list's 64-bit length, and the list.
 pub(super) const LIST_FOLLOWS: u8 = 1;
-/// The artifact travels whole.
+/// The artifact travels whole, or by its manifest.
 pub(super) const LIST_ABSENT: u8 = 2;
 
 impl Chunked {

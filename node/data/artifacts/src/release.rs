@@ -1,12 +1,13 @@
 //! Releases one artifact of a pin, for content that is replaced too often to wait for the collector.
 
+use crate::objects::{remove_file, sync_path};
 use crate::pins::{PinOwner, Pins};
 use crate::store::ArtifactStore;
 use cpi::ids::ContentDigest;
 use std::borrow::Cow;
 use std::io;
 use std::sync::MutexGuard;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 impl ArtifactStore {
     /// Whether `owner`'s pin names `digest`.
@@ -15,7 +16,7 @@ impl ArtifactStore {
     }
 
     /// Removes `digest` from `owner`'s pin, and deletes the artifact unless another pin names it. Transfers in flight
-    /// continue from their open file. Blocking.
+    /// continue on their open streams. Blocking.
     pub fn release(&self, owner: PinOwner, digest: &ContentDigest) -> io::Result<()> {
         let mut pins = self.pins();
         self.unpin_one(&mut pins, owner, digest)?;
@@ -27,24 +28,38 @@ impl ArtifactStore {
             && pin.digests.remove(digest)
         {
             pin.expendable.remove(digest);
+            pin.grants.retain(|(_, granted)| granted != digest);
             self.write_pin(owner, &pin)?;
             pins.insert(owner, pin);
         }
         Ok(())
     }
 
-    /// Deletes an artifact unless a pin names it, and returns the bytes freed.
+    /// Deletes an artifact unless a pin names it, and returns its size. Chunks that others share stay.
     pub(super) fn remove_unpinned(&self, mut pins: MutexGuard<'_, Pins>, digest: &ContentDigest) -> io::Result<u64> {
         let Some(size_bytes) = self.size(digest).filter(|_| !pins.is_pinned(digest)) else { return Ok(0) };
         // The blocks are freed when the file is closed, which is slow and therefore happens after the lock is released.
         let path = self.find(digest).ok_or(io::ErrorKind::NotFound)?;
         let _open = std::fs::File::open(&path)?;
-        std::fs::remove_file(path)?;
-        self.inner.count.fetch_sub(1, Ordering::Relaxed);
-        self.inner.bytes.fetch_sub(size_bytes, Ordering::Relaxed);
+        self.paths(digest).iter().try_for_each(|path| remove_file(path))?;
+        let summary = self.catalog().replace(digest, None);
+        let archive = self.catalog().take_archive(digest);
+
+        subtract(&self.inner.count, 1);
+        subtract(&self.inner.bytes, size_bytes);
         pins.cached.remove(digest);
         pins.claimed.remove(digest);
         drop(pins);
+
+        if let Some(summary) = summary {
+            // Otherwise a power cut could bring the layout back without its objects.
+            path.parent().map_or(Ok(()), sync_path)?;
+            drop(summary);
+            self.objects().purge();
+        }
+        if let Some(archive) = archive {
+            self.remove_unused(self.pins(), &archive)?;
+        }
         Ok(size_bytes)
     }
 
@@ -70,4 +85,9 @@ impl ArtifactStore {
     pub fn object_bytes_max(&self) -> u64 {
         self.inner.object_bytes_max.load(Ordering::Relaxed)
     }
+}
+
+/// Stops at zero, because an artifact that was damaged at startup was not counted in full.
+fn subtract(total: &AtomicU64, amount: u64) {
+    let _ = total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |total| Some(total.saturating_sub(amount)));
 }

@@ -1,18 +1,21 @@
-//! Checks that a write fits the store's limit and the disk, evicts what no task needs if it does not, and remembers the
-//! results that still wait for space.
+//! Checks that a write fits the store's limit and the disk's ledger, and remembers the results that still wait for space.
 
 use crate::error::PutError;
 use crate::store::ArtifactStore;
+use adapter_contract::sync::lock;
+use adapter_files::chunks::CHUNKED_BYTES_MIN;
+use adapter_files::space::{Claim, Ledger, NoSpace};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_api::storage::StorageView;
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// A refused result counts as waiting for this long. Its writer tries again every few seconds.
 const REFUSAL_KEPT: Duration = Duration::from_secs(60);
+/// A chunk without a claim needs room for this many, since several threads write at once.
+const UNCLAIMED_FACTOR: u64 = crate::objects::THREADS as u64;
 
 #[derive(Debug)]
 pub(super) struct Refusal {
@@ -33,38 +36,62 @@ impl Refusals {
     }
 }
 
-/// Disk space that a transfer will still take. Other transfers do not count on it.
+/// Disk space for the chunks of one writer. Other writers do not count on it.
 pub(super) struct Promise {
-    store: ArtifactStore,
-    bytes: AtomicU64,
+    ledger: Ledger,
+    /// The claim, and how much of it is left.
+    claim: Mutex<Option<(Claim, u64)>>,
 }
 
 impl Promise {
-    /// Records that `bytes` were written.
-    pub fn redeem(&self, bytes: u64) {
-        let rest = |left: u64| Some(left.saturating_sub(bytes));
-        let before = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, rest).unwrap_or(0);
-        self.store.inner.promised_bytes.fetch_sub(before.min(bytes), Ordering::Relaxed);
+    /// Call this before writing `bytes`. Checks the disk for what was not set aside. Blocking.
+    pub fn cover(&self, bytes: u64) -> Result<(), NoSpace> {
+        let is_claimed = lock(&self.claim).as_ref().is_some_and(|(_, left)| *left >= bytes);
+        // Programs claim nothing, and may have filled the disk all the same.
+        self.ledger.check(if is_claimed { 0 } else { bytes.saturating_mul(UNCLAIMED_FACTOR) })
     }
-}
 
-impl Drop for Promise {
-    fn drop(&mut self) {
-        self.redeem(u64::MAX);
+    /// Records that `bytes` were written, or need not be.
+    pub fn redeem(&self, bytes: u64) {
+        if let Some((claim, left)) = &mut *lock(&self.claim) {
+            claim.written(bytes);
+            *left = left.saturating_sub(bytes);
+        }
     }
 }
 
 impl ArtifactStore {
-    /// Sets aside the space for an artifact of `bytes`, of which `written` are on disk already. Blocking.
-    pub(super) fn promise(&self, bytes: u64, written: u64) -> Result<Promise, PutError> {
-        let (left, promised) = (bytes.saturating_sub(written), &self.inner.promised_bytes);
-        self.check_limit(bytes)?;
-        // The first check bounds the sum.
-        self.check_space_for(left)?;
-        let others = promised.fetch_add(left, Ordering::Relaxed);
-        let promise = Promise { store: self.clone(), bytes: left.into() };
-        self.check_space_for(others.saturating_add(left))?;
-        Ok(promise)
+    /// Sets aside the space for new chunks of `bytes`, unless they go to an engine. Blocking.
+    pub(super) fn promise(&self, bytes: u64) -> Result<Promise, NoSpace> {
+        let ledger = self.ledger_for(bytes);
+        let mut claim = None;
+        if bytes > 0 && self.objects().active_engine().is_none() {
+            self.objects().purge();
+            claim = Some((ledger.reserve(bytes)?, bytes));
+        }
+        Ok(Promise { ledger, claim: Mutex::new(claim) })
+    }
+
+    /// For a writer that does not know how much is new.
+    pub(super) fn promise_as_needed(&self) -> Promise {
+        Promise { ledger: self.inner.ledger.clone(), claim: Mutex::default() }
+    }
+
+    /// Only a small write may use a handle's lower floor. A large one would close the region.
+    fn ledger_for(&self, bytes: u64) -> Ledger {
+        let ledger = &self.inner.ledger;
+        if bytes < CHUNKED_BYTES_MIN { ledger.keeping(self.free_bytes_min) } else { ledger.clone() }
+    }
+
+    /// The most that an artifact of `size_bytes` takes on the disk.
+    pub(super) fn disk_bytes(&self, size_bytes: u64) -> u64 {
+        if size_bytes >= CHUNKED_BYTES_MIN && self.objects().active_engine().is_some() { 0 } else { size_bytes }
+    }
+
+    /// Whether a second copy of an artifact would leave as much again for other writers, without any eviction.
+    pub(super) fn can_spare(&self, size_bytes: u64) -> bool {
+        let ledger = &self.inner.ledger;
+        ledger.free_bytes().unwrap_or(0).saturating_sub(ledger.floor()) / 2 >= self.disk_bytes(size_bytes)
     }
 
     /// Checks, before any of them is fetched, that these artifacts of `member` fit, and `extra_bytes` outside the store.
@@ -75,12 +102,15 @@ impl ArtifactStore {
         artifacts: &BTreeMap<ContentDigest, u64>,
         extra_bytes: u64,
     ) -> Result<(), PutError> {
-        let absent = artifacts.iter().filter(|(digest, _)| !self.has(digest));
-        let bytes = absent.map(|(_, size_bytes)| *size_bytes).fold(0, u64::saturating_add);
+        let absent: Vec<u64> =
+            artifacts.iter().filter(|(digest, _)| !self.has(digest)).map(|(_, size)| *size).collect();
+        let bytes = absent.iter().copied().fold(0, u64::saturating_add);
+        let disk_bytes = absent.iter().map(|size_bytes| self.disk_bytes(*size_bytes)).fold(0, u64::saturating_add);
+
         let partials = self.partials_of(&member.to_string());
         let written = partials.iter().filter(|it| artifacts.contains_key(&it.digest)).map(|it| it.bytes).sum::<u64>();
         self.check_limit(bytes)?;
-        self.check_space_for(bytes.saturating_sub(written).saturating_add(extra_bytes))
+        self.check_space_for(disk_bytes.saturating_sub(written).saturating_add(extra_bytes))
     }
 
     /// Fails if free disk space is below the configured minimum.
@@ -99,7 +129,7 @@ impl ArtifactStore {
     /// Checks that `bytes` more fit both the store's limit and the disk.
     pub fn check_room(&self, bytes: u64) -> Result<(), PutError> {
         self.check_limit(bytes)?;
-        self.check_space_for(bytes)
+        self.check_space_for(self.disk_bytes(bytes))
     }
 
     pub(super) fn total_bytes_max(&self) -> u64 {
@@ -109,60 +139,14 @@ impl ArtifactStore {
     pub(super) fn check_limit(&self, bytes: u64) -> Result<(), PutError> {
         let bytes_max = self.total_bytes_max();
         let lacking = || bytes.saturating_sub(bytes_max.saturating_sub(self.totals().1));
-        self.evict(lacking());
+        if lacking() > 0 {
+            self.evict_for_limit(&lacking);
+        }
         if lacking() > 0 { Err(PutError::StoreFull { bytes, bytes_max }) } else { Ok(()) }
     }
 
     pub(super) fn check_space_for(&self, bytes: u64) -> Result<(), PutError> {
-        let (free_bytes_min, mut free_bytes) = (self.free_bytes_min.saturating_add(bytes), self.free_bytes()?);
-        if free_bytes < free_bytes_min {
-            self.evict(free_bytes_min - free_bytes);
-            free_bytes = self.free_bytes()?;
-        }
-        if free_bytes < free_bytes_min { Err(PutError::DiskFull { free_bytes, free_bytes_min }) } else { Ok(()) }
-    }
-
-    fn free_bytes(&self) -> Result<u64, PutError> {
-        let disk = nix::sys::statvfs::statvfs(self.root()).map_err(|error| PutError::Disk(error.into()))?;
-        Ok(disk.blocks_available() * disk.fragment_size())
-    }
-
-    /// Tries to free `bytes`: first cached copies, then expendable artifacts if they suffice.
-    fn evict(&self, bytes: u64) {
-        if bytes > 0
-            && let Err(error) = self.evict_cached(bytes).and_then(|lacking| self.evict_expendable(lacking))
-        {
-            tracing::warn!(%error, "failed to evict artifacts");
-        }
-    }
-
-    /// Returns the bytes that are still lacking.
-    fn evict_cached(&self, mut bytes: u64) -> io::Result<u64> {
-        while bytes > 0 {
-            let mut pins = self.pins();
-            let Some(digest) = pins.cached.pop_first() else { break };
-            bytes = bytes.saturating_sub(self.remove_unused(pins, &digest)?);
-        }
-        Ok(bytes)
-    }
-
-    fn evict_expendable(&self, mut bytes: u64) -> io::Result<()> {
-        let candidates = self.pins().expendable();
-        if candidates.iter().filter_map(|digest| self.size(digest)).sum::<u64>() < bytes {
-            return Ok(());
-        }
-        for digest in &candidates {
-            if bytes == 0 {
-                break;
-            }
-            let mut pins = self.pins();
-            let owners: Vec<_> = pins.pinning(digest).filter(|owner| pins.is_expendable(*owner, digest)).collect();
-            for owner in owners {
-                self.unpin_one(&mut pins, owner, digest)?;
-            }
-            bytes = bytes.saturating_sub(self.remove_unused(pins, digest)?);
-        }
-        Ok(())
+        self.ledger_for(bytes).check(bytes).map_err(PutError::no_space)
     }
 
     /// Checks that a result of `bytes` fits, of which `written` are on disk already, and remembers a refusal.
@@ -173,7 +157,8 @@ impl ArtifactStore {
         bytes: u64,
         written: u64,
     ) -> Result<(), PutError> {
-        let checked = self.check_limit(bytes).and_then(|()| self.check_space_for(bytes.saturating_sub(written)));
+        let unwritten = self.disk_bytes(bytes).saturating_sub(written);
+        let checked = self.check_limit(bytes).and_then(|()| self.check_space_for(unwritten));
         self.note_refusal(task, digest, checked.as_ref().err());
         checked
     }
@@ -198,7 +183,7 @@ impl ArtifactStore {
         let mut view = StorageView::default();
         view.full = self.check_room(1).err().map(|error| error.to_string());
         (view.used_bytes, view.limit_bytes) = (self.totals().1, self.total_bytes_max());
-        view.free_bytes = self.free_bytes().unwrap_or(0);
+        view.free_bytes = self.inner.ledger.free_bytes().unwrap_or(0);
         let mut refusals = self.inner.refusals.lock();
         refusals.retain(|_, refusal| refusal.at.elapsed() < REFUSAL_KEPT);
         if let Some(Refusal { cause, .. }) = refusals.values().next() {

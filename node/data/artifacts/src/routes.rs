@@ -158,13 +158,17 @@ pub async fn get(
     let size = content.size_bytes();
     let (from, end) = range_of(&headers, size)?;
     content.skip_to(from);
-    let pieces = content.into_stream().scan(end - from, |left, piece| {
+    let mut records = state.extension::<ProjectArtifacts>().filter(|_| end == size).map(|it| it.records.clone());
+    let pieces = content.into_stream().scan(end - from, move |left, piece| {
         let is_wanted = *left > 0;
         let piece = piece.map(|mut piece| {
             piece.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
             *left -= piece.len() as u64;
             piece
         });
+        if let Some(records) = records.take_if(|_| *left == 0) {
+            crate::downloads::note(&records, &digest);
+        }
         std::future::ready(is_wanted.then_some(piece))
     });
     let (body, is_partial) = (Body::from_stream(pieces), from > 0 || end < size);

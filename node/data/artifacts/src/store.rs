@@ -1,10 +1,15 @@
-//! The on-disk store. Each artifact is hashed and encrypted into a temporary file, synced, and then renamed, so a file
-//! at its final path is always complete.
+//! The on-disk store. An artifact's file, which is its content or its layout, is encrypted into a temporary file, synced,
+//! and then renamed, so a file at its final path is always complete.
 
+use crate::chunked::partial::{JOURNAL, Journals};
+use crate::eviction::Evictor;
+use crate::layout::Catalog;
+use crate::objects::{ChunkLost, ObjectStore, Objects, if_found};
 use crate::pins::{Pin, PinOwner, Pins, now_ms, read_pins};
 use crate::room::Refusals;
 use crate::usage::ProjectBytes;
 use adapter_contract::contract::RunKey;
+use adapter_files::space::Ledger;
 use consensus_core::internal::Shared;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_storage::encrypted::cipher::content_length;
@@ -18,12 +23,14 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::SystemTime;
 
 /// Extension of encrypted files. Files without it are plaintext, written by a release without encryption.
 const SEALED: &str = "sealed";
-/// The free disk space that the results of finished runs must leave. It keeps the node's records writable.
+/// Extension of the layouts of artifacts that are stored in chunks.
+const LAYOUT: &str = "chunks";
+/// The free disk space that the small results of finished runs must leave. It keeps the node's records writable.
 const RESULTS_FREE_BYTES_MIN: u64 = 32 << 20;
 
 /// Size of the store.
@@ -52,7 +59,7 @@ pub(super) struct Inner {
     pins: Mutex<Pins>,
     /// Artifacts found to be corrupt. The next upload or fetch replaces them.
     altered: Mutex<BTreeSet<ContentDigest>>,
-    pub(super) drafts: AtomicU64,
+    drafts: AtomicU64,
     /// Number and total size of artifacts, counted at startup and updated incrementally.
     pub(super) count: AtomicU64,
     pub(super) bytes: AtomicU64,
@@ -63,9 +70,14 @@ pub(super) struct Inner {
     results_ms: AtomicU64,
     pub(super) project_bytes: ProjectBytes,
     pub(super) refusals: Refusals,
-    /// The disk space that transfers in flight will still take.
-    pub(super) promised_bytes: AtomicU64,
-    pub(super) limits: std::sync::OnceLock<Arc<crate::limits::Limits>>,
+    /// Has the configured floor, whatever a handle's is.
+    pub(super) ledger: Ledger,
+    evictors: OnceLock<[Arc<Evictor>; 2]>,
+    objects: Arc<Objects>,
+    catalog: Catalog,
+    pub(super) journals: Journals,
+    pub(super) runs: crate::runs::Sessions,
+    pub(super) limits: OnceLock<Arc<crate::limits::Limits>>,
     pub(super) progress: crate::progress::Registry,
     pub(super) task_projects: crate::chunked::lists::TaskProjects,
 }
@@ -81,7 +93,7 @@ impl ArtifactStore {
     pub fn open(root: impl Into<PathBuf>, key: &Path, free_bytes_min: u64) -> Result<Self, OpenStoreError> {
         let root = root.into();
         let opened = || -> io::Result<Pins> {
-            for folder in ["sha256", "pins", "holders", "chunks", "partial", "inputs"] {
+            for folder in ["sha256", "objects", "pins", "holders", "chunks", "partial", "inputs"] {
                 std::fs::create_dir_all(root.join(folder))?;
             }
             std::fs::set_permissions(&root, std::fs::Permissions::from_mode(0o700))?;
@@ -89,30 +101,81 @@ impl ArtifactStore {
             let trial = root.join("partial/.trial");
             File::create(&trial)?;
             std::fs::remove_file(&trial)?;
-            clear_drafts(&root.join("partial"))?;
             read_pins(&root.join("pins"))
         };
-        let pins = opened().map_err(|source| OpenStoreError::Folder { path: root.clone(), source })?;
-        let FolderTotals { count, bytes, sealed } = FolderTotals::of(&root.join("sha256"));
+        let unusable = |source| OpenStoreError::Folder { path: root.clone(), source };
+        let pins = opened().map_err(unusable)?;
+        let files = stored_files(&root).map_err(unusable)?;
+        let keys = NodeKeys::open(key, files.iter().any(|it| has_extension(it, SEALED) || has_extension(it, LAYOUT)))?;
+
         let inner = Inner {
-            root,
-            keys: NodeKeys::open(key, sealed > 0)?,
+            ledger: Ledger::of(&root).keeping(free_bytes_min),
+            evictors: OnceLock::new(),
+            objects: Arc::new(Objects::new(root.join("objects"), &keys)),
+            catalog: Catalog::default(),
+            journals: Journals::default(),
+            runs: Default::default(),
+            root: root.clone(),
+            keys,
             pins: Mutex::new(pins),
             altered: Mutex::default(),
             drafts: 0.into(),
-            count: count.into(),
-            bytes: bytes.into(),
+            count: 0.into(),
+            bytes: 0.into(),
             results_ms: (crate::Retention::default().results.as_secs() * 1000).into(),
             object_bytes_max: u64::MAX.into(),
             total_bytes_max: u64::MAX.into(),
             project_bytes: ProjectBytes::default(),
             refusals: Refusals::default(),
-            promised_bytes: 0.into(),
             limits: Default::default(),
             progress: Default::default(),
             task_projects: Default::default(),
         };
-        Ok(Self { inner: Shared::new(inner), free_bytes_min })
+
+        let store = Self { inner: Shared::new(inner), free_bytes_min };
+        store.load(&files).and_then(|()| store.load_partials()).map_err(unusable)?;
+        store.inner.evictors.get_or_init(|| Evictor::register(&store));
+        Ok(store)
+    }
+
+    /// Counts the artifacts, and holds their objects.
+    fn load(&self, files: &[PathBuf]) -> io::Result<()> {
+        for path in files {
+            let Some(digest) = digest_at(path) else { continue };
+            // A crash while one form replaced another leaves both. A whole file depends on nothing else.
+            if !has_extension(path, SEALED) && self.find(&digest).as_ref() != Some(path) {
+                if self.paths(&digest).contains(path) {
+                    std::fs::remove_file(path)?;
+                }
+                continue;
+            }
+
+            if has_extension(path, LAYOUT) {
+                self.load_layout(&digest);
+            }
+            self.inner.count.fetch_add(1, Ordering::Relaxed);
+            self.inner.bytes.fetch_add(self.size(&digest).unwrap_or(0), Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Keeps the transfers that can be resumed. Removes drafts, and the partial files of releases without encryption.
+    fn load_partials(&self) -> io::Result<()> {
+        for entry in std::fs::read_dir(self.root().join("partial"))? {
+            let path = entry?.path();
+            if has_extension(&path, JOURNAL) {
+                self.journal(path);
+            } else if !has_extension(&path, SEALED) {
+                std::fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps chunks in `engine` instead of on the disk. Call it once, before the store is used.
+    #[doc(hidden)]
+    pub fn set_engine(&self, engine: Arc<dyn ObjectStore>) {
+        self.objects().engine.get_or_init(|| engine);
     }
 
     /// Sets the size limits that [`Self::put_file`] enforces per file and for the whole store.
@@ -123,8 +186,8 @@ impl ArtifactStore {
         self
     }
 
-    /// Returns a handle for storing the results of finished runs. They may use most of the space that new work must
-    /// leave free, because storing them is what allows a run's folder to be deleted.
+    /// Returns a handle for storing the results of finished runs. Small ones may use most of the space that new work
+    /// must leave free, because storing them is what allows a run's folder to be deleted.
     #[must_use]
     pub fn for_results(&self) -> Self {
         Self { inner: self.inner.clone(), free_bytes_min: self.free_bytes_min.min(RESULTS_FREE_BYTES_MIN) }
@@ -148,6 +211,14 @@ impl ArtifactStore {
         &self.inner.keys
     }
 
+    pub(super) fn objects(&self) -> &Arc<Objects> {
+        &self.inner.objects
+    }
+
+    pub(super) fn catalog(&self) -> &Catalog {
+        &self.inner.catalog
+    }
+
     pub(super) fn pins(&self) -> MutexGuard<'_, Pins> {
         self.inner.pins.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
@@ -161,8 +232,18 @@ impl ArtifactStore {
         self.plain_path(digest).with_extension(SEALED)
     }
 
+    pub(super) fn layout_path(&self, digest: &ContentDigest) -> PathBuf {
+        self.plain_path(digest).with_extension(LAYOUT)
+    }
+
+    /// A new path for a temporary file.
+    pub(super) fn draft_path(&self, kind: &str) -> PathBuf {
+        let number = self.inner.drafts.fetch_add(1, Ordering::Relaxed);
+        self.root().join("partial").join(format!(".{kind}-{number}"))
+    }
+
     /// Path of an artifact stored by a release without encryption. Such a file stays plaintext until it is
-    /// garbage-collected.
+    /// garbage-collected or converted to chunks.
     pub(super) fn plain_path(&self, digest: &ContentDigest) -> PathBuf {
         let hex = digest.hex();
         self.inner.root.join("sha256").join(&hex[..2]).join(&hex)
@@ -173,23 +254,32 @@ impl ArtifactStore {
         self.inner.root.join("partial").join(format!("{}-{from}.{SEALED}", digest.hex()))
     }
 
+    /// The files that an artifact may have.
+    pub(super) fn paths(&self, digest: &ContentDigest) -> [PathBuf; 3] {
+        let plain = self.plain_path(digest);
+        [plain.with_extension(SEALED), plain.clone(), plain.with_extension(LAYOUT)]
+    }
+
+    /// The one that counts.
     pub(super) fn find(&self, digest: &ContentDigest) -> Option<PathBuf> {
-        [self.path(digest), self.plain_path(digest)].into_iter().find(|path| path.is_file())
+        let layout = self.catalog().get(digest).map(|_| self.layout_path(digest));
+        layout.into_iter().chain(self.paths(digest)).find(|path| path.is_file())
     }
 
     /// Whether an artifact is stored and not known to be corrupt.
     pub fn has(&self, digest: &ContentDigest) -> bool {
-        self.find(digest).is_some() && !self.altered().contains(digest)
+        let has_chunks = self.catalog().get(digest).is_none_or(|summary| summary.hold.is_intact());
+        has_chunks && self.find(digest).is_some() && !self.altered().contains(digest)
     }
 
     /// Whether an artifact is stored, can be opened and is not known to be corrupt. Blocking.
     pub(super) fn is_intact(&self, digest: &ContentDigest) -> bool {
-        self.has(digest) && matches!(self.source(digest), Ok(Some(_)))
+        self.has(digest) && (self.open_layout(digest).is_ok() || matches!(self.whole_source(digest), Ok(Some(_))))
     }
 
     /// If a read failed because the artifact is corrupt, marks it so that the next upload or fetch replaces it.
     pub(super) fn note_failure(&self, digest: &ContentDigest, error: &io::Error) {
-        if error.kind() == io::ErrorKind::InvalidData {
+        if error.kind() == io::ErrorKind::InvalidData && !ChunkLost::is_cause_of(error) {
             self.altered().insert(*digest);
         }
     }
@@ -213,16 +303,21 @@ impl ArtifactStore {
     /// Returns an artifact's plaintext size, if it is stored.
     pub fn size(&self, digest: &ContentDigest) -> Option<u64> {
         let path = self.find(digest)?;
+        if has_extension(&path, LAYOUT) {
+            return Some(self.catalog().get(digest).map_or(0, |summary| summary.size_bytes));
+        }
         Some(length_of(&path, &std::fs::metadata(&path).ok()?))
     }
 
-    /// Opens an artifact's file, or returns `None` if it is not stored. Blocking.
+    /// Opens an artifact, or returns `None` if it is not stored. Blocking.
     pub(super) fn source(&self, digest: &ContentDigest) -> io::Result<Option<Source>> {
-        let open = |path: PathBuf| match File::open(path) {
-            Ok(file) => Ok(Some(file)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        };
+        // In this order, because a migration may replace the whole file at any moment.
+        let whole = self.whole_source(digest);
+        self.view(digest)?.map_or(whole, |view| Ok(Some(view.into_content())))
+    }
+
+    fn whole_source(&self, digest: &ContentDigest) -> io::Result<Option<Source>> {
+        let open = |path: PathBuf| if_found(File::open(path));
         match open(self.path(digest))? {
             Some(file) => Source::sealed(file, &self.inner.keys, digest).map(Some),
             None => open(self.plain_path(digest))?.map(Source::plain).transpose(),
@@ -318,7 +413,10 @@ impl ArtifactStore {
         // Release the lock first: deleting large files is slow.
         drop(pins);
         match owner {
-            PinOwner::Run(key) => self.clear_inputs(key),
+            PinOwner::Run(key) => {
+                self.end_session(key);
+                self.clear_inputs(key)
+            }
             PinOwner::Task(_) => Ok(()),
         }
     }
@@ -344,44 +442,31 @@ impl ArtifactStore {
     }
 }
 
-/// Totals from scanning the artifact folder.
-#[derive(Default)]
-struct FolderTotals {
-    count: u64,
-    bytes: u64,
-    /// Number of encrypted files.
-    sealed: u64,
-}
-
-impl FolderTotals {
-    fn of(folder: &Path) -> Self {
-        let folders = std::fs::read_dir(folder).into_iter().flatten().flatten();
-        let contents = folders.flat_map(|folder| std::fs::read_dir(folder.path()).into_iter().flatten().flatten());
-        contents.fold(Self::default(), |so_far, entry| Self {
-            count: so_far.count + 1,
-            bytes: so_far.bytes + entry.metadata().map_or(0, |meta| length_of(&entry.path(), &meta)),
-            sealed: so_far.sealed + u64::from(is_sealed(&entry.path())),
-        })
-    }
-}
-
-/// Removes leftover upload drafts, and plaintext partial files of releases without encryption. Keeps encrypted partial
-/// fetches, which can be resumed.
-fn clear_drafts(partial: &Path) -> io::Result<()> {
-    for entry in std::fs::read_dir(partial)? {
-        let path = entry?.path();
-        if !is_sealed(&path) {
-            std::fs::remove_file(path)?;
+/// The files of all artifacts. A folder that cannot be read is an error, since its artifacts' chunks would look unused.
+pub(super) fn stored_files(root: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for folder in std::fs::read_dir(root.join("sha256"))? {
+        let folder = folder?.path();
+        if folder.is_file() {
+            continue;
+        }
+        for entry in std::fs::read_dir(folder)? {
+            files.push(entry?.path());
         }
     }
-    Ok(())
+    Ok(files)
 }
 
-fn is_sealed(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension == SEALED)
+/// The digest after which a file is named.
+pub(super) fn digest_at(path: &Path) -> Option<ContentDigest> {
+    format!("sha256:{}", path.file_stem()?.to_str()?).parse().ok()
+}
+
+fn has_extension(path: &Path, expected: &str) -> bool {
+    path.extension().is_some_and(|extension| extension == expected)
 }
 
 /// Returns the plaintext size of `file`, whose final path is `path`.
 pub(super) fn length_of(path: &Path, file: &std::fs::Metadata) -> u64 {
-    if is_sealed(path) { content_length(file.len()).unwrap_or_default() } else { file.len() }
+    if has_extension(path, SEALED) { content_length(file.len()).unwrap_or_default() } else { file.len() }
 }

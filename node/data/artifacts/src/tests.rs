@@ -1,7 +1,9 @@
 //! Tests of the store and of transfers between two stores.
 
 mod chunks;
+mod crashes;
 mod encryption;
+mod folders;
 mod possession;
 mod room;
 
@@ -28,6 +30,30 @@ const MAX: u64 = 2 << 20;
 
 fn content(length: usize) -> Bytes {
     (0..length).map(|at| (at * 31 % 251) as u8).collect()
+}
+
+/// Bytes in which no chunk repeats.
+fn noise(seed: u64, length: usize) -> Vec<u8> {
+    use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+
+    let key = UnboundKey::new(&CHACHA20_POLY1305, &ContentDigest::of(&seed.to_be_bytes()).0).unwrap();
+    let nonce = Nonce::assume_unique_for_key([0; 12]);
+    let mut bytes = vec![0; length];
+    let _tag = LessSafeKey::new(key).seal_in_place_separate_tag(nonce, Aad::empty(), &mut bytes).unwrap();
+    bytes
+}
+
+/// Stores `bytes` as one file, as earlier releases did.
+fn put_whole(store: &ArtifactStore, bytes: &[u8]) -> ContentDigest {
+    let mut draft = Draft::begin(store, store.draft_path("draft")).unwrap();
+    draft.write(bytes, u64::MAX).unwrap();
+    draft.finish(store, None).unwrap().digest
+}
+
+/// The files in `objects/`.
+fn object_files(store: &ArtifactStore) -> std::collections::BTreeSet<std::path::PathBuf> {
+    let entries = |folder| std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    entries(store.root().join("objects")).flat_map(entries).collect()
 }
 
 fn store(dir: &tempfile::TempDir, name: &str) -> ArtifactStore {

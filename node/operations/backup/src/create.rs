@@ -15,6 +15,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The artifact store's chunks, below the data folder.
+const CHUNKS: &str = "artifacts/objects";
+
 /// Where a backup is read from.
 #[derive(Debug, Clone)]
 pub struct Sources {
@@ -67,11 +70,17 @@ pub fn create(sources: &Sources, out: impl Write) -> Result<Summary, BackupError
             Backup::Separately | Backup::Never => true,
         };
         is_left_out
+            || inner == Path::new(CHUNKS)
             || audit_files.iter().any(|file| file == inner)
             // Files that are still being written.
             || inner.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
             || (!inner.starts_with("artifacts") && path.canonicalize().is_ok_and(|real| separate.contains(&Some(real))))
     })?;
+    if sources.artifacts {
+        // Chunks are written before the layouts that name them, so they are copied after those.
+        let is_draft = |path: &Path| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+        tree.add(&sources.data_dir.join(CHUNKS), &Path::new(DATA).join(CHUNKS), &is_draft)?;
+    }
     let summary = Summary { manifest, files: tree.writer.files, bytes: tree.writer.bytes };
     tree.writer.finish()?;
     Ok(summary)

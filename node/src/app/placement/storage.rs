@@ -1,8 +1,13 @@
 //! Background work for tasks' files: garbage collection of the artifact store, and reports of long transfers.
 
 use consensus_core::negotiation::HostInput;
+use consensus_store::Records;
+use node_artifacts::internal::Upkeep;
 use node_artifacts::{ArtifactStore, Retention};
+use node_storage::internal::restore::is_catching_up;
 use node_tasks::negotiation::{NegotiationHandle, TaskReadModel};
+use node_telemetry::background;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -11,6 +16,44 @@ use tokio_util::sync::CancellationToken;
 
 /// Interval between artifact garbage collections.
 pub(crate) const COLLECT_EVERY: Duration = Duration::from_secs(600);
+
+/// Interval between deletions of unused chunks, and between checks for other work on them.
+const PURGE_EVERY: Duration = Duration::from_secs(5);
+const MAINTAIN_EVERY: Duration = Duration::from_secs(15);
+
+#[derive(Clone)]
+struct ChunkWork {
+    upkeep: Arc<Upkeep>,
+    records: Records,
+    stop: CancellationToken,
+}
+
+impl ChunkWork {
+    fn proceed(&self) -> io::Result<()> {
+        if self.stop.is_cancelled() { Err(io::Error::other("the node is stopping")) } else { Ok(()) }
+    }
+
+    /// An engine that is down has an alert of its own.
+    fn purge(&self) {
+        if let Err(error) = self.upkeep.purge(&|| self.proceed()) {
+            tracing::debug!(%error, "failed to delete unused chunks; will retry");
+        }
+    }
+
+    fn maintain(&self) {
+        let maintained = self.upkeep.maintain(is_catching_up(&self.records), &|| self.proceed());
+        if let Some(error) = maintained.err().filter(|_| !self.stop.is_cancelled()) {
+            tracing::warn!(%error, "failed to check or move stored chunks; will retry");
+        }
+    }
+}
+
+/// Starts two tasks, so that a long migration delays no deletion.
+pub(super) fn keep_chunks(store: &ArtifactStore, records: &Records, stop: &CancellationToken) {
+    let work = ChunkWork { upkeep: Arc::new(Upkeep::new(store.clone())), records: records.clone(), stop: stop.clone() };
+    background::every("chunk_deletion", PURGE_EVERY, stop, work.clone(), |work| spawn_blocking(move || work.purge()));
+    background::every("chunk_upkeep", MAINTAIN_EVERY, stop, work, |work| spawn_blocking(move || work.maintain()));
+}
 
 /// Removes expired artifacts.
 pub(super) async fn collect(

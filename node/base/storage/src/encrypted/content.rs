@@ -66,19 +66,44 @@ impl Content {
     }
 }
 
-/// An artifact's file. All methods block.
+/// Whether a reader is expected to continue after the range that it asks for.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    Sequential,
+    Random,
+}
+
+/// Content that is not one file.
+#[doc(hidden)]
+pub trait Ranges: Send + Sync {
+    /// Reads exactly `length` bytes at `at`, which are within the content.
+    fn read(&self, at: u64, length: u64, access: Access) -> io::Result<Bytes>;
+}
+
+/// An artifact's content. All methods block.
 pub struct Source {
-    file: File,
-    /// `None` for an unencrypted file, as written by older releases.
-    seal: Option<Seal>,
+    backing: Backing,
     size_bytes: u64,
+}
+
+enum Backing {
+    /// As written by older releases.
+    Plain(File),
+    Encrypted(File, Seal),
+    Ranges(Box<dyn Ranges>),
 }
 
 impl Source {
     /// Wraps an unencrypted file.
     pub fn plain(file: File) -> io::Result<Self> {
         let size_bytes = file.metadata()?.len();
-        Ok(Self { file, seal: None, size_bytes })
+        Ok(Self { backing: Backing::Plain(file), size_bytes })
+    }
+
+    #[doc(hidden)]
+    pub fn of_ranges(size_bytes: u64, ranges: Box<dyn Ranges>) -> Self {
+        Self { backing: Backing::Ranges(ranges), size_bytes }
     }
 
     /// Wraps the encrypted file of `digest`. Fails if it holds other content, was truncated or extended, or needs a key
@@ -92,10 +117,9 @@ impl Source {
         let mut head = [0; HEAD_BYTES as usize];
         file.read_exact_at(&mut head, 0)?;
         let seal = Seal::of_file(keys, &head, digest).ok_or_else(altered)?;
-        let source = Self { file, seal: None, size_bytes };
         // Decrypting the last piece authenticates the length.
-        source.piece(&seal, source.last())?;
-        Ok(Self { seal: Some(seal), ..source })
+        read_piece(&file, &seal, size_bytes, last_piece(size_bytes))?;
+        Ok(Self { backing: Backing::Encrypted(file, seal), size_bytes })
     }
 
     /// The content's length.
@@ -108,26 +132,49 @@ impl Source {
         if at >= self.size_bytes {
             return Ok(Bytes::new());
         }
-        match &self.seal {
-            Some(seal) => Ok(Bytes::from(self.piece(seal, at / PIECE_BYTES)?).slice((at % PIECE_BYTES) as usize..)),
-            None => {
-                let mut bytes = vec![0; PIECE_BYTES.min(self.size_bytes - at) as usize];
-                self.file.read_exact_at(&mut bytes, at)?;
+        let left = self.size_bytes - at;
+        match &self.backing {
+            Backing::Encrypted(file, seal) => {
+                let piece = read_piece(file, seal, self.size_bytes, at / PIECE_BYTES)?;
+                Ok(Bytes::from(piece).slice((at % PIECE_BYTES) as usize..))
+            }
+            Backing::Plain(file) => {
+                let mut bytes = vec![0; left.min(PIECE_BYTES) as usize];
+                file.read_exact_at(&mut bytes, at)?;
                 Ok(bytes.into())
             }
+            Backing::Ranges(ranges) => ranges.read(at, left.min(PIECE_BYTES - at % PIECE_BYTES), Access::Sequential),
         }
     }
 
-    /// The number of the last piece.
-    fn last(&self) -> u64 {
-        self.size_bytes.saturating_sub(1) / PIECE_BYTES
-    }
+    /// Reads exactly `length` bytes at `at`.
+    #[doc(hidden)]
+    pub fn read_range(&self, at: u64, length: u64) -> io::Result<Bytes> {
+        if at.saturating_add(length) > self.size_bytes {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if let Backing::Ranges(ranges) = &self.backing {
+            return ranges.read(at, length, Access::Random);
+        }
 
-    fn piece(&self, seal: &Seal, number: u64) -> io::Result<Vec<u8>> {
-        let left = self.size_bytes - number * PIECE_BYTES;
-        let mut piece = vec![0; (left + SEALED_PIECE_BYTES - PIECE_BYTES).min(SEALED_PIECE_BYTES) as usize];
-        self.file.read_exact_at(&mut piece, offset_of(number))?;
-        seal.open(number, number == self.last(), &mut piece)?;
-        Ok(piece)
+        let length = length as usize;
+        let mut bytes = Vec::with_capacity(length);
+        while bytes.len() < length {
+            let piece = self.read(at + bytes.len() as u64)?;
+            bytes.extend_from_slice(&piece[..piece.len().min(length - bytes.len())]);
+        }
+        Ok(bytes.into())
     }
+}
+
+fn last_piece(size_bytes: u64) -> u64 {
+    size_bytes.saturating_sub(1) / PIECE_BYTES
+}
+
+fn read_piece(file: &File, seal: &Seal, size_bytes: u64, number: u64) -> io::Result<Vec<u8>> {
+    let left = size_bytes - number * PIECE_BYTES;
+    let mut piece = vec![0; (left + SEALED_PIECE_BYTES - PIECE_BYTES).min(SEALED_PIECE_BYTES) as usize];
+    file.read_exact_at(&mut piece, offset_of(number))?;
+    seal.open(number, number == last_piece(size_bytes), &mut piece)?;
+    Ok(piece)
 }

@@ -1,66 +1,72 @@
-//! Writes an artifact chunk by chunk, in order, from received chunks and from those that other artifacts have. All
-//! methods block.
+//! Stores an artifact chunk by chunk, in order, from received chunks and from those that other artifacts have. All
+//! methods block. Discard an assembly after an error.
 
-use super::lists::{Scope, read_range};
-use crate::draft::{Draft, DraftLock, Stored};
+use super::lists::Scope;
+use super::partial::{JOURNAL, Journal};
+use super::plan::{Place, Plan};
+use crate::draft::DraftLock;
 use crate::error::PutError;
+use crate::layout::{Folder, Layout};
+use crate::objects::{ChunkLost, ObjectId, THREADS};
 use crate::plain::PlainCopy;
+use crate::room::Promise;
 use crate::store::ArtifactStore;
 use adapter_files::chunks::{Chunk, ChunkList};
-use cpi::ids::ContentDigest;
-use node_storage::encrypted::content::Source;
-use std::collections::HashMap;
+use adapter_files::store::{Hasher, Naming, for_each};
+use bytes::Bytes;
+use cpi::ids::{ContentDigest, TaskId};
 use std::io;
-use std::path::PathBuf;
-use std::sync::Arc;
-
-/// Maximum artifacts from which one assembly copies. Each is an open file.
-const BASES_MAX: usize = 32;
-/// Maximum entries of other lists that are searched, about 16 TiB of content.
-const SEARCHED_MAX: usize = 16 << 20;
-
-/// An artifact's chunks, and where those are that need no transfer.
-pub(crate) struct Plan {
-    pub list: ChunkList,
-    /// The index of a base, and the offset in it.
-    places: HashMap<ContentDigest, Option<(u32, u64)>>,
-}
-
-impl Plan {
-    fn place(&self, chunk: &Chunk) -> Option<(u32, u64)> {
-        self.places.get(&chunk.digest).copied().flatten()
-    }
-
-    pub fn is_missing(&self, chunk: &Chunk) -> bool {
-        self.place(chunk).is_none()
-    }
-}
+use std::sync::{Arc, OnceLock};
 
 /// Whose artifact is assembled.
 pub(crate) struct Receiver<'a> {
-    /// Names the partial file. An owner has one for each artifact.
+    /// Names the journal. An owner has one for each artifact.
     pub owner: String,
-    /// A partial file is resumed only with the same value.
+    /// A journal is resumed only with the same value.
     pub behalf: u64,
+    /// Chunks are reused from the artifacts of this scope and this task.
     pub scope: Option<Scope>,
-    /// Which artifacts of the scope the sender is entitled to.
+    pub task: Option<TaskId>,
+    /// Which of those the sender is entitled to.
     pub may_reuse: &'a dyn Fn(&ContentDigest) -> bool,
     pub turn: Option<DraftLock>,
+    /// Set if the artifact is named by this manifest, whose chunks the list has.
+    pub folder: Option<Folder>,
+}
+
+impl<'a> Receiver<'a> {
+    pub fn new(owner: String, may_reuse: &'a dyn Fn(&ContentDigest) -> bool) -> Self {
+        Self { owner, behalf: 0, scope: None, task: None, may_reuse, turn: None, folder: None }
+    }
+}
+
+/// A chunk of the batch. It begins with its bytes or with its object.
+struct Step {
+    chunk: Chunk,
+    offset: u64,
+    bytes: OnceLock<Bytes>,
+    id: OnceLock<ObjectId>,
 }
 
 pub(crate) struct Assembly {
     store: ArtifactStore,
     digest: ContentDigest,
     scope: Option<Scope>,
-    /// Open files, which outlast an eviction.
-    bases: Vec<(ContentDigest, Source)>,
-    draft: Draft,
+    folder: Option<Folder>,
+    journal: Arc<Journal>,
+    space: Promise,
+    /// Chunks that are read or written together, in parallel.
+    batch: Vec<Step>,
+    /// The chunks before the batch, and the hash of their bytes unless they are a folder's.
+    rows: Vec<(Chunk, ObjectId)>,
+    hasher: Hasher,
     pub plan: Arc<Plan>,
     /// Gets the chunks that are copied. Whoever verifies a missing chunk writes it there.
     pub plain: Option<Arc<PlainCopy>>,
-    /// The index and offset of the next chunk. After a resumption, the draft may have its beginning.
+    /// The index and offset of the next chunk.
     pub next: usize,
     pub offset: u64,
+    _turn: Option<DraftLock>,
 }
 
 impl Assembly {
@@ -71,136 +77,224 @@ impl Assembly {
         list: ChunkList,
         receiver: Receiver<'_>,
     ) -> Result<Self, PutError> {
-        // The list fixes every byte of the file, which is what makes it safe to write a torn piece again.
         let binding = [&ContentDigest::of(list.as_bytes()).0[..], &receiver.behalf.to_be_bytes()[..]].concat();
-        let name = format!("{}-{}.{}.sealed", digest.hex(), receiver.owner, ContentDigest::of(&binding).hex());
+        let name = format!("{}-{}.{}.{JOURNAL}", digest.hex(), receiver.owner, ContentDigest::of(&binding).hex());
         let path = store.root().join("partial").join(name);
         for partial in store.partials_of(&receiver.owner) {
             if partial.digest == digest && partial.path != path {
-                let _ = std::fs::remove_file(partial.path);
+                store.remove_partial(&partial.path);
             }
         }
-        let draft = Draft::resume_fixed(store, path, &digest, receiver.turn)?;
-        let (mut next, mut offset) = (0, 0);
-        while let Some(chunk) = list.get(next).filter(|chunk| offset + chunk.size_bytes <= draft.size_bytes()) {
-            (next, offset) = (next + 1, offset + chunk.size_bytes);
-        }
-        let mut plan = Plan { list, places: HashMap::new() };
-        let bases = receiver.scope.map_or_else(Vec::new, |scope| locate(store, &mut plan, scope, receiver.may_reuse));
-        let (store, scope, plan) = (store.clone(), receiver.scope, Arc::new(plan));
-        Ok(Self { store, digest, scope, bases, draft, plan, plain: None, next, offset })
+
+        let plan = Arc::new(Plan::new(store, digest, list, &receiver));
+        let mut assembly = Self {
+            store: store.clone(),
+            digest,
+            scope: receiver.scope,
+            folder: receiver.folder,
+            journal: store.journal(path),
+            space: store.promise_as_needed(),
+            batch: Vec::new(),
+            rows: Vec::new(),
+            hasher: Hasher::default(),
+            plan,
+            plain: None,
+            next: 0,
+            offset: 0,
+            _turn: receiver.turn,
+        };
+        assembly.replay()?;
+        Ok(assembly)
     }
 
-    /// Begins a plain copy. Since that is what will be read, the artifact does not stay in the page cache.
+    /// Takes over the journal's chunks, up to the first that a crash has torn.
+    fn replay(&mut self) -> Result<(), PutError> {
+        for records in self.journal.records().chunks(THREADS) {
+            for (id, _) in records {
+                self.enqueue(OnceLock::new(), OnceLock::from(*id));
+            }
+
+            let batch = std::mem::take(&mut self.batch);
+            let read = for_each(&batch, THREADS, &|step| match self.read(step) {
+                Err(error) if ChunkLost::is_cause_of(&error) => Ok(()),
+                other => other,
+            });
+            read.map_err(PutError::Source)?;
+
+            let intact = batch.iter().take_while(|step| !self.needs_reading(step)).count();
+            self.accept(&batch[..intact]);
+            if intact < records.len() {
+                break;
+            }
+        }
+
+        self.next = self.rows.len();
+        self.offset = self.rows.iter().map(|(chunk, _)| chunk.size_bytes).sum();
+        self.journal.truncate(self.next, self.offset).map_err(PutError::disk)
+    }
+
+    /// Sets aside the space for the chunks that are left to write.
+    pub fn reserve(&mut self) -> Result<(), PutError> {
+        let left = self.plan.list.iter().skip(self.next);
+        let new = left.filter(|chunk| !matches!(self.plan.place(chunk), Some(Place::Object(_))));
+        self.space = self.store.promise(new.map(|chunk| chunk.size_bytes).sum()).map_err(PutError::no_space)?;
+        Ok(())
+    }
+
+    /// Writes the batch, and gives up the reserved space.
+    pub fn pause(&mut self) -> Result<(), PutError> {
+        self.flush()?;
+        self.space = self.store.promise_as_needed();
+        Ok(())
+    }
+
+    /// Begins a plain copy, unless the chunks are a folder's.
     pub fn with_plain_copy(mut self) -> Self {
-        self.plain = PlainCopy::create(&self.store, self.offset).map(Arc::new);
-        self.draft.is_uncached = true;
+        if self.folder.is_none() {
+            self.plain = PlainCopy::create(&self.store, self.offset).map(Arc::new);
+        }
         self
     }
 
-    /// The chunk to write next.
+    /// The chunk to add next.
     pub fn chunk(&self) -> Option<Chunk> {
         self.plan.list.get(self.next)
     }
 
-    /// Writes the next chunk, which the caller has verified.
-    pub fn push(&mut self, bytes: &[u8]) -> Result<(), PutError> {
-        let written = (self.draft.size_bytes() - self.offset) as usize;
-        self.draft.write(&bytes[written..], u64::MAX)?;
-        (self.next, self.offset) = (self.next + 1, self.offset + bytes.len() as u64);
+    /// Adds the next chunk, which the caller has verified. Fails like [`Self::flush`].
+    pub fn push(&mut self, bytes: Bytes) -> Result<(), PutError> {
+        self.enqueue(OnceLock::from(bytes), OnceLock::new());
+        self.flush_if_full()
+    }
+
+    /// Adds the next chunk, which must not be missing, from its place. Fails like [`Self::flush`].
+    pub fn copy(&mut self, chunk: &Chunk) -> Result<(), PutError> {
+        match self.plan.place(chunk).expect("the chunk is not missing") {
+            Place::Object(id) => {
+                self.enqueue(OnceLock::new(), OnceLock::from(id));
+                self.flush_if_full()
+            }
+            Place::Range { base, offset } => {
+                let (digest, source) = &self.plan.bases[base];
+                let read = source.read_range(offset, chunk.size_bytes);
+                let read = read.and_then(|bytes| chunk.verify(&bytes).map(|()| bytes));
+                let bytes =
+                    read.inspect_err(|error| self.store.note_failure(digest, error)).map_err(PutError::Source)?;
+
+                if let Some(plain) = &self.plain {
+                    plain.write(&bytes, self.offset);
+                }
+                self.push(bytes)
+            }
+        }
+    }
+
+    fn enqueue(&mut self, bytes: OnceLock<Bytes>, id: OnceLock<ObjectId>) {
+        let Some(chunk) = self.chunk() else { return };
+        self.batch.push(Step { chunk, offset: self.offset, bytes, id });
+        self.next += 1;
+        self.offset += chunk.size_bytes;
+    }
+
+    fn flush_if_full(&mut self) -> Result<(), PutError> {
+        if self.batch.len() >= THREADS { self.flush() } else { Ok(()) }
+    }
+
+    /// Writes the batch. Call this before waiting for a chunk.
+    ///
+    /// # Errors
+    /// `PutError::Source` if a reused chunk is damaged. A new assembly does not use it.
+    pub fn flush(&mut self) -> Result<(), PutError> {
+        let batch = std::mem::take(&mut self.batch);
+        if batch.is_empty() {
+            return Ok(());
+        }
+
+        let unread: Vec<&Step> = batch.iter().filter(|step| self.needs_reading(step)).collect();
+        for_each(&unread, THREADS, &|step| self.read(step)).map_err(PutError::Source)?;
+
+        let unwritten: Vec<&Step> = batch.iter().filter(|step| step.id.get().is_none()).collect();
+        let written = for_each(&unwritten, THREADS, &|step| self.write(step));
+        let recorded = written.and_then(|()| {
+            let first = self.rows.len();
+            self.accept(&batch);
+            self.journal.append(&self.rows[first..])
+        });
+
+        // Keeping the chunks would keep a full disk full.
+        recorded.inspect_err(|_| self.store.remove_partial(&self.journal.path)).map_err(PutError::disk)
+    }
+
+    /// A file's digest covers all its bytes. A folder's covers only the digests of its chunks.
+    fn needs_reading(&self, step: &Step) -> bool {
+        let is_stored = || step.id.get().is_some_and(|id| self.store.objects().has(*id, &step.chunk));
+        step.bytes.get().is_none() && !(self.folder.is_some() && is_stored())
+    }
+
+    fn read(&self, step: &Step) -> io::Result<()> {
+        let Some(id) = step.id.get().filter(|_| self.needs_reading(step)) else { return Ok(()) };
+        let bytes = self.store.objects().read(*id, &step.chunk)?;
+        if let Some(plain) = &self.plain {
+            plain.write(&bytes, step.offset);
+        }
+        step.bytes.get_or_init(|| bytes.into());
         Ok(())
     }
 
-    /// Writes the next chunk, which must not be missing, from its base.
-    ///
-    /// # Errors
-    /// `PutError::Source` if the base is damaged. A new assembly does not use it.
-    pub fn copy(&mut self, chunk: &Chunk) -> Result<(), PutError> {
-        let (base, offset) = self.plan.place(chunk).expect("the chunk is not missing");
-        let (digest, source) = &self.bases[base as usize];
-        let read = read_range(source, offset, chunk.size_bytes).map(|pieces| pieces.concat());
-        let read = read.and_then(|bytes| match ContentDigest::of(&bytes) == chunk.digest {
-            true => Ok(bytes),
-            false => Err(io::Error::new(io::ErrorKind::InvalidData, "it differs from its chunk list")),
-        });
-        let bytes = read.inspect_err(|error| self.store.note_failure(digest, error)).map_err(PutError::Source)?;
-        if let Some(plain) = &self.plain {
-            plain.write(&bytes, self.offset);
+    fn write(&self, step: &Step) -> io::Result<()> {
+        let bytes = step.bytes.get().expect("a step without an object has bytes");
+        let id = self.store.objects().write(&step.chunk, bytes, &self.journal.hold, &self.space)?;
+        step.id.get_or_init(|| id);
+        Ok(())
+    }
+
+    fn accept(&mut self, steps: &[Step]) {
+        for step in steps {
+            if self.folder.is_none() {
+                self.hasher.update(step.bytes.get().expect("the chunk was read"));
+            }
+            self.rows.push((step.chunk, *step.id.get().expect("the chunk was written")));
         }
-        self.push(&bytes)
     }
 
     /// Verifies the whole content and stores it.
-    pub fn finish(self) -> Result<Stored, PutError> {
-        let Self { store, digest, scope, draft, plan, .. } = self;
-        let stored = draft.finish(&store, Some(digest))?;
-        store.save_list(&digest, &plan.list);
-        if let Some(scope) = scope {
-            store.add_to_scope(scope, &digest);
-        }
-        Ok(stored)
-    }
-}
+    pub fn finish(mut self) -> Result<(), PutError> {
+        let layout = self.verified_layout()?;
+        let stored = self.store.add_layout(self.digest, &layout);
+        self.store.remove_partial(&self.journal.path);
+        stored.map_err(PutError::disk)?;
 
-/// Finds the chunks of `plan` in the latest artifacts of `scope`, and returns those that have any.
-fn locate(
-    store: &ArtifactStore,
-    plan: &mut Plan,
-    scope: Scope,
-    may_reuse: &dyn Fn(&ContentDigest) -> bool,
-) -> Vec<(ContentDigest, Source)> {
-    let (mut bases, mut searched) = (Vec::new(), 0);
-    // The search must cost less than the transfer that it may save.
-    let candidates_max = (plan.list.len() * 16).min(4096);
-    for digest in store.artifacts_in(scope).into_iter().filter(may_reuse).take(candidates_max) {
-        if bases.len() == BASES_MAX || searched > SEARCHED_MAX {
-            break;
+        if self.folder.is_none() {
+            self.store.save_list(&self.digest, &self.plan.list);
         }
-        let Some(list) = store.read_list(&digest, Some(scope)).filter(|_| store.has(&digest)) else { continue };
-        searched += list.len();
-        if plan.places.is_empty() {
-            plan.places = plan.list.iter().map(|chunk| (chunk.digest, None)).collect();
+        if let Some(scope) = self.scope {
+            self.store.add_to_scope(scope, &self.digest);
         }
-        if !list.iter().any(|chunk| plan.places.get(&chunk.digest) == Some(&None)) {
-            continue;
-        }
-        let Ok(Some(source)) = store.source(&digest) else { continue };
-        let mut offset = 0;
-        for chunk in list.iter() {
-            if let Some(place) = plan.places.get_mut(&chunk.digest) {
-                place.get_or_insert((bases.len() as u32, offset));
-            }
-            offset += chunk.size_bytes;
-        }
-        bases.push((digest, source));
-    }
-    if bases.is_empty() {
-        plan.places = HashMap::new();
-    }
-    bases
-}
-
-/// A file of an incomplete transfer.
-pub(crate) struct Partial {
-    pub digest: ContentDigest,
-    pub path: PathBuf,
-    pub bytes: u64,
-}
-
-impl ArtifactStore {
-    /// The incomplete transfers of a member or project. Blocking.
-    pub(crate) fn partials_of(&self, owner: &str) -> Vec<Partial> {
-        let partial = |entry: std::fs::DirEntry| {
-            let name = entry.file_name().into_string().ok()?;
-            let (hex, _) = name.split('.').next()?.split_once('-').filter(|(_, found)| *found == owner)?;
-            let digest = format!("sha256:{hex}").parse().ok()?;
-            Some(Partial { digest, path: entry.path(), bytes: entry.metadata().ok()?.len() })
-        };
-        std::fs::read_dir(self.root().join("partial")).into_iter().flatten().flatten().filter_map(partial).collect()
+        Ok(())
     }
 
-    /// The disk space that an incomplete transfer has already. Blocking.
-    pub(crate) fn partial_bytes(&self, owner: &str, digest: &ContentDigest) -> u64 {
-        self.partials_of(owner).iter().filter(|partial| partial.digest == *digest).map(|partial| partial.bytes).sum()
+    /// Like [`Self::finish`], in place of the artifact's whole file, unless that was deleted meanwhile.
+    pub fn replace_whole(mut self) -> Result<(), PutError> {
+        let layout = self.verified_layout()?;
+        if self.store.find(&self.digest).is_some() {
+            self.store.replace_by_layout(self.digest, &layout).map_err(PutError::disk)?;
+        }
+        self.store.remove_partial(&self.journal.path);
+        Ok(())
+    }
+
+    fn verified_layout(&mut self) -> Result<Arc<Layout>, PutError> {
+        self.flush()?;
+        let rows = std::mem::take(&mut self.rows);
+        if let Some(folder) = &self.folder {
+            return Ok(Layout::folder(folder, Naming::Manifest, rows));
+        }
+
+        let found = std::mem::take(&mut self.hasher).finish();
+        if found != self.digest {
+            self.store.remove_partial(&self.journal.path);
+            return Err(PutError::Mismatch { found, expected: self.digest });
+        }
+        Ok(Layout::file(rows))
     }
 }

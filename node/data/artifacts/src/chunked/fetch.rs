@@ -1,16 +1,19 @@
 //! The receiver of a chunked transfer: gets the list, keeps the window full, and writes what arrives.
 
-use super::assembly::{Assembly, Plan, Receiver};
+use super::assembly::{Assembly, Receiver};
 use super::lists::Scope;
+use super::plan::Plan;
 use super::queue::Queue;
 use super::stream::Streams;
 use crate::draft::DraftLock;
 use crate::error::PutError;
 use crate::fetch::{ArtifactFetcher, BACK_OFF, FetchError, STALL, TRIES, Wanted, broken_task};
+use crate::layout::Folder;
+use crate::objects::Salt;
 use crate::progress::FileProgress;
 use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, Transfer};
-use crate::room::Promise;
-use adapter_files::chunks::ChunkList;
+use adapter_files::chunks::{CHUNKED_BYTES_MIN, ChunkList};
+use adapter_files::store::{FolderManifest, MANIFEST_BYTES_MAX};
 use cpi::ids::{ContentDigest, MemberId};
 use node_telemetry::internal::spawn_blocking;
 use std::convert::Infallible;
@@ -25,39 +28,49 @@ use tokio::time::{Instant, timeout};
 
 /// A transfer that receives nothing fails after this long, plus the time that resuming it would take.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
-/// The rate at which a partial file is expected to be read again, in bytes per second.
+/// The rate at which what has arrived is expected to be read again, in bytes per second.
 const RESUME_RATE: u64 = 1 << 30;
 /// No stream is opened for less than this.
 const STREAM_BYTES_MIN: u64 = 2 << 20;
 /// Attempts if artifacts that chunks are copied from turn out to be damaged.
 const ASSEMBLIES_MAX: u32 = 3;
 
-/// A member's list of an artifact, with the space for that artifact.
+/// A member's list of an artifact.
 pub(crate) struct Listed {
     list: ChunkList,
+    /// The folder whose chunks these are, if the artifact is named by its manifest.
+    folder: Option<Folder>,
+    /// The total length of the chunks.
     size_bytes: u64,
     /// The sender's name for the task's project.
     label: Option<ContentDigest>,
     streams_max: usize,
-    promise: Arc<Promise>,
 }
 
 enum ListFailure {
     Unopened(io::Error),
     Unanswered,
+    /// A large artifact has no list.
+    Absent,
     Broken(io::Error),
     Refused(FetchError),
 }
 
 impl ArtifactFetcher {
-    /// Requests the chunk list, after checking the space for the artifact. `None` if the artifact travels whole: it is
+    /// Requests the chunk list, after checking the store's limit. `None` if the artifact travels whole: it is
     /// small, or the member's release has no chunks.
     pub(crate) async fn request_list(&self, member: MemberId, wanted: &Wanted) -> Result<Option<Listed>, FetchError> {
         let (mut tries, mut unanswered) = (0, 0);
+        let mut is_folder = false;
         loop {
             tries += 1;
-            let source = match self.try_list(member, wanted).await {
+            let source = match self.try_list(member, wanted, is_folder).await {
                 Ok(listed) => return Ok(listed),
+                Err(ListFailure::Absent) if is_folder => return Ok(None),
+                Err(ListFailure::Absent) => {
+                    is_folder = true;
+                    continue;
+                }
                 Err(ListFailure::Refused(error)) => return Err(error),
                 // An older release closes the stream. One that has just stopped does not open the next.
                 Err(ListFailure::Unanswered) if unanswered > 0 => return Ok(None),
@@ -74,10 +87,16 @@ impl ArtifactFetcher {
         }
     }
 
-    async fn try_list(&self, member: MemberId, wanted: &Wanted) -> Result<Option<Listed>, ListFailure> {
+    async fn try_list(
+        &self,
+        member: MemberId,
+        wanted: &Wanted,
+        is_folder: bool,
+    ) -> Result<Option<Listed>, ListFailure> {
         let (task, digest) = (wanted.task, wanted.digest);
         let corrupt = || ListFailure::Refused(FetchError::Corrupt { member, digest });
-        let opening = self.opener.open_stream(member, Chunked::List { task, digest }.to_header());
+        let request = if is_folder { Chunked::Manifest { task, digest } } else { Chunked::List { task, digest } };
+        let opening = self.opener.open_stream(member, request.to_header());
         let mut stream = in_time(opening).await.map_err(ListFailure::Unopened)?;
         let size_bytes = match in_time(Answer::read(&mut stream)).await {
             Ok(Answer::Here { size_bytes }) if size_bytes <= wanted.size_bytes_max => size_bytes,
@@ -91,24 +110,32 @@ impl ArtifactFetcher {
             match in_time(stream.read_u8()).await.map_err(ListFailure::Broken)? {
                 LIST_PENDING => {}
                 LIST_FOLLOWS => break,
-                LIST_ABSENT => return Ok(None),
+                LIST_ABSENT if size_bytes < CHUNKED_BYTES_MIN => return Ok(None),
+                LIST_ABSENT => return Err(ListFailure::Absent),
                 _ => return Err(corrupt()),
             }
         }
+
         let store = self.store.clone();
-        let promise = move || store.promise(size_bytes, store.partial_bytes(&member.to_string(), &digest));
-        let promise = spawn_blocking(promise).await.unwrap_or_else(|error| Err(broken_task(error)));
-        let promise = Arc::new(promise.map_err(|error| ListFailure::Refused(error.into()))?);
+        // A damaged copy is counted already.
+        let check = move || store.check_limit(size_bytes.saturating_sub(store.size(&digest).unwrap_or(0)));
+        let checked = spawn_blocking(check).await.unwrap_or_else(|error| Err(broken_task(error)));
+        checked.map_err(|error| ListFailure::Refused(error.into()))?;
+
         let streams_max = usize::from(in_time(stream.read_u8()).await.map_err(ListFailure::Broken)?.max(1));
-        let (label, bytes) = read_list(&mut stream, size_bytes).await.map_err(ListFailure::Broken)?;
-        let list = ChunkList::parse(bytes, size_bytes).map_err(|_| corrupt())?;
-        Ok(Some(Listed {
-            list,
-            size_bytes,
-            label: (label != [0; 32]).then_some(ContentDigest(label)),
-            streams_max,
-            promise,
-        }))
+        let bytes_max = match is_folder {
+            true => size_bytes.min(MANIFEST_BYTES_MAX) + size_of::<Salt>() as u64,
+            false => ChunkList::bytes_max(size_bytes),
+        };
+        let (label, bytes) = read_list(&mut stream, bytes_max).await.map_err(ListFailure::Broken)?;
+        let label = (label != [0; 32]).then_some(ContentDigest(label));
+
+        let parse = move || {
+            let (list, folder) = parse_list(bytes, digest, size_bytes, is_folder)?;
+            let size_bytes = list.iter().map(|chunk| chunk.size_bytes).sum();
+            Some(Listed { list, folder, size_bytes, label, streams_max })
+        };
+        spawn_blocking(parse).await.ok().flatten().ok_or_else(corrupt).map(Some)
     }
 
     /// Fetches the chunks that `member` listed, on behalf of `origin`.
@@ -120,7 +147,8 @@ impl ArtifactFetcher {
         turn: DraftLock,
         progress: &FileProgress,
     ) -> Result<Transfer, FetchError> {
-        let (limits, _room) = (self.store.limits(), self.room(listed.size_bytes)?);
+        let limits = self.store.limits();
+        let _room = self.room(listed.size_bytes.saturating_sub(self.store.size(&wanted.digest).unwrap_or(0)))?;
         let _slot = Semaphore::acquire(&limits.transfers).await.expect("the semaphore is never closed");
         let (store, task, project, label) = (self.store.clone(), wanted.task, wanted.project.clone(), listed.label);
         let scope = move || {
@@ -133,12 +161,20 @@ impl ArtifactFetcher {
             assemblies += 1;
             let (store, digest, list, turn) = (self.store.clone(), wanted.digest, listed.list.clone(), turn.clone());
             let is_input = wanted.plain.is_some();
-            let open = move || {
-                let may_reuse = |base: &ContentDigest| store.has_for(member, base);
-                let (owner, turn) = (member.to_string(), Some(turn));
-                let receiver = Receiver { owner, behalf: origin.0, scope, may_reuse: &may_reuse, turn };
-                let opened = Assembly::open(&store, digest, list, receiver);
-                if is_input { opened.map(Assembly::with_plain_copy) } else { opened }
+            let folder = listed.folder.clone();
+            let open = move || -> Result<Assembly, PutError> {
+                let may_reuse = |base: &ContentDigest| store.is_holder(member, base);
+                let receiver = Receiver {
+                    behalf: origin.0,
+                    scope,
+                    task: Some(task),
+                    turn: Some(turn),
+                    folder,
+                    ..Receiver::new(member.to_string(), &may_reuse)
+                };
+                let mut assembly = Assembly::open(&store, digest, list, receiver)?;
+                assembly.reserve()?;
+                Ok(if is_input { assembly.with_plain_copy() } else { assembly })
             };
             let assembly = spawn_blocking(open).await.map_err(broken_task)??;
             match self.assemble((origin, member), wanted, &listed, assembly, progress).await {
@@ -162,8 +198,12 @@ impl ArtifactFetcher {
         let (task, digest, begun) = (wanted.task, wanted.digest, Instant::now());
         let (plan, start) = (Arc::clone(&assembly.plan), (assembly.next, assembly.offset));
         progress.begin(listed.size_bytes, start.1);
+        let request = match listed.folder {
+            Some(_) => Chunked::FolderRanges { task, digest },
+            None => Chunked::Ranges { task, digest },
+        };
         let streams = Arc::new(Streams {
-            task,
+            request,
             digest,
             size_bytes: listed.size_bytes,
             first: member,
@@ -206,8 +246,8 @@ impl ArtifactFetcher {
         // The writer stops when this future, and `arrivals` with it, is dropped.
         let (arrivals, arrivals_in) = mpsc::unbounded_channel();
         let (written, written_in) = watch::channel(0);
-        let (promise, counted) = (Arc::clone(&listed.promise), progress.clone());
-        let writer = spawn_blocking(move || write(assembly, arrivals_in, &written, &promise, &counted));
+        let counted = progress.clone();
+        let writer = spawn_blocking(move || write(assembly, arrivals_in, &written, &counted));
         let assembly = tokio::select! {
             written = writer => written.map_err(broken_task)??,
             error = refusal => return Err(error),
@@ -243,11 +283,11 @@ async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> 
     timeout(STALL, step).await?
 }
 
-async fn read_list(stream: &mut (impl AsyncRead + Unpin), size_bytes: u64) -> io::Result<([u8; 32], Vec<u8>)> {
+async fn read_list(stream: &mut (impl AsyncRead + Unpin), bytes_max: u64) -> io::Result<([u8; 32], Vec<u8>)> {
     let mut label = [0; 32];
     in_time(stream.read_exact(&mut label)).await?;
     let length = in_time(stream.read_u64()).await?;
-    if length > ChunkList::bytes_max(size_bytes) {
+    if length > bytes_max {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the chunk list is too long"));
     }
     let mut bytes = vec![0; length as usize];
@@ -255,6 +295,26 @@ async fn read_list(stream: &mut (impl AsyncRead + Unpin), size_bytes: u64) -> io
         in_time(stream.read_exact(part)).await?;
     }
     Ok((label, bytes))
+}
+
+/// Returns `None` unless `bytes` describe the artifact. Blocking.
+fn parse_list(
+    mut bytes: Vec<u8>,
+    digest: ContentDigest,
+    size_bytes: u64,
+    is_folder: bool,
+) -> Option<(ChunkList, Option<Folder>)> {
+    if !is_folder {
+        return Some((ChunkList::parse(bytes, size_bytes).ok()?, None));
+    }
+
+    let salt = Salt(*bytes.first_chunk()?);
+    bytes.drain(..size_of::<Salt>());
+    let folder = Folder { salt, manifest: Arc::new(FolderManifest::parse(bytes).ok()?) };
+    if folder.digest() != digest || folder.manifest.archive_bytes() != size_bytes {
+        return None;
+    }
+    Some((ChunkList::of(&folder.manifest.chunks()), Some(folder)))
 }
 
 type Arrival = oneshot::Receiver<Vec<u8>>;
@@ -288,14 +348,21 @@ fn write(
     mut assembly: Assembly,
     mut arrivals: mpsc::UnboundedReceiver<Arrival>,
     written: &watch::Sender<u64>,
-    promise: &Promise,
     progress: &FileProgress,
 ) -> Result<Assembly, PutError> {
     let abandoned = || PutError::Source(io::ErrorKind::Interrupted.into());
     while let Some(chunk) = assembly.chunk() {
         if assembly.plan.is_missing(&chunk) {
-            let bytes = arrivals.blocking_recv().and_then(|arrival| arrival.blocking_recv().ok());
-            assembly.push(&bytes.ok_or_else(abandoned)?)?;
+            let mut arrival = arrivals.blocking_recv().ok_or_else(abandoned)?;
+            let bytes = match arrival.try_recv() {
+                Ok(bytes) => bytes,
+                Err(oneshot::error::TryRecvError::Empty) => {
+                    assembly.flush()?;
+                    arrival.blocking_recv().map_err(|_| abandoned())?
+                }
+                Err(oneshot::error::TryRecvError::Closed) => return Err(abandoned()),
+            };
+            assembly.push(bytes.into())?;
             written.send_modify(|written| *written += chunk.size_bytes);
         } else if arrivals.is_closed() {
             return Err(abandoned());
@@ -303,7 +370,6 @@ fn write(
             assembly.copy(&chunk)?;
             progress.reuse(chunk.size_bytes);
         }
-        promise.redeem(chunk.size_bytes);
     }
     Ok(assembly)
 }

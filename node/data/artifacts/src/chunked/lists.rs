@@ -1,16 +1,19 @@
-//! The stored chunk lists, and the scopes within which chunks are reused.
+//! The chunk lists by which artifacts travel, and the scopes within which chunks are reused. A list differs from the
+//! artifact's layout if that is a folder, or if clients with different boundaries have sent it.
 //!
 //! ```text
 //! chunks/<hex>           the encrypted list of an artifact
-//! chunks/<scope>/<hex>   a hard link to the list that it had when it entered the scope
+//! chunks/<scope>/<hex>   a hard link to the list that it had when it entered the scope; empty if it had none
 //! ```
 //!
 //! A scope is one project of one origin. Nothing here is synced: a lost list is computed again, and a lost link costs
 //! reuse.
 
-use crate::store::ArtifactStore;
+use crate::layout::Form;
+use crate::store::{ArtifactStore, digest_at};
+use crate::upkeep::Proceed;
 use adapter_files::chunks::{ChunkList, Chunker};
-use bytes::Bytes;
+use adapter_files::store::encode_chunks;
 use cpi::ids::{ContentDigest, TaskId};
 use node_storage::encrypted::cipher::{PIECE_BYTES, Seal};
 use node_storage::encrypted::content::Source;
@@ -18,7 +21,6 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering;
 
 type ProjectOf = dyn Fn(TaskId) -> Option<String> + Send + Sync;
 
@@ -63,16 +65,25 @@ impl ArtifactStore {
     pub(crate) fn read_list(&self, digest: &ContentDigest, scope: Option<Scope>) -> Option<ChunkList> {
         let file = File::open(self.lists_folder(scope).join(digest.hex())).ok()?;
         let source = Source::sealed(file, self.keys(), &list_name(digest)).ok()?;
-        ChunkList::parse(read_range(&source, 0, source.size_bytes()).ok()?.concat(), self.size(digest)?).ok()
+        ChunkList::parse(source.read_range(0, source.size_bytes()).ok()?.into(), self.size(digest)?).ok()
+    }
+
+    /// An artifact's list, if that needs no reading of its content. Blocking.
+    pub(crate) fn known_list(&self, digest: &ContentDigest) -> Option<ChunkList> {
+        self.read_list(digest, None).or_else(|| {
+            let table = self.read_table(digest).ok().filter(|table| table.form == Form::File)?;
+            ChunkList::parse(encode_chunks(&table.chunks()), table.size_bytes).ok()
+        })
     }
 
     /// Reads an artifact's list, or computes it, which reads the whole artifact. Blocking.
-    pub(crate) fn list_of(&self, digest: &ContentDigest) -> io::Result<ChunkList> {
-        if let Some(list) = self.read_list(digest, None) {
+    pub(crate) fn list_of(&self, digest: &ContentDigest, proceed: Proceed<'_>) -> io::Result<ChunkList> {
+        if let Some(list) = self.known_list(digest) {
             return Ok(list);
         }
         let (source, mut chunker) = (self.source(digest)?.ok_or(io::ErrorKind::NotFound)?, Chunker::default());
         for at in (0..source.size_bytes()).step_by(PIECE_BYTES as usize) {
+            proceed()?;
             chunker.update(&source.read(at).inspect_err(|error| self.note_failure(digest, error))?);
         }
         let list = chunker.finish();
@@ -82,35 +93,49 @@ impl ArtifactStore {
 
     /// Stores a verified list. Blocking.
     pub(crate) fn save_list(&self, digest: &ContentDigest, list: &ChunkList) {
-        let number = self.inner.drafts.fetch_add(1, Ordering::Relaxed);
-        let draft = self.root().join("partial").join(format!(".list-{number}"));
-        let save = || -> io::Result<()> {
-            let (seal, mut file) = (Seal::new(self.keys()), File::create(&draft)?);
-            file.write_all(&seal.head(&list_name(digest)))?;
-            let pieces = list.as_bytes().chunks(PIECE_BYTES as usize);
-            let count = pieces.len();
-            for (number, piece) in pieces.enumerate() {
-                let mut piece = piece.to_vec();
-                seal.close(number as u64, number + 1 == count, &mut piece)?;
-                file.write_all(&piece)?;
-            }
-            std::fs::rename(&draft, self.lists_folder(None).join(digest.hex()))
-        };
-        if let Err(error) = save() {
+        let draft = self.draft_path("list");
+        let written = self.write_encrypted(&draft, &list_name(digest), &[list.as_bytes()]);
+        if let Err(error) = written.and_then(|_| std::fs::rename(&draft, self.lists_folder(None).join(digest.hex()))) {
             let _ = std::fs::remove_file(&draft);
             tracing::warn!(%digest, %error, "failed to store a chunk list");
         }
     }
 
-    /// Lets later transfers in `scope` reuse the artifact's chunks, if it has a list. Blocking.
-    pub(crate) fn add_to_scope(&self, scope: Scope, digest: &ContentDigest) {
-        let (list, folder) = (self.lists_folder(None).join(digest.hex()), self.lists_folder(Some(scope)));
-        if list.exists() {
-            let link = folder.join(digest.hex());
-            let _ = std::fs::remove_file(&link);
-            if let Err(error) = std::fs::create_dir_all(&folder).and_then(|()| std::fs::hard_link(list, link)) {
-                tracing::warn!(%digest, %error, "failed to record an artifact for the reuse of its chunks");
+    /// Writes `parts` end to end to a file that [`Source::sealed`] opens as `name`. Does not sync. Blocking.
+    pub(crate) fn write_encrypted(&self, path: &Path, name: &ContentDigest, parts: &[&[u8]]) -> io::Result<File> {
+        let seal = Seal::new(self.keys());
+        let mut file = File::create(path)?;
+        file.write_all(&seal.head(name))?;
+
+        let mut parts = parts.to_vec();
+        let count = parts.iter().map(|part| part.len() as u64).sum::<u64>().div_ceil(PIECE_BYTES).max(1);
+        for number in 0..count {
+            let mut piece = Vec::new();
+            for part in &mut parts {
+                let (taken, rest) = part.split_at(part.len().min(PIECE_BYTES as usize - piece.len()));
+                piece.extend_from_slice(taken);
+                *part = rest;
             }
+            seal.close(number, number + 1 == count, &mut piece)?;
+            file.write_all(&piece)?;
+        }
+        Ok(file)
+    }
+
+    /// Lets later transfers in `scope` reuse the artifact's chunks, if it has any. Blocking.
+    pub(crate) fn add_to_scope(&self, scope: Scope, digest: &ContentDigest) {
+        let list = self.lists_folder(None).join(digest.hex());
+        if !list.exists() && self.catalog().get(digest).is_none() {
+            return;
+        }
+
+        let folder = self.lists_folder(Some(scope));
+        let link = folder.join(digest.hex());
+        let _ = std::fs::remove_file(&link);
+        let create =
+            || if list.exists() { std::fs::hard_link(&list, &link) } else { File::create_new(&link).map(drop) };
+        if let Err(error) = std::fs::create_dir_all(&folder).and_then(|()| create()) {
+            tracing::warn!(%digest, %error, "failed to record an artifact for the reuse of its chunks");
         }
     }
 
@@ -118,7 +143,7 @@ impl ArtifactStore {
     pub(crate) fn artifacts_in(&self, scope: Scope) -> Vec<ContentDigest> {
         let entries = std::fs::read_dir(self.lists_folder(Some(scope))).into_iter().flatten().flatten();
         let dated =
-            |entry: std::fs::DirEntry| Some((entry.metadata().ok()?.modified().ok()?, digest_of(&entry.path())?));
+            |entry: std::fs::DirEntry| Some((entry.metadata().ok()?.modified().ok()?, digest_at(&entry.path())?));
         let mut found: Vec<_> = entries.filter_map(dated).collect();
         found.sort_unstable();
         found.into_iter().rev().map(|(_, digest)| digest).collect()
@@ -133,7 +158,7 @@ impl ArtifactStore {
                 if path.is_dir() {
                     // This removes only an empty folder.
                     folders.extend(std::fs::remove_dir(&path).is_err().then_some(path));
-                } else if digest_of(&path).is_some_and(|digest| self.size(&digest).is_none()) {
+                } else if digest_at(&path).is_some_and(|digest| self.size(&digest).is_none()) {
                     let _ = std::fs::remove_file(path);
                 }
             }
@@ -142,26 +167,7 @@ impl ArtifactStore {
     }
 }
 
-fn digest_of(path: &Path) -> Option<ContentDigest> {
-    format!("sha256:{}", path.file_name()?.to_str()?).parse().ok()
-}
-
 /// What a list's file is authenticated as, so that it cannot stand in for the artifact or for another list.
 fn list_name(digest: &ContentDigest) -> ContentDigest {
     ContentDigest::of(&[b"causeway chunk list".as_slice(), &digest.0[..]].concat())
-}
-
-/// Reads `length` bytes at `offset`, in pieces. Blocking.
-pub(crate) fn read_range(source: &Source, offset: u64, length: u64) -> io::Result<Vec<Bytes>> {
-    let (mut pieces, mut done) = (Vec::new(), 0);
-    while done < length {
-        let mut piece = source.read(offset + done)?;
-        if piece.is_empty() {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        piece.truncate((length - done).min(PIECE_BYTES) as usize);
-        done += piece.len() as u64;
-        pieces.push(piece);
-    }
-    Ok(pieces)
 }

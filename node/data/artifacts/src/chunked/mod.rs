@@ -1,8 +1,8 @@
-//! Transfers of large artifacts in chunks. An artifact stays one file; its chunk list lets a receiver take what it has
-//! from its other artifacts, verify each chunk, and request the rest on several streams and from several members.
+//! Transfers of large artifacts in chunks. A chunk list or a folder's manifest lets a receiver reuse what its other
+//! artifacts have, verify each chunk, and request the rest on several streams and from several members.
 //!
 //! ```text
-//! list --> assembly: resumes the partial file, locates known chunks --+
+//! list --> assembly: resumes the journal, locates known chunks -------+
 //!                          queue <-- missing chunks, within the window +--> one writer, in order
 //!    streams to each member --^--> verified chunks --------------------+
 //! ```
@@ -10,6 +10,8 @@
 pub(crate) mod assembly;
 mod fetch;
 pub(crate) mod lists;
+pub(crate) mod partial;
+mod plan;
 mod queue;
 pub(crate) mod serve;
 mod stream;

@@ -1,10 +1,12 @@
 //! The sender of a chunked transfer: serves an artifact's list, and ranges of its content.
 
-use super::lists::read_range;
+use crate::layout::View;
 use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, Transfer};
 use crate::serve::ArtifactServer;
+use crate::store::ArtifactStore;
 use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNKED_BYTES_MIN, ChunkList};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
+use node_storage::encrypted::cipher::PIECE_BYTES;
 use node_storage::encrypted::content::Source;
 use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
@@ -75,9 +77,19 @@ impl ArtifactServer {
         request: Chunked,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin + Send),
     ) -> io::Result<()> {
-        let (Chunked::List { task, digest } | Chunked::Ranges { task, digest }) = request;
+        let (Chunked::List { task, digest }
+        | Chunked::Ranges { task, digest }
+        | Chunked::Manifest { task, digest }
+        | Chunked::FolderRanges { task, digest }) = request;
         let (store, is_allowed) = (self.store.clone(), self.allows(from, task, digest).await?);
-        let open = move || if is_allowed && store.has(&digest) { store.source(&digest) } else { Ok(None) };
+        let open = move || -> io::Result<Option<Source>> {
+            match request {
+                _ if !is_allowed || !store.has(&digest) => Ok(None),
+                Chunked::FolderRanges { .. } if !store.is_named_by_manifest(&digest) => Ok(None),
+                Chunked::FolderRanges { .. } => Ok(store.view(&digest)?.map(View::into_body)),
+                _ => store.source(&digest),
+            }
+        };
         let Some(source) = spawn_blocking(open).await?? else {
             if !is_allowed {
                 tracing::warn!(member = %from, task_id = %task, %digest, "denied unauthorized artifact request");
@@ -88,9 +100,17 @@ impl ArtifactServer {
         };
         Answer::Here { size_bytes: source.size_bytes() }.write(stream).await?;
         stream.flush().await?;
+
+        let is_folder = self.store.is_named_by_manifest(&digest);
         match request {
-            Chunked::List { .. } => self.send_list(from, task, digest, source.size_bytes(), stream).await?,
-            Chunked::Ranges { .. } => self.send_ranges(from, task, digest, Arc::new(source), stream).await?,
+            Chunked::List { .. } if is_folder => stream.write_u8(LIST_ABSENT).await?,
+            Chunked::Manifest { .. } if !is_folder => stream.write_u8(LIST_ABSENT).await?,
+            Chunked::List { .. } | Chunked::Manifest { .. } => {
+                self.send_list(from, task, digest, source.size_bytes(), stream).await?;
+            }
+            Chunked::Ranges { .. } | Chunked::FolderRanges { .. } => {
+                self.send_ranges(from, task, digest, Arc::new(source), stream).await?;
+            }
         }
         stream.shutdown().await
     }
@@ -110,7 +130,7 @@ impl ArtifactServer {
         let mut listing = spawn_blocking(move || {
             // What it sends back may reuse these chunks.
             store.add_holder(from, &digest);
-            store.list_of(&digest).map(|list| (list, store.scope_of_task(task)))
+            encoded_list(&store, &digest, size_bytes).map(|list| (list, store.scope_of_task(task)))
         });
         let (list, scope) = loop {
             match timeout(KEEP_ALIVE, &mut listing).await {
@@ -119,14 +139,12 @@ impl ArtifactServer {
             }
             stream.flush().await?;
         };
-        let (label, length) = (scope.map_or([0; 32], |scope| scope.0.0), list.as_bytes().len() as u64);
-        if length > ChunkList::bytes_max(size_bytes) {
-            return stream.write_u8(LIST_ABSENT).await;
-        }
+        let Some(list) = list else { return stream.write_u8(LIST_ABSENT).await };
+        let (label, length) = (scope.map_or([0; 32], |scope| scope.0.0), list.len() as u64);
         let limits = self.store.limits();
         let head = [&[LIST_FOLLOWS, limits.send.streams_max()][..], &label[..], &length.to_be_bytes()[..]].concat();
         stream.write_all(&head).await?;
-        limits.send.write(stream, list.as_bytes()).await
+        limits.send.write(stream, &list).await
     }
 
     async fn send_ranges(
@@ -151,9 +169,10 @@ impl ArtifactServer {
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, "the range is not a chunk of the artifact"));
             }
             let source = Arc::clone(&source);
-            let pieces = spawn_blocking(move || read_range(&source, offset, length)).await?;
-            for piece in pieces.inspect_err(|error| self.store.note_failure(&digest, error))? {
-                limits.send.write(stream, &piece).await?;
+            let read = spawn_blocking(move || source.read_range(offset, length)).await?;
+            let bytes = read.inspect_err(|error| self.store.note_failure(&digest, error))?;
+            for piece in bytes.chunks(PIECE_BYTES as usize) {
+                limits.send.write(stream, piece).await?;
                 // Votes and lease renewals share this thread.
                 tokio::task::yield_now().await;
             }
@@ -164,4 +183,13 @@ impl ArtifactServer {
             }
         }
     }
+}
+
+/// What follows [`LIST_FOLLOWS`], or `None` if the receiver would refuse it. Blocking.
+fn encoded_list(store: &ArtifactStore, digest: &ContentDigest, size_bytes: u64) -> io::Result<Option<Vec<u8>>> {
+    if let Some(folder) = store.view(digest)?.and_then(|view| view.layout.named_folder()) {
+        return Ok(Some([&folder.salt.0[..], folder.manifest.as_bytes()].concat()));
+    }
+    let list = store.list_of(digest, &|| Ok(()))?;
+    Ok((list.as_bytes().len() as u64 <= ChunkList::bytes_max(size_bytes)).then(|| list.as_bytes().to_vec()))
 }

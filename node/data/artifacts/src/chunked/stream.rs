@@ -7,7 +7,7 @@ use crate::plain::PlainCopy;
 use crate::progress::FileProgress;
 use crate::protocol::{Answer, Chunked};
 use adapter_files::chunks::Chunk;
-use cpi::ids::{ContentDigest, MemberId, TaskId};
+use cpi::ids::{ContentDigest, MemberId};
 use node_telemetry::internal::spawn_blocking;
 use std::collections::VecDeque;
 use std::io;
@@ -35,7 +35,8 @@ const IDLE: Duration = Duration::from_secs(5);
 
 /// What the streams of one transfer share.
 pub(super) struct Streams {
-    pub task: TaskId,
+    /// Opens a stream.
+    pub request: Chunked,
     pub digest: ContentDigest,
     pub size_bytes: u64,
     /// The member that sent the list.
@@ -113,8 +114,8 @@ impl Streams {
         requests: &mut Requests,
         failures: &mut u32,
     ) -> Result<(), Interruption> {
-        let (task, digest) = (self.task, self.digest);
-        let header = Chunked::Ranges { task, digest }.to_header();
+        let digest = self.digest;
+        let header = self.request.to_header();
         let opened_at = Instant::now();
         let (mut stream, is_direct) = self.opener.open_parallel(member, header, self.limits.section.direct).await?;
         match timeout(STALL, Answer::read(&mut stream)).await?? {
@@ -147,7 +148,7 @@ impl Streams {
             let bytes = self.read(&mut stream, chunk.size_bytes as usize).await?;
             let plain = self.plain.clone();
             let verify = move || {
-                let is_right = ContentDigest::of(&bytes) == chunk.digest;
+                let is_right = Chunk::of(&bytes) == chunk;
                 if is_right && let Some(plain) = plain {
                     plain.write(&bytes, offset);
                 }

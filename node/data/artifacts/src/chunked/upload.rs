@@ -1,13 +1,13 @@
 //! Uploads in chunks. A client sends the list, learns which chunks its project lacks, and sends those in order.
 //!
-//! A session only saves reading the partial file again, so it may be dropped at any time.
+//! A session only saves reading the stored chunks again, so it may be dropped at any time.
 
-use super::assembly::{Assembly, Plan, Receiver};
+use super::assembly::{Assembly, Receiver};
+use super::plan::Plan;
 use crate::error::PutError;
 use crate::projects::ProjectArtifacts;
-use crate::room::Promise;
 use crate::usage::{LINGER, Reservation};
-use adapter_files::chunks::ChunkList;
+use adapter_files::chunks::{Chunk, ChunkList};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
@@ -106,14 +106,9 @@ fn restart(why: &str) -> ApiError {
 }
 
 impl ProjectArtifacts {
-    /// Reserves quota and disk space while a request lasts. The project's interrupted uploads are deleted if they would
+    /// Reserves quota while a request lasts. The project's interrupted uploads are deleted if they would
     /// not fit its quota too. Blocking.
-    fn reserve(
-        &self,
-        project: &str,
-        digest: ContentDigest,
-        size_bytes: u64,
-    ) -> Result<(Reservation, Promise), ApiError> {
+    fn reserve(&self, project: &str, digest: ContentDigest, size_bytes: u64) -> Result<Reservation, ApiError> {
         let (store, owner, bytes_max) = (&self.store, owner_of(project), self.store.object_bytes_max());
         if size_bytes > bytes_max {
             return Err(PutError::TooLarge { bytes_max }.into());
@@ -127,11 +122,13 @@ impl ProjectArtifacts {
         if store.project_bytes().reserve(project, idle.iter().map(|partial| partial.bytes).sum()).is_err() {
             for partial in idle {
                 sessions.remove(&key(partial.digest));
-                let _ = std::fs::remove_file(partial.path);
+                store.remove_partial(&partial.path);
             }
         }
         drop(sessions);
-        Ok((reservation, store.promise(size_bytes, store.partial_bytes(&owner, &digest))?))
+
+        store.check_limit(size_bytes)?;
+        Ok(reservation)
     }
 
     /// Begins or resumes an upload, whose chunk list is `body`.
@@ -161,15 +158,19 @@ impl ProjectArtifacts {
             let _reserved = reserved;
             let list = ChunkList::parse(bytes, size_bytes);
             let list = list.map_err(|error| ApiError::new(Code::Invalid, error.to_string()))?;
-            let assembly = match session.take().filter(|session| session.assembly.plan.list == list) {
+            let mut assembly = match session.take().filter(|session| session.assembly.plan.list == list) {
                 Some(session) => session.assembly,
                 None => {
                     let may_reuse = |base: &ContentDigest| this.has(&project, base).unwrap_or(false);
-                    let (owner, scope) = (owner_of(&project), Some(this.store.scope(&project)));
-                    let receiver = Receiver { owner, behalf: 0, scope, may_reuse: &may_reuse, turn: None };
+                    let scope = Some(this.store.scope(&project));
+                    let receiver = Receiver { scope, ..Receiver::new(owner_of(&project), &may_reuse) };
                     Assembly::open(&this.store, digest, list, receiver)?
                 }
             };
+            // Space is held only while a request lasts.
+            assembly.reserve()?;
+            assembly.pause()?;
+
             let mut view = UploadView::default();
             (view.next_chunk, view.missing) = (assembly.next as u64, missing(&assembly.plan, assembly.next));
             *session = Some(Session { assembly, size_bytes, used: Instant::now() });
@@ -205,7 +206,7 @@ impl ProjectArtifacts {
                 // The writer is busy with the digest of the whole.
                 let verify = move || -> Result<Vec<u8>, ApiError> {
                     let bytes = read?;
-                    if bytes.len() as u64 == chunk.size_bytes && ContentDigest::of(&bytes) == chunk.digest {
+                    if Chunk::of(&bytes) == chunk {
                         return Ok(bytes);
                     }
                     let detail = format!("chunk {index} does not match the list");
@@ -228,27 +229,35 @@ impl ProjectArtifacts {
         mut slot: OwnedMutexGuard<Option<Session>>,
         mut chunks: mpsc::Receiver<Result<Vec<u8>, ApiError>>,
     ) -> Result<UploadView, ApiError> {
-        let (_reservation, promise) = self.reserve(project, digest, size_bytes)?;
+        let _reservation = self.reserve(project, digest, size_bytes)?;
         // After a failed write the session is not put back.
         let mut session = slot.take().expect("the caller found the session");
+        session.assembly.reserve()?;
+        let failed = |error: PutError| match error {
+            PutError::Source(_) => restart("an earlier upload with some of the chunks cannot be read"),
+            error => error.into(),
+        };
+
         while let Some(chunk) = session.assembly.chunk().filter(|_| session.assembly.next < to) {
             if !session.assembly.plan.is_missing(&chunk) {
-                session.assembly.copy(&chunk).map_err(|error| match error {
-                    PutError::Source(_) => restart("an earlier upload with some of the chunks is damaged"),
-                    error => error.into(),
-                })?;
+                session.assembly.copy(&chunk).map_err(failed)?;
                 continue;
+            }
+            if chunks.is_empty() {
+                session.assembly.flush().map_err(failed)?;
             }
             let ended = || Err(ApiError::from(PutError::Source(io::ErrorKind::UnexpectedEof.into())));
             match chunks.blocking_recv().unwrap_or_else(ended) {
-                Ok(bytes) => session.assembly.push(&bytes)?,
+                Ok(bytes) => session.assembly.push(bytes.into()).map_err(failed)?,
                 Err(error) => {
+                    session.assembly.pause().map_err(failed)?;
                     *slot = Some(Session { used: Instant::now(), ..session });
                     return Err(error);
                 }
             }
-            promise.redeem(chunk.size_bytes);
         }
+        session.assembly.pause().map_err(failed)?;
+
         let mut view = UploadView::default();
         (view.next_chunk, view.is_stored) = (to as u64, session.assembly.chunk().is_none());
         if view.is_stored {

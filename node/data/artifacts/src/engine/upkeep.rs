@@ -135,15 +135,16 @@ impl Engine {
     }
 
     fn empty(&self, store: &Store, is_stopping: &(dyn Fn() -> bool + Sync)) -> io::Result<()> {
+        if self.is_retiring() {
+            // The artifact store takes the objects back to its disk.
+            return self.check_marker(store);
+        }
+
         for number in 0..=u8::MAX {
             let folder = format!("{number:02x}");
             let names = self.list_in(store, &folder)?;
             if names.is_empty() {
                 continue;
-            }
-            if self.is_retiring() {
-                // The artifact store takes them back to the disk.
-                return Ok(());
             }
 
             let present = BTreeSet::from_iter(self.list_in(&self.writable()?, &folder)?);

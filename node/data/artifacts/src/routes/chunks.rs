@@ -52,7 +52,7 @@ pub async fn list(
     let digest = digest_of(&digest)?;
     let absent = || ApiError::not_found(format!("artifact {digest}"));
     readable_size(&state, &caller, &digest).await?.ok_or_else(absent)?;
-    let list = spawn_blocking(move || artifacts.store.read_list(&digest, None)).await;
+    let list = spawn_blocking(move || artifacts.store.known_list(&digest)).await;
     let list = list.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
     Ok(list.unwrap_or_default().as_bytes().to_vec())
 }

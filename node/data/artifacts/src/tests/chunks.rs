@@ -11,7 +11,7 @@ const SIZE: usize = 16 << 20;
 
 /// Members that serve their stores.
 #[derive(Default)]
-struct Members {
+pub(super) struct Members {
     servers: BTreeMap<MemberId, ArtifactServer>,
     /// The bytes of chunks that each member still sends, if that is limited. Its streams then break.
     budgets: Arc<Mutex<BTreeMap<MemberId, usize>>>,
@@ -20,7 +20,7 @@ struct Members {
 }
 
 impl Members {
-    fn of(stores: &[(MemberId, &ArtifactStore)]) -> Self {
+    pub fn of(stores: &[(MemberId, &ArtifactStore)]) -> Self {
         let server = |store: &ArtifactStore| ArtifactServer::new(store.clone(), |_, _| false);
         Self { servers: stores.iter().map(|(member, store)| (*member, server(store))).collect(), ..Self::default() }
     }
@@ -30,7 +30,7 @@ impl Members {
         self
     }
 
-    fn fetcher(self, store: &ArtifactStore) -> ArtifactFetcher {
+    pub fn fetcher(self, store: &ArtifactStore) -> ArtifactFetcher {
         ArtifactFetcher::new(HERE, store.clone(), Arc::new(self))
     }
 }
@@ -71,7 +71,7 @@ impl StreamOpener for Members {
 }
 
 fn large() -> Vec<u8> {
-    (0..SIZE as u64 / 32).map(|number| ContentDigest::of(&number.to_be_bytes()).0).collect::<Vec<_>>().concat()
+    noise(0, SIZE)
 }
 
 /// Stores `bytes` for `task`, and lets `readers` fetch them.
@@ -167,13 +167,25 @@ async fn a_transfer_resumes_after_a_torn_write() {
         () = has_half => {}
     }
     // Another store stands for a new process: the old one's writer may still be running.
-    let restarted = ArtifactStore::open(dir.path().join("restarted"), &key_of(&dir, "here"), 0).unwrap();
-    let partial = here.partials_of(&THERE.to_string()).remove(0).path;
-    let torn = &std::fs::read(&partial).unwrap()[..(7 << 20) - 1000];
-    std::fs::write(dir.path().join("restarted/partial").join(partial.file_name().unwrap()), torn).unwrap();
+    let copy = store(&dir, "restarted").root().to_owned();
+    let journal = here.journal(here.partials_of(&THERE.to_string()).remove(0).path);
+    let records = journal.records();
+    std::fs::copy(&journal.path, copy.join("partial").join(journal.path.file_name().unwrap())).unwrap();
+
+    let (torn, intact) = records.split_last().unwrap();
+    let intact_bytes: u64 = intact.iter().map(|(_, size_bytes)| size_bytes).sum();
+    for (id, _) in &records {
+        let object = std::fs::read(here.objects().path(*id)).unwrap();
+        let length = if *id == torn.0 { 1000 } else { object.len() };
+        std::fs::create_dir_all(copy.join("objects").join(id.folder())).unwrap();
+        std::fs::write(copy.join("objects").join(id.name()), &object[..length]).unwrap();
+    }
+
+    let restarted = ArtifactStore::open(copy, &key_of(&dir, "here"), 0).unwrap();
+    restarted.survey(crate::upkeep::Sweep::Disk, &|| Ok(())).unwrap();
     let (rest, plain) = stage(&Members::of(&[(THERE, &there)]).fetcher(&restarted), digest).await;
     assert!(plain == bytes);
-    assert!(rest.bytes < 14 << 20, "{rest:?}");
+    assert!(rest.bytes == SIZE as u64 - intact_bytes && rest.bytes < 14 << 20, "{rest:?}");
     assert!(read(&restarted, &digest).await == bytes);
     assert_eq!(files(&dir, "restarted"), 0);
 }
@@ -183,9 +195,9 @@ async fn either_side_may_be_of_a_release_without_chunks() {
     for are_old in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let (there, here, bytes) = (store(&dir, "there"), store(&dir, "here"), large());
-        let digest = offer(&there, TASK, &bytes, &[HERE]).await;
         // An artifact that such a release stored has no list.
-        std::fs::remove_file(dir.path().join("there/chunks").join(digest.hex())).unwrap();
+        let digest = put_whole(&there, &bytes);
+        there.pin(PinOwner::Task(TASK), [digest], [HERE]).unwrap();
         let members = Members { are_old, ..Members::of(&[(THERE, &there)]) };
         members.fetcher(&here).fetch(THERE, TASK, digest, u64::MAX).await.unwrap();
         assert!(read(&here, &digest).await == bytes);
@@ -206,7 +218,7 @@ async fn a_wrong_sender_a_stranger_and_a_full_store_are_refused() {
     let small = store(&dir, "small").bounded(u64::MAX, 1 << 20);
     assert!(matches!(fetch(&small).await, FetchError::Store(PutError::StoreFull { .. })));
     // Its list is right, and its content is not.
-    std::fs::remove_file(there.path(&digest)).unwrap();
+    std::fs::remove_file(there.layout_path(&digest)).unwrap();
     std::fs::write(there.plain_path(&digest), vec![0; SIZE]).unwrap();
     assert!(matches!(fetch(&here).await, FetchError::Corrupt { .. }));
     // Its list matches its content, and neither matches the digest.

@@ -1,0 +1,149 @@
+//! The layout of an artifact that is stored in chunks: its chunks, their objects and, for a folder, its manifest.
+//!
+//! ```text
+//! sha256/<2>/<hex>.chunks, encrypted like a whole artifact; numbers are big-endian
+//! form: u8 (1 file, 2 folder named by content, 3 by manifest), salt, size: u64, count: u64,
+//! count times a chunk list's entry and an object id, then the manifest
+//! ```
+
+mod catalog;
+mod view;
+
+pub(crate) use catalog::{Catalog, Summary};
+pub(crate) use view::View;
+
+use crate::objects::{ID_BYTES, ObjectId, Salt};
+use adapter_files::chunks::ENTRY_BYTES;
+use adapter_files::store::{Chunk, FolderManifest, Naming};
+use cpi::ids::ContentDigest;
+use node_storage::encrypted::content::Source;
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+const HEAD_BYTES: usize = 1 + 32 + 8 + 8;
+const ROW_BYTES: usize = ENTRY_BYTES + ID_BYTES;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    File,
+    Folder(Naming, Salt),
+}
+
+/// A layout without its manifest.
+#[derive(Clone)]
+pub(crate) struct Table {
+    pub form: Form,
+    pub size_bytes: u64,
+    /// A file's chunks in order, or [`FolderManifest::chunks`].
+    pub rows: Vec<(Chunk, ObjectId)>,
+}
+
+impl Table {
+    pub fn chunks(&self) -> Vec<Chunk> {
+        self.rows.iter().map(|(chunk, _)| *chunk).collect()
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let (code, salt) = match self.form {
+            Form::File => (1, [0; 32]),
+            Form::Folder(Naming::Content, salt) => (2, salt.0),
+            Form::Folder(Naming::Manifest, salt) => (3, salt.0),
+        };
+
+        let mut bytes = Vec::with_capacity(self.encoded_bytes());
+        bytes.push(code);
+        bytes.extend_from_slice(&salt);
+        bytes.extend_from_slice(&self.size_bytes.to_be_bytes());
+        bytes.extend_from_slice(&(self.rows.len() as u64).to_be_bytes());
+        for (chunk, id) in &self.rows {
+            bytes.extend_from_slice(&chunk.to_entry());
+            bytes.extend_from_slice(&id.0);
+        }
+        bytes
+    }
+
+    fn encoded_bytes(&self) -> usize {
+        HEAD_BYTES + self.rows.len() * ROW_BYTES
+    }
+
+    fn read(source: &Source) -> io::Result<Self> {
+        let head = source.read_range(0, HEAD_BYTES as u64)?;
+        let salt = Salt(array(&head[1..]));
+        let form = match head[0] {
+            1 => Form::File,
+            2 => Form::Folder(Naming::Content, salt),
+            3 => Form::Folder(Naming::Manifest, salt),
+            _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "a later release wrote this artifact")),
+        };
+        let size_bytes = u64::from_be_bytes(array(&head[33..]));
+        let count = u64::from_be_bytes(array(&head[41..]));
+
+        let bytes = source.read_range(HEAD_BYTES as u64, count.saturating_mul(ROW_BYTES as u64))?;
+        let decode = |row: &[u8; ROW_BYTES]| (Chunk::of_entry(&array(row)), ObjectId(array(&row[ENTRY_BYTES..])));
+        Ok(Self { form, size_bytes, rows: bytes.as_chunks::<ROW_BYTES>().0.iter().map(decode).collect() })
+    }
+}
+
+fn array<const N: usize>(bytes: &[u8]) -> [u8; N] {
+    *bytes.first_chunk().expect("the caller has read enough")
+}
+
+pub(crate) struct Layout {
+    pub table: Table,
+    pub manifest: Option<Arc<FolderManifest>>,
+    /// Built when they are first read: the chunks end to end, and a folder's tar stream.
+    body: OnceLock<Vec<view::Segment>>,
+    archive: OnceLock<Vec<view::Segment>>,
+}
+
+impl Layout {
+    pub fn file(rows: Vec<(Chunk, ObjectId)>) -> Arc<Self> {
+        let size_bytes = rows.iter().map(|(chunk, _)| chunk.size_bytes).sum();
+        Self::new(Table { form: Form::File, size_bytes, rows }, None)
+    }
+
+    pub fn folder(folder: &Folder, naming: Naming, rows: Vec<(Chunk, ObjectId)>) -> Arc<Self> {
+        let table =
+            Table { form: Form::Folder(naming, folder.salt), size_bytes: folder.manifest.archive_bytes(), rows };
+        Self::new(table, Some(Arc::clone(&folder.manifest)))
+    }
+
+    fn new(table: Table, manifest: Option<Arc<FolderManifest>>) -> Arc<Self> {
+        Arc::new(Self { table, manifest, body: OnceLock::new(), archive: OnceLock::new() })
+    }
+
+    fn read(source: &Source) -> io::Result<Arc<Self>> {
+        let table = Table::read(source)?;
+        if table.form == Form::File {
+            return Ok(Self::new(table, None));
+        }
+
+        let start = table.encoded_bytes() as u64;
+        let manifest = FolderManifest::parse(source.read_range(start, source.size_bytes() - start)?.into())?;
+        Ok(Self::new(table, Some(Arc::new(manifest))))
+    }
+
+    /// The folder, if the artifact is named by its manifest.
+    pub fn named_folder(&self) -> Option<Folder> {
+        let Form::Folder(Naming::Manifest, salt) = self.table.form else { return None };
+        Some(Folder { salt, manifest: self.manifest.clone()? })
+    }
+}
+
+/// A folder as one run saved it.
+#[derive(Clone)]
+pub(crate) struct Folder {
+    pub salt: Salt,
+    pub manifest: Arc<FolderManifest>,
+}
+
+impl Folder {
+    /// Its name under [`Naming::Manifest`]. With SHA-256, an upload of the manifest's bytes would get the same name,
+    /// and with it the right to read the folder.
+    pub fn digest(&self) -> ContentDigest {
+        let mut hash = ring::digest::Context::new(&ring::digest::SHA512_256);
+        hash.update(&self.salt.0);
+        hash.update(self.manifest.as_bytes());
+        ContentDigest(array(hash.finish().as_ref()))
+    }
+}

@@ -1,0 +1,305 @@
+//! Stored chunks. Each is one encrypted object, in `objects/<2>/<hex>` or in the region's storage engine. All methods
+//! block.
+//!
+//! Layouts, transfers and runs keep objects with a [`Hold`]. The counts are in memory, and are rebuilt from the layouts
+//! at startup. An object that no layout names may be torn by a crash, so it counts as absent until it is read or written.
+
+mod index;
+mod names;
+mod upkeep;
+
+pub(crate) use index::Hold;
+pub(crate) use names::{ID_BYTES, ObjectId, Salt};
+
+use crate::room::Promise;
+use adapter_files::store::{Chunk, Direct, OBJECT_OVERHEAD_BYTES, for_each};
+use index::{Fault, Index, State};
+use names::ObjectKeys;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use node_storage::encrypted::keys::NodeKeys;
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+/// Concurrent requests of one operation to the engine, or to the disk's journal.
+pub(crate) const THREADS: usize = 8;
+/// For more objects than this, one sync of the whole file system is cheaper, although it waits for others' writes too.
+const SYNCED_FILES_MAX: usize = 16 << 10;
+
+/// A store of immutable objects outside the node's disk. Names have the form `ab/<40 hexadecimal digits>`.
+///
+/// Only an object that is certainly absent is `NotFound`. No other error counts as a loss.
+pub trait ObjectStore: Send + Sync + Debug {
+    /// Creates or replaces an object, atomically and durably.
+    fn put(&self, name: &str, object: Vec<u8>) -> io::Result<()>;
+
+    /// Reads a whole object.
+    fn get(&self, name: &str) -> io::Result<Vec<u8>>;
+
+    /// Deletes an object.
+    fn delete(&self, name: &str) -> io::Result<()>;
+
+    /// The full names of the objects in a folder such as `ab`.
+    fn list(&self, folder: &str) -> io::Result<Vec<String>>;
+
+    /// Where a rank can write this object, and no other.
+    fn upload_address(&self, name: &str, object_bytes: u64) -> Option<String>;
+
+    /// Where a rank can read this object, and no other.
+    fn download_address(&self, name: &str) -> Option<String>;
+
+    /// Whether it takes no new objects, and those that it has are to move to the node's disk.
+    fn is_retiring(&self) -> bool {
+        false
+    }
+
+    /// Ends the use of a retiring store, which has no readable object left that anything holds.
+    fn retire(&self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(crate) struct Objects {
+    root: PathBuf,
+    pub keys: ObjectKeys,
+    pub engine: OnceLock<Arc<dyn ObjectStore>>,
+    index: Arc<Index>,
+    /// Whether objects may be on the disk that belong in the engine, or the reverse.
+    has_misplaced: AtomicBool,
+}
+
+impl Debug for Objects {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Objects").field("root", &self.root).finish_non_exhaustive()
+    }
+}
+
+impl Objects {
+    pub fn new(root: PathBuf, keys: &NodeKeys) -> Self {
+        let keys = ObjectKeys::new(keys);
+        Self { root, keys, engine: OnceLock::new(), index: Arc::default(), has_misplaced: true.into() }
+    }
+
+    pub fn hold(&self) -> Hold {
+        Hold::new(&self.index)
+    }
+
+    /// The engine, if new objects go there.
+    pub fn active_engine(&self) -> Option<&Arc<dyn ObjectStore>> {
+        self.engine.get().filter(|engine| !engine.is_retiring())
+    }
+
+    pub fn path(&self, id: ObjectId) -> PathBuf {
+        self.root.join(id.name())
+    }
+
+    /// False once the object is deleted.
+    pub fn is_indexed(&self, id: ObjectId) -> bool {
+        self.index.state(id).is_some()
+    }
+
+    /// Whether an object can stand in for `chunk`. Never asks the engine.
+    pub fn has(&self, id: ObjectId, chunk: &Chunk) -> bool {
+        let is_on_disk = || self.path(id).metadata().is_ok_and(|file| file.len() == object_bytes(chunk));
+        self.index.is_stored(id) && (self.engine.get().is_some() || is_on_disk())
+    }
+
+    /// Stores a chunk that the caller has verified, unless it is stored already. It is durable after [`Self::sync`].
+    pub fn write(&self, chunk: &Chunk, bytes: &[u8], hold: &Hold, space: &Promise) -> io::Result<ObjectId> {
+        let id = self.keys.shared_id(chunk);
+        hold.add(id, chunk.size_bytes);
+
+        let _turn = self.index.take_turn(id);
+        if self.has(id, chunk) {
+            space.redeem(chunk.size_bytes);
+            return Ok(id);
+        }
+
+        let key = self.keys.key_of(id)?;
+        if let Some(engine) = self.active_engine() {
+            match engine.put(&id.name(), key.encrypt(bytes)?) {
+                Ok(()) => {
+                    remove_file(&self.path(id))?;
+                    self.index.set_state(id, State::Durable);
+                    return Ok(id);
+                }
+                Err(error) => tracing::debug!(%error, "the storage engine refused a chunk; keeping it on the disk"),
+            }
+        }
+
+        space.cover(chunk.size_bytes)?;
+        self.write_file(id, &key.encrypt(bytes)?)?;
+        space.redeem(chunk.size_bytes);
+        self.index.set_state(id, State::Unsynced);
+        if self.active_engine().is_some() {
+            self.has_misplaced.store(true, Ordering::SeqCst);
+        }
+        Ok(id)
+    }
+
+    /// The caller has the object's turn.
+    fn write_file(&self, id: ObjectId, object: &[u8]) -> io::Result<()> {
+        let path = self.path(id);
+        let draft = self.draft_path(id);
+        let create = || File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
+        let mut file = create().or_else(|_| {
+            std::fs::create_dir_all(self.root.join(id.folder()))?;
+            create()
+        })?;
+
+        let written = file.write_all(object).and_then(|()| std::fs::rename(&draft, &path));
+        written.inspect_err(|_| drop(std::fs::remove_file(&draft)))?;
+
+        // This starts the write-back, so that the sync has little left to wait for.
+        let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        // Writes of the records wait for all new files, so chunks must not get far ahead of the standby.
+        adapter_files::mirror::flush(&path)
+    }
+
+    fn draft_path(&self, id: ObjectId) -> PathBuf {
+        self.root.join(id.folder()).join(format!(".{}", id.hex()))
+    }
+
+    /// Makes held objects durable.
+    pub fn sync(&self, ids: &[ObjectId]) -> io::Result<()> {
+        let is_unsynced = |id: &ObjectId| self.index.state(*id) == Some(State::Unsynced);
+        let unsynced: Vec<ObjectId> = ids.iter().copied().filter(is_unsynced).collect();
+
+        if unsynced.len() > SYNCED_FILES_MAX {
+            nix::unistd::syncfs(File::open(&self.root)?)?;
+        } else if !unsynced.is_empty() {
+            for_each(&unsynced, THREADS, &|id| match sync_path(&self.path(*id)) {
+                Err(error) if is_unsynced(id) => {
+                    // The kernel reports a failed write only once.
+                    self.index.set_fault(*id, Fault::Damaged);
+                    Err(error)
+                }
+                // It may have moved to the engine meanwhile.
+                _ => Ok(()),
+            })?;
+
+            let folders: BTreeSet<String> = unsynced.iter().map(|id| id.folder()).collect();
+            for_each(&Vec::from_iter(folders), THREADS, &|folder| sync_path(&self.root.join(folder)))?;
+            sync_path(&self.root)?;
+        }
+
+        unsynced.into_iter().for_each(|id| self.index.set_synced(id));
+        Ok(())
+    }
+
+    /// Reads a held object, and records whether it is intact.
+    ///
+    /// # Errors
+    /// A [`ChunkLost`] if it is missing or damaged.
+    pub fn read(&self, id: ObjectId, chunk: &Chunk) -> io::Result<Vec<u8>> {
+        if self.index.is_stored(id) {
+            match self.fetch(id, chunk) {
+                Err(error) if Fault::of(&error).is_some() => {}
+                read => return read.map(|(bytes, _)| bytes),
+            }
+        }
+
+        // Only a result that no move or repair has overlapped is recorded.
+        let _turn = self.index.take_turn(id);
+        match self.fetch(id, chunk) {
+            Ok((bytes, state)) => {
+                self.index.set_state(id, state);
+                Ok(bytes)
+            }
+            Err(error) => {
+                let Some(fault) = Fault::of(&error) else { return Err(error) };
+                self.index.set_fault(id, fault);
+                Err(io::Error::new(io::ErrorKind::InvalidData, ChunkLost { object: id.name(), cause: error }))
+            }
+        }
+    }
+
+    /// Also returns the state that the object is in at least.
+    fn fetch(&self, id: ObjectId, chunk: &Chunk) -> io::Result<(Vec<u8>, State)> {
+        let key = self.keys.key_of(id)?;
+        let on_disk = read_file(&self.path(id)).and_then(|object| key.decrypt(object));
+        let (bytes, state) = match (on_disk, self.engine.get()) {
+            (Err(error), Some(engine)) if Fault::of(&error).is_some() => {
+                (key.decrypt(engine.get(&id.name())?)?, State::Durable)
+            }
+            (on_disk, _) => (on_disk?, State::Unsynced),
+        };
+
+        // Decryption proves the content only if no rank could have written the object.
+        if state == State::Durable || id != self.keys.shared_id(chunk) || bytes.len() as u64 != chunk.size_bytes {
+            chunk.verify(&bytes)?;
+        }
+        Ok((bytes, state))
+    }
+
+    /// Lets a rank write a held object that is not stored yet.
+    pub fn upload_address(&self, id: ObjectId, chunk: &Chunk) -> Option<Direct> {
+        // This waits for a deletion that began before the object was held.
+        let _turn = self.index.take_turn(id);
+        let engine = self.active_engine().filter(|_| !self.index.is_stored(id))?;
+        let address = engine.upload_address(&id.name(), object_bytes(chunk))?;
+        Some(Direct { address, key: self.keys.key_of(id).ok()? })
+    }
+
+    /// Records that a held object is durable, as a rank or a stored layout states.
+    pub fn confirm(&self, id: ObjectId) {
+        self.index.set_state(id, State::Durable);
+    }
+
+    pub fn download_address(&self, id: ObjectId) -> Option<Direct> {
+        let engine = self.engine.get().filter(|_| !self.path(id).exists())?;
+        Some(Direct { address: engine.download_address(&id.name())?, key: self.keys.key_of(id).ok()? })
+    }
+
+    /// The disk space that dropping all of `holds` would free.
+    pub fn bytes_held_only_by(&self, holds: &[&Hold]) -> u64 {
+        if self.active_engine().is_some() { 0 } else { self.index.bytes_held_only_by(holds) }
+    }
+}
+
+/// The artifacts that have this chunk count as absent until it is written again.
+#[derive(Debug, thiserror::Error)]
+#[error("the stored chunk {object} is missing or damaged: {cause}")]
+pub(crate) struct ChunkLost {
+    object: String,
+    cause: io::Error,
+}
+
+impl ChunkLost {
+    pub fn is_cause_of(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<Self>())
+    }
+}
+
+fn object_bytes(chunk: &Chunk) -> u64 {
+    chunk.size_bytes + OBJECT_OVERHEAD_BYTES
+}
+
+/// Reports an unreadable sector as damage.
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    std::fs::read(path).map_err(|error| match error.raw_os_error() {
+        Some(nix::libc::EIO) => io::Error::new(io::ErrorKind::InvalidData, error),
+        _ => error,
+    })
+}
+
+pub(crate) fn sync_path(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+/// Succeeds if the file is gone already.
+pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
+    if_found(std::fs::remove_file(path)).map(drop)
+}
+
+pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

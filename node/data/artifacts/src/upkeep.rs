@@ -1,0 +1,133 @@
+//! The store's background work on chunks: deleting, surveying and moving them, and migrating whole files to them.
+
+use crate::chunked::assembly::{Assembly, Receiver};
+use crate::error::PutError;
+use crate::store::{ArtifactStore, digest_at, stored_files};
+use adapter_contract::sync::lock;
+use adapter_files::chunks::CHUNKED_BYTES_MIN;
+use cpi::ids::ContentDigest;
+use std::io;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+const SURVEY_EVERY: Duration = Duration::from_secs(6 * 3600);
+/// A node that was started on an old backup or by mistake has this long before it deletes the engine's unknown objects.
+const ENGINE_SWEEP_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// An earlier release cannot read chunks, so files stay whole for this long after an upgrade.
+const MIGRATION_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// The file whose time is the start of that period.
+const MIGRATION_MARKER: &str = "upgraded";
+
+/// Called between steps. An error ends the work.
+pub(crate) type Proceed<'a> = &'a (dyn Fn() -> io::Result<()> + Sync);
+
+/// Where a survey deletes the objects that nothing holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sweep {
+    Nowhere,
+    Disk,
+    Everywhere,
+}
+
+/// Schedules the work. Its methods block, and return soon after `proceed` fails.
+#[derive(Debug)]
+pub struct Upkeep {
+    store: ArtifactStore,
+    started: Instant,
+    surveyed: Mutex<Option<Instant>>,
+}
+
+impl Upkeep {
+    /// Call this after the store has its engine.
+    pub fn new(store: ArtifactStore) -> Self {
+        Self { store, started: Instant::now(), surveyed: Mutex::default() }
+    }
+
+    /// Deletes the chunks that are no longer used. Call it every few seconds.
+    pub fn purge(&self, proceed: Proceed<'_>) -> io::Result<()> {
+        let store = &self.store;
+        store.catalog().drop_cache();
+        store.objects().purge();
+
+        // The standby shares the engine. The flush fails if it has taken over.
+        let pins = store.root().join("pins");
+        store.objects().purge_engine(&|| proceed().and_then(|()| adapter_files::mirror::flush(&pins)))
+    }
+
+    /// Does the rest of what is due, which can take hours. No unknown object is deleted while the node `is_restoring`.
+    pub fn maintain(&self, is_restoring: bool, proceed: Proceed<'_>) -> io::Result<()> {
+        let store = &self.store;
+        let is_due = lock(&self.surveyed).is_none_or(|at| at.elapsed() >= SURVEY_EVERY);
+        if is_due {
+            let sweep = match self.started.elapsed() {
+                _ if is_restoring => Sweep::Nowhere,
+                uptime if uptime < ENGINE_SWEEP_AFTER => Sweep::Disk,
+                _ => Sweep::Everywhere,
+            };
+            store.survey(sweep, proceed)?;
+            *lock(&self.surveyed) = Some(Instant::now());
+
+            if self.is_migration_due()? {
+                store.migrate(proceed)?;
+            }
+        }
+        store.objects().relocate(&store.promise_as_needed(), proceed)?;
+
+        match store.objects().engine.get() {
+            Some(engine) if engine.is_retiring() && !is_restoring && store.catalog().is_complete() => engine.retire(),
+            _ => Ok(()),
+        }
+    }
+
+    fn is_migration_due(&self) -> io::Result<bool> {
+        let marker = self.store.root().join(MIGRATION_MARKER);
+        if !marker.exists() {
+            std::fs::write(&marker, [])?;
+        }
+        let age = marker.metadata()?.modified()?.elapsed().unwrap_or_default();
+        Ok(age >= MIGRATION_AFTER || self.store.objects().active_engine().is_some())
+    }
+}
+
+impl ArtifactStore {
+    pub(crate) fn survey(&self, sweep: Sweep, proceed: Proceed<'_>) -> io::Result<()> {
+        // A layout may be unreadable only because its key is missing for now.
+        self.objects().survey(if self.catalog().is_complete() { sweep } else { Sweep::Nowhere }, proceed)
+    }
+
+    /// Converts large pinned files to chunks, one at a time. Each stays readable throughout, and one that finds no
+    /// room stays whole.
+    pub(crate) fn migrate(&self, proceed: Proceed<'_>) -> io::Result<()> {
+        for digest in stored_files(self.root())?.iter().filter_map(|path| digest_at(path)) {
+            proceed()?;
+            let size_bytes = self.size(&digest).unwrap_or(0);
+            let is_whole = size_bytes >= CHUNKED_BYTES_MIN && self.catalog().get(&digest).is_none();
+            if !is_whole || !self.has(&digest) || !self.pins().is_pinned(&digest) || !self.can_spare(size_bytes) {
+                continue;
+            }
+
+            match self.migrate_one(digest, proceed) {
+                Ok(()) => tracing::info!(%digest, size_bytes, "converted an artifact to chunks"),
+                Err(error) => tracing::warn!(%digest, ?error, "failed to convert an artifact to chunks; will retry"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Works like a transfer from this node to itself, and so resumes after a crash.
+    fn migrate_one(&self, digest: ContentDigest, proceed: Proceed<'_>) -> Result<(), PutError> {
+        let Some(source) = self.source(&digest).map_err(PutError::Source)? else { return Ok(()) };
+        let list = self.list_of(&digest, proceed).map_err(PutError::Source)?;
+        let receiver = Receiver::new("migration".to_owned(), &|_| false);
+
+        let mut assembly = Assembly::open(self, digest, list, receiver)?;
+        assembly.reserve()?;
+        while let Some(chunk) = assembly.chunk() {
+            proceed().map_err(PutError::Source)?;
+            let read = source.read_range(assembly.offset, chunk.size_bytes);
+            let read = read.and_then(|bytes| chunk.verify(&bytes).map(|()| bytes));
+            assembly.push(read.inspect_err(|error| self.note_failure(&digest, error)).map_err(PutError::Source)?)?;
+        }
+        assembly.replace_whole()
+    }
+}
