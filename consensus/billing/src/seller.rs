@@ -180,6 +180,7 @@ impl Seller {
                 }
             }
             Fact::Streamed(run, bytes) => crate::charging::streams::note_sent(book, self.me, run, bytes),
+            Fact::Copied(run, bytes) => crate::charging::streams::note_copied(book, run, bytes),
             Fact::Requested(run, bytes) => crate::charging::streams::note_received(book, run, 0, bytes),
             Fact::Received(run, bytes) => crate::charging::streams::note_received(book, run, bytes, 0),
         }

@@ -18,9 +18,12 @@ pub const PLANNED_STOPS: &str = "planned-stops";
 pub const CHARGING: &str = "charging";
 /// The peer continues a task across a pool's time limit, and releases the servers that are kept for a gang.
 pub(crate) const CONTINUATION: &str = "continuation";
+/// The peer fetches checkpoints that are named by their manifests, and can record one without storing it.
+#[doc(hidden)]
+pub const FOLDER_MANIFESTS: &str = "folder-manifests";
 
 /// The capabilities of this release's state machines. A released name never changes its meaning.
-const ALL: &[&str] = &[EXTENSIONS, CATALOGUE, CALENDAR, PLANNED_STOPS, CHARGING, CONTINUATION];
+const ALL: &[&str] = &[EXTENSIONS, CATALOGUE, CALENDAR, PLANNED_STOPS, CHARGING, CONTINUATION, FOLDER_MANIFESTS];
 
 /// A set of capability names, cheap to clone. It is empty for releases before 0.3.0.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

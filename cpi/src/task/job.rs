@@ -88,6 +88,9 @@ pub struct JobOptions {
     /// A folder that is saved while the task runs and restored when it runs again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Checkpoint>,
+    /// The number of regions that store its checkpoints, large results and output datasets: 2 by default, or 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
     /// A booking of the project. The task runs only on its servers, and at no charge.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub booking: Option<String>,
@@ -120,6 +123,9 @@ pub struct JobOptions {
     /// Who gets a message when the task ends or is interrupted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify: Option<Notification>,
+    /// `checkpoint.own_shards`: each rank gets back only its own shards, and the files that are no shards.
+    #[serde(skip)]
+    pub own_shards: bool,
     /// Uploaded folders. In a document, these are the `inputs` with `folder: true`.
     #[serde(skip)]
     pub folders: Vec<FolderInput>,

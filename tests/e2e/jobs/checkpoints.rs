@@ -43,6 +43,8 @@ async fn a_task_resumes_elsewhere_and_its_last_checkpoint_can_be_downloaded() {
     let origin = ring.client(0).unwrap();
     let id = submit(&origin, &task, "training").await.unwrap()["id"].as_str().unwrap().to_owned();
     saved(&ring, 0, &id, "r1", 2).await;
+    let tiers = origin.get(&format!("/v1/tasks/{id}/checkpoints"), vec![]).await.unwrap();
+    assert!(tiers["at_provider"]["region"] == "r1" && tiers["in_other_region"]["region"] == "r0", "{tiers}");
 
     lose(&mut ring, 1, 0);
     // Only the latest checkpoint counts towards the project's quota.

@@ -117,6 +117,7 @@ async fn an_output_stays_where_it_was_written_with_the_restrictions_of_its_input
 
     let mut writer = reader("writer", "raw", "mkdir new; tr a-z A-Z < in/text > new/text", &["r1"]);
     writer["outputs"] = json!([{ "path": "new/", "to": "data:clean" }]);
+    writer["copies"] = json!(1);
     let writer = start(&client, &writer).await;
     let mut next = reader("next", "clean", "cat in/text > out", &["r1"]);
     next["after"] = json!([writer]);

@@ -1,4 +1,4 @@
-//! A full artifact store, and deleting results.
+//! A full artifact store; copying, keeping and deleting results.
 
 use super::arrays::{get, start, task};
 use crate::accounts::ownership::text;
@@ -65,4 +65,38 @@ async fn results_wait_in_a_full_store_until_others_are_deleted() {
     let store = client.get("/v1/storage", vec![]).await.unwrap();
     let quota = client.get("/v1/quotas/projects/default", vec![]).await.unwrap();
     assert_eq!(json!([store["used_bytes"], store["full"], quota["stored_bytes"]["used"]]), json!([0, null, 0]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_result_has_a_second_copy_is_repaired_from_it_and_becomes_a_dataset() {
+    let ring = Ring::start(RingOptions::default()).await.unwrap();
+    let client = ring.client(0).unwrap();
+    let fields =
+        json!({ "outputs": ["out/"], "resources": { "storage": "1 GiB" }, "placement": { "regions": ["r0"] } });
+    let id = start(&client, &task("model", "mkdir out; head -c 65M /dev/zero > out/weights", fields)).await;
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
+
+    let has_two_copies = || async { get(&client, "model/results").await["outputs_in"].as_array().unwrap().len() == 2 };
+    until(WAIT_TIMEOUT, has_two_copies).await.unwrap();
+    let before = get(&client, "model/results").await;
+    assert!(before["fetched"] == false && before["copied_bytes"].as_u64() > Some(0), "{before}");
+
+    for folder in std::fs::read_dir(ring.nodes[0].data_dir.join("artifacts/objects")).unwrap() {
+        for object in std::fs::read_dir(folder.unwrap().path()).unwrap() {
+            std::fs::write(object.unwrap().path(), "damaged").unwrap();
+        }
+    }
+    cli(&ring, 0, "result verify");
+    until(WAIT_TIMEOUT, || async { cli(&ring, 0, "result list").contains("verification ended") }).await.unwrap();
+    until(WAIT_TIMEOUT, has_two_copies).await.unwrap();
+
+    cli(&ring, 0, "result keep model --for 90d");
+    cli(&ring, 0, "data put weights task:model/out --copies 1");
+    let after = get(&client, "model/results").await;
+    assert!(after["fetched"] == true && after["expires_at"].as_str() > before["expires_at"].as_str(), "{after}");
+
+    cli(&ring, 0, "result delete model --yes");
+    let folder = ring.folder().join("got");
+    cli(&ring, 0, &format!("data get weights {}", folder.display()));
+    assert!(std::fs::read(folder.join("weights")).unwrap() == vec![0; 65 << 20]);
 }

@@ -41,6 +41,9 @@ pub enum Fact {
     Requested(RunId, u64),
     /// Buyer: its streams have received this many more bytes of the run.
     Received(RunId, u64),
+    /// Provider: the buyer has acknowledged this many more bytes of checkpoints, which the terms count as egress.
+    #[doc(hidden)]
+    Copied(RunId, u64),
 }
 
 impl Fact {

@@ -62,6 +62,13 @@ pub(crate) fn note_sent(book: &mut Book<impl Store>, me: MemberId, run: RunId, b
     }
 }
 
+/// Charges checkpoints like the output of a stream. They were metered when they were sent.
+pub(crate) fn note_copied(book: &mut Book<impl Store>, run: RunId, bytes: u64) {
+    if let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_settled && sale.prices_egress()) {
+        sale.streamed.bytes = sale.streamed.bytes.saturating_add(bytes);
+    }
+}
+
 pub(crate) fn note_received(book: &mut Book<impl Store>, run: RunId, bytes: u64, in_flight_bytes: u64) {
     if book.purchase(run).is_some_and(Purchase::prices_egress)
         && let Some(purchase) = book.purchase_mut(run)

@@ -29,6 +29,8 @@ struct File {
     time_zone: Option<Zone>,
     first_day: Day,
     last_day: Option<Day>,
+    #[serde(default)]
+    egress_includes_checkpoints: bool,
     price: Table<STANDARD>,
     #[serde(default)]
     class: Classes,
@@ -298,6 +300,9 @@ fn as_ascii(text: &str) -> String {
 fn tariff_of(file: File, default_zone: &TimeZone) -> Result<Tariff, String> {
     let (rates, prices, week) = rates_of(&file)?;
     let egress_gib_micro = file.price.prices.get(Item::Egress);
+    if file.egress_includes_checkpoints && egress_gib_micro == 0 {
+        return Err("`egress_includes_checkpoints` needs a price such as `egress_gb` in `[price]`".to_owned());
+    }
     let spot = file.spot.as_ref().map(Spot::terms).transpose()?;
     let zone = file.time_zone.map_or_else(|| default_zone.clone(), |zone| zone.0);
     let (first_day, last_day) = (file.first_day.0, file.last_day.map(|day| day.0));
@@ -330,6 +335,7 @@ fn tariff_of(file: File, default_zone: &TimeZone) -> Result<Tariff, String> {
         week,
         prices,
         egress_gib_micro,
+        egress_includes_checkpoints: file.egress_includes_checkpoints,
         spot,
     })
 }

@@ -102,6 +102,7 @@ pub struct Tariff {
     /// In the order of `rates`.
     prices: Vec<RatePrices>,
     egress_gib_micro: u64,
+    egress_includes_checkpoints: bool,
     spot: Option<SpotTerms>,
 }
 
@@ -223,6 +224,10 @@ impl PriceSchedule for Schedule {
     fn egress_gib_micro(&self, partner: &str, at: Timestamp) -> u64 {
         let tariff = self.nearest(at);
         if tariff.span.contains(&at) { tariff.discounted(tariff.egress_gib_micro, partner) } else { 0 }
+    }
+
+    fn egress_includes_checkpoints(&self, at: Timestamp) -> bool {
+        self.nearest(at).egress_includes_checkpoints
     }
 
     fn class_rate_at(&self, class: &str, at: Timestamp, has_fallback: bool) -> Option<ClassPrice> {

@@ -147,6 +147,8 @@ tags! {
     // Stalls and checkpoints: from 410.
     /// On a task: its document has `stall_timeout`, which earlier releases cannot read.
     pub(crate) STALL_FIELDS: bool = critical(410);
+    /// On a task: its document has `checkpoint.own_shards`, which earlier releases cannot read.
+    pub(crate) SHARD_FIELDS: bool = critical(465);
     /// A notice: a run has stopped logging and saving or, without a text, has continued.
     pub(crate) STALL_WARNING: (crate::negotiation::Attempt, Option<String>) = optional(411);
     /// On a task, and on each event that changes this: the run that has stalled, with its provider's warning.

@@ -29,6 +29,9 @@ pub struct ChargingTerms {
     egress_bytes_max: u64,
     #[serde(default)]
     has_declared_chips: bool,
+    /// Whether checkpoints count as egress. The encoding is frozen, so this has a tag of its own.
+    #[serde(skip)]
+    pub(super) charges_checkpoints: bool,
 }
 
 impl ChargingTerms {
@@ -71,12 +74,19 @@ impl ChargingTerms {
 
     /// The terms on an offer, an acceptance or a lease. Without them, an interrupted run is free.
     pub fn of(extensions: &Extensions) -> Option<Self> {
-        extensions.get(tags::CHARGING).filter(|it| it.periods.len() <= PERIODS_MAX && it.rates.len() <= RATES_MAX)
+        let mut terms = extensions.get(tags::CHARGING)?;
+        terms.charges_checkpoints = extensions.get(tags::CHECKPOINT_EGRESS) == Some(true);
+        (terms.periods.len() <= PERIODS_MAX && terms.rates.len() <= RATES_MAX).then_some(terms)
     }
 
     /// The extensions of a message or lease with these terms, if any.
     pub fn tag(terms: Option<&Self>) -> Extensions {
-        terms.map(|terms| Extensions::of(tags::CHARGING, terms)).unwrap_or_default()
+        let Some(terms) = terms else { return Extensions::default() };
+        let mut extensions = Extensions::of(tags::CHARGING, terms);
+        if terms.charges_checkpoints {
+            extensions.set(tags::CHECKPOINT_EGRESS, &true);
+        }
+        extensions
     }
 
     /// The time of the offer, by the provider's clock.
@@ -216,6 +226,7 @@ mod tests {
     #[test]
     fn the_largest_terms_stay_small() {
         let mut terms = ChargingTerms::new(Timestamp(u64::MAX)).with_egress(u64::MAX, u64::MAX);
+        terms.charges_checkpoints = true;
         let pushed = (0..).take_while(|n| terms.push_period(12 * 3_600_000, u64::MAX - n % 64)).count();
         assert_eq!(pushed, PERIODS_MAX);
         assert!(crate::codec::encode(1, &terms).unwrap().len() < 5_300);

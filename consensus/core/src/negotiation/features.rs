@@ -11,8 +11,16 @@ use cpi::task::job::JobFeatures;
 use serde::{Deserialize, Serialize};
 
 /// A document without any of these texts needs no feature. Inputs, outputs and checkpoints all have a `path`.
-const MARKERS: [&str; 7] =
-    ["\"stall_timeout\"", "\"capacity\"", "\"path\"", "secret", "\"grace_period\"", "\"args\"", "\"user\""];
+const MARKERS: [&str; 8] = [
+    "\"stall_timeout\"",
+    "\"copies\"",
+    "\"capacity\"",
+    "\"path\"",
+    "secret",
+    "\"grace_period\"",
+    "\"args\"",
+    "\"user\"",
+];
 
 /// The features that a task document needs; none if it cannot be parsed.
 pub fn features_of(document: &[u8]) -> JobFeatures {
@@ -31,8 +39,14 @@ pub(super) fn tag_task(features: JobFeatures, mut extensions: Extensions) -> Ext
     {
         extensions.set(tags::VOLUME_FIELDS, &true);
     }
+    if features.contains(JobFeatures::OWN_SHARDS) {
+        extensions.set(tags::SHARD_FIELDS, &true);
+    }
     if features.contains(JobFeatures::STALL_TIMEOUT) {
         extensions.set(tags::STALL_FIELDS, &true);
+    }
+    if features.contains(JobFeatures::COPIES) {
+        extensions.set(tags::COPY_FIELDS, &true);
     }
     if features.contains(JobFeatures::DATASETS) {
         extensions.set(tags::DATASET_FIELDS, &true);

@@ -116,6 +116,7 @@ pub(super) const TASK: &[Field] = &[
     optional("objective", Shape::Choice(&["balanced", "cost", "start", "carbon"]), "cost"),
     optional("retry", Shape::Map(RETRY), "{ max_attempts: 3 }"),
     optional("on_partition", Shape::Choice(&["stop", "finish", "must_stop"]), "stop"),
+    optional("copies", Shape::Whole(1, 2), "1"),
     optional("durability", Shape::Choice(&["local", "quorum"]), "quorum"),
 ];
 
@@ -187,7 +188,7 @@ pub(super) const VOLUME: &[Field] = &[
 ];
 
 pub(super) const CHECKPOINT: &[Field] =
-    &[required("path", Shape::Folder, "checkpoints"), optional("every", DURATION, "30m")];
+    &[required("path", Shape::Folder, "checkpoints"), optional("every", DURATION, "30m"), optional("own_shards", Shape::Flag, "true")];
 
 pub(super) const ARRAY: &[Field] =
     &[required("indices", Shape::Indices, r#""0-999""#), optional("concurrency", U32, "10")];

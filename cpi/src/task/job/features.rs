@@ -46,9 +46,12 @@ impl JobFeatures {
     /// The restart of a stalled run. The node provides this on every backend.
     #[doc(hidden)]
     pub const STALL_TIMEOUT: Self = Self(1 << 14);
+    /// `checkpoint.own_shards`. The node accepts it on every backend.
+    #[doc(hidden)]
+    pub const OWN_SHARDS: Self = Self(1 << 17);
     /// A number of copies of the task's choice. The node provides this on every backend.
     #[doc(hidden)]
-    pub const COPIES: Self = Self(1 << 18);
+    pub const COPIES: Self = Self(1 << 16);
     /// Datasets from Hugging Face. The node provides this with [`Self::HUGGING_FACE`].
     #[doc(hidden)]
     pub const HUB_DATASETS: Self = Self(1 << 19);
@@ -71,6 +74,7 @@ impl JobFeatures {
         (Self::HUB_DATASETS, "hf://datasets/ inputs"),
         (Self::MODELSCOPE, "modelscope:// inputs"),
         (Self::STALL_TIMEOUT, "stall_timeout"),
+        (Self::OWN_SHARDS, "checkpoint.own_shards"),
         (Self::COPIES, "copies"),
     ];
 
@@ -117,6 +121,7 @@ impl TaskDocument {
             (job.checkpoint.is_some(), JobFeatures::CHECKPOINTS),
             (job.capacity == Some(super::CapacityKind::Spot), JobFeatures::SPOT),
             (job.grace_period.is_some(), JobFeatures::GRACE_PERIOD),
+            (job.own_shards, JobFeatures::OWN_SHARDS),
             (job.stall_timeout.is_some(), JobFeatures::STALL_TIMEOUT),
             (job.copies.is_some(), JobFeatures::COPIES),
             (job.image_pull_secret.is_some(), JobFeatures::IMAGE_PULL_SECRET),

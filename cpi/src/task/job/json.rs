@@ -13,6 +13,7 @@ const OPTION_FIELDS: &[&str] = &[
     "args",
     "user",
     "checkpoint",
+    "copies",
     "capacity",
     "start",
     "price_per_tonne",
@@ -81,6 +82,9 @@ fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
     let mut fields: Map<String, Value> = from_value(to_value(&document.spec)?)?;
     fields.extend(from_value::<Map<String, Value>>(to_value(job)?)?);
     document.remove_omitted(&mut fields);
+    if let Some(checkpoint) = fields.get_mut("checkpoint").filter(|_| job.own_shards) {
+        checkpoint["own_shards"] = json!(true);
+    }
     for DatasetOutput { index, to } in &job.dataset_outputs {
         if let Some(entry) = fields.get_mut("outputs").and_then(|outputs| outputs.get_mut(*index)) {
             entry["to"] = json!(to);
@@ -118,8 +122,10 @@ fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
 }
 
 fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
+    let own_shards = fields.get_mut("checkpoint").and_then(|checkpoint| checkpoint.as_object_mut()?.remove("own_shards"));
     let options = OPTION_FIELDS.iter().filter_map(|name| fields.remove_entry(*name)).collect();
     let mut job: JobOptions = from_value(Value::Object(options))?;
+    job.own_shards = own_shards.map_or(Ok(false), from_value)?;
     if let Some(Value::Array(inputs)) = fields.get_mut("inputs") {
         for entry in std::mem::take(inputs) {
             match InputKind::of(&entry) {

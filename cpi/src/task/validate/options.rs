@@ -27,6 +27,7 @@ impl Check<'_> {
             let is_valid = (1000..=super::DURATION_MS_MAX).contains(&timeout.ms);
             self.unless(is_valid, "stall_timeout", "1s to 90d; leave it out to never restart a silent run");
         }
+        self.unless(matches!(job.copies, None | Some(1 | 2)), "copies", "2, or 1 for no automatic second copy");
         self.secrets(task, job);
         self.unless(job.user.is_none() || task.image.is_some(), "user", "this needs an `image`");
         if let Some(args) = &job.args {

@@ -35,6 +35,18 @@ pub struct DatasetView {
     pub pools: Vec<String>,
     /// The regions that store it until it is deleted, such as `beijing`.
     pub stored_in: Vec<String>,
+    /// `stored`; `one_copy` if a second copy is lost or not made yet; or `lost` if no region has a whole one.
+    #[serde(default)]
+    pub state: String,
+    /// The regions whose copy was found damaged or gone, such as `dalian`. They charge nothing for it.
+    #[serde(default)]
+    pub lost_in: Vec<String>,
+    /// Copies are made automatically until this many regions store it.
+    #[serde(default)]
+    pub copies: u8,
+    /// The size of the copies and repairs that were made automatically.
+    #[serde(default)]
+    pub copied_bytes: u64,
     /// The connected regions that have it in their caches, such as `dalian`. Empty in lists.
     pub cached_in: Vec<String>,
     /// The copies that are in progress or have failed.
@@ -78,7 +90,7 @@ pub struct DatasetCopyView {
     pub detail: Option<String>,
 }
 
-/// The next version of a dataset: either `digest` and `size_bytes`, or `site_folder`.
+/// The next version of a dataset: `digest` and `size_bytes`, or `from`, or `site_folder`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -89,6 +101,12 @@ pub struct NewDataset {
     /// The size of the manifest and of its parts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<u64>,
+    /// Outputs of an ended task of the project, as `task:TASK/OUTPUT` or `task:TASK`. They keep the task's restrictions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// The number of regions that are to store it, 1 to 3. Default: as the task, or else as the latest version, or 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
     /// The number of files, for display.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files: Option<u64>,

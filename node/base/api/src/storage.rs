@@ -40,6 +40,9 @@ pub struct StorageView {
     /// Why the store takes no new work, or why results wait for space. Null if it has room.
     #[schema(example = "results wait for space")]
     pub full: Option<String>,
+    /// When the last verification of all stored files ended; RFC 3339 UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_at: Option<String>,
     /// The number of damaged rows that the node has found in each table of its records since it started, up to 100.
     #[serde(default)]
     pub damaged_rows: std::collections::BTreeMap<String, u64>,
@@ -65,6 +68,26 @@ pub struct StoredTaskView {
     pub state: String,
     /// Its inputs, outputs, logs and checkpoints. Content that tasks share counts for each.
     pub stored_bytes: u64,
+}
+
+/// Where a task's results are, and how long they stay. Only regions that respond are listed and counted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct ResultsView {
+    /// The task's id.
+    pub task: String,
+    /// The regions that store all of its outputs, such as `beijing`. Empty for an array: see its elements.
+    pub outputs_in: Vec<String>,
+    /// The regions that store its latest saved checkpoint, such as `dalian`.
+    pub checkpoint_in: Vec<String>,
+    /// The bytes that automatic copies of its checkpoints and large outputs have moved between regions.
+    pub copied_bytes: u64,
+    /// Whether a provider's signed terms count the copies of checkpoints as egress.
+    pub copies_charged: bool,
+    /// Whether its outputs were downloaded from this node, or taken as an input or a dataset.
+    pub fetched: bool,
+    /// When its files are deleted; RFC 3339 UTC. Null before its end.
+    pub expires_at: Option<String>,
 }
 
 /// The effect of deleting a task's results.

@@ -1,6 +1,6 @@
 //! The copies that this region stores, for itself or for other homes. They are never evicted.
 
-use crate::protocol::{CopyStatus, Grant, Keep, cache_key, ticket};
+use crate::protocol::{CopyHealth, CopyStatus, Grant, Keep, cache_key, ticket};
 use crate::rows::{COPIES, Content, StoredCopy};
 use crate::transfer::stored_artifacts;
 use crate::{Datasets, failed};
@@ -24,6 +24,18 @@ pub(crate) struct Fetching {
     progress: Progress,
     result: OnceLock<Result<(), Reason>>,
     cancel: CancellationToken,
+}
+
+fn health(store: &ArtifactStore, copy: Option<&StoredCopy>) -> CopyHealth {
+    let Some(copy) = copy else { return CopyHealth::Absent };
+    let pinned = store.artifacts_of(copy.pin);
+
+    // A repair pins the manifest before it knows the parts.
+    let is_whole = match pinned.len() {
+        0 | 1 => stored_artifacts(store, copy.content).is_some(),
+        _ => pinned.iter().all(|digest| store.has(digest)),
+    };
+    if copy.is_complete && is_whole { CopyHealth::Whole } else { CopyHealth::Damaged }
 }
 
 impl Datasets {
@@ -92,6 +104,21 @@ impl Datasets {
             Some(copy) => self.complete(home, id, copy).await,
             None => Ok(false),
         }
+    }
+
+    /// Reports on copies of `home`, and ends the charge for those that are not whole. It reads no content.
+    pub(crate) async fn check(&self, home: MemberId, ids: Vec<TaskId>) -> Result<Vec<CopyHealth>, Reason> {
+        let _lock = self.copies_lock.lock().await;
+        let copies: Vec<_> = ids.iter().map(|id| self.copy(home, *id)).collect::<Result<_, _>>()?;
+        let found: Vec<_> =
+            self.with_store(move |store| Ok(copies.iter().map(|copy| health(store, copy.as_ref())).collect())).await?;
+
+        for (id, health) in ids.into_iter().zip(&found) {
+            if *health != CopyHealth::Whole {
+                self.end_sales(home, id).await?;
+            }
+        }
+        Ok(found)
     }
 
     /// The size of the copies of other homes, and its limit.

@@ -72,7 +72,16 @@ impl Datasets {
 
         match self.remove_copy(&entry, member).await {
             Err(error) if error.code == Code::Conflict => self.copy_home(&entry).await?,
-            removed => removed?,
+            Err(error) => return Err(error),
+            // The owner has not asked for fewer copies, so the repair loop makes this one elsewhere.
+            Ok(()) if entry.1.copies > 1 => {
+                let updated = self.update(&entry.0, |version, _| {
+                    version.copies = entry.1.copies;
+                    version.lost_in.push(member);
+                });
+                updated.await?;
+            }
+            Ok(()) => {}
         }
         Ok(true)
     }

@@ -22,6 +22,8 @@ pub(crate) const AWAITED: Endpoint<TaskId, bool> = Endpoint::new("datasets.await
 pub(crate) const GRANT: Endpoint<Grant, bool> = Endpoint::new("datasets.grant").timeout(SLOW);
 /// Starts storing a copy, or returns how far that is.
 pub(crate) const KEEP: Endpoint<Keep, CopyStatus> = Endpoint::new("datasets.keep").timeout(SLOW);
+/// The state of the copies with these ids. The region stops charging for those that are not whole.
+pub(crate) const CHECK: Endpoint<Vec<TaskId>, Vec<CopyHealth>> = Endpoint::new("datasets.check").timeout(SLOW);
 /// Makes a kept output a lasting copy. The response is `None` if the run left no such output.
 pub(crate) const CLAIM: Endpoint<TaskId, Option<Content>> = Endpoint::new("datasets.claim").timeout(SLOW);
 /// Deletes a stored copy and evicts the cached one.
@@ -100,6 +102,16 @@ pub(crate) enum CopyStatus {
     Failed(String),
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CopyHealth {
+    Whole,
+    /// The region means to store it, but lacks a part.
+    Damaged,
+    /// The region has no record of it. Its operator may have deleted it.
+    Absent,
+}
+
 /// The id under which a region that stores version `id` pins it for `reader`. That region computes it, so that a home
 /// cannot name the pin of a task.
 pub(crate) fn ticket(home: MemberId, id: TaskId, reader: MemberId) -> TaskId {
@@ -122,6 +134,7 @@ impl Datasets {
         mesh.serve(AWAITED, self.clone(), |this, _, task| async move { this.awaits(task).map_err(text) });
         mesh.serve(GRANT, self.clone(), |this, from, grant| async move { this.grant(from, grant).await.map_err(text) });
         mesh.serve(KEEP, self.clone(), |this, from, keep| async move { this.keep(from, keep).await.map_err(text) });
+        mesh.serve(CHECK, self.clone(), |this, from, ids| async move { this.check(from, ids).await.map_err(text) });
         mesh.serve(CLAIM, self.clone(), |this, from, id| async move { this.claim(from, id).await.map_err(text) });
         mesh.serve(DROP, self.clone(), |this, from, (id, content): (TaskId, Content)| async move {
             this.drop_copy(from, id, content).await.map_err(text)

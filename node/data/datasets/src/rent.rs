@@ -214,7 +214,7 @@ impl Datasets {
         Ok(())
     }
 
-    fn has_left(&self, member: MemberId) -> bool {
+    pub(crate) fn has_left(&self, member: MemberId) -> bool {
         let members = self.parts.members.load();
         !members.is_empty() && !members.contains_key(&member)
     }

@@ -28,6 +28,7 @@ use utoipa_axum::router::OpenApiRouter;
 
 /// The most entries in a list of areas, classifications or pools.
 const LIST_MAX: usize = 64;
+const COPIES_MAX: u8 = 3;
 
 type Served = Result<Service<Arc<Datasets>>, ApiError>;
 
@@ -94,6 +95,23 @@ impl Datasets {
             }
         }
         Ok(())
+    }
+
+    /// The version that consists of a task's outputs. The restrictions of `stated` add to the task's.
+    async fn of_result(&self, project: &str, from: &str, stated: Version) -> Result<Version, ApiError> {
+        let source =
+            from.strip_prefix("task:").ok_or_else(|| wrong("from", "expected task:TASK/OUTPUT or task:TASK"))?;
+        let (task, output) = source.split_once('/').unwrap_or((source, ""));
+        let mut version = Version::of_result(self.tasks()?.result_folder(project, task, output).await?);
+
+        let outside =
+            || wrong("residency", format!("the task's outputs must stay in {}", version.residency.join(", ")));
+        version.residency = cpi::residency::common_areas(&version.residency, &stated.residency).ok_or_else(outside)?;
+        version.classifications.extend(stated.classifications);
+        version.classifications.sort();
+        version.classifications.dedup();
+        version.created_by = stated.created_by;
+        Ok(version)
     }
 
     /// Checks a folder of the site, and returns it with the pools that see it.
@@ -192,8 +210,8 @@ struct PutQuery {
     dry_run: bool,
 }
 
-/// Adds the next version of a dataset, from an uploaded folder or a folder of the site. If it equals the latest version,
-/// that is returned instead.
+/// Adds the next version of a dataset, from an uploaded folder, a task's outputs or a folder of the site. If it equals
+/// the latest version, that is returned instead.
 #[utoipa::path(put, path = "/v1/datasets/{dataset}", tag = "datasets", request_body = NewDataset,
     params(("dataset" = String, Path, description = "The dataset's name, such as `corpus`"), PutQuery),
     responses(
@@ -217,12 +235,13 @@ async fn put(
             "give only the name: a version never changes, and the next is added",
         ));
     }
-    let latest = datasets.find(project, &dataset).await?.map(|(_, latest)| (latest.residency, latest.classifications));
-    let (residency, classifications) = latest.unwrap_or_default();
+    let latest = datasets.find(project, &dataset).await?.map(|(_, latest)| latest);
+    let latest = latest.unwrap_or_else(|| Version::new(random_id(), None, owner.user));
     let mut version = Version::new(random_id(), None, owner.user);
     version.files = new.files;
-    version.residency = new.residency.unwrap_or(residency);
-    version.classifications = new.classifications.unwrap_or(classifications);
+    version.residency = new.residency.unwrap_or(latest.residency);
+    version.classifications = new.classifications.unwrap_or(latest.classifications);
+    version.copies = latest.copies;
     if version.residency.len() > LIST_MAX || !version.residency.iter().all(|area| is_area(area)) {
         return Err(wrong(
             "residency",
@@ -232,9 +251,20 @@ async fn put(
     if version.classifications.len() > LIST_MAX || !version.classifications.iter().all(|name| is_classification(name)) {
         return Err(wrong("classifications", format!("expected at most {LIST_MAX} names of {CLASSIFICATION_SHAPE}")));
     }
+    if new.copies.is_some_and(|copies| !(1..=COPIES_MAX).contains(&copies) || new.site_folder.is_some()) {
+        return Err(wrong("copies", format!("expected 1 to {COPIES_MAX}, and none for a folder of the site")));
+    }
+
+    if let Some(from) = &new.from {
+        version = datasets.of_result(project, from, version).await?;
+    }
+    version.copies = new.copies.unwrap_or(version.copies);
+
     let hint = "The region that takes the upload must meet the restrictions: change them, or upload in another region.";
     datasets.check_admits(&dataset.name, &version, datasets.me).map_err(|error| error.hint(hint))?;
     match (new.site_folder, new.digest, new.size_bytes) {
+        (None, None, None) if new.from.is_some() && new.pools.is_empty() => {}
+        _ if new.from.is_some() => return Err(wrong("from", "cannot be combined with other content or `pools`")),
         (Some(folder), None, None) => {
             creator.caller.require(Permission::Adapters, None)?;
             let (folder, pools) = datasets.site(&backends?.0, &folder, new.pools)?;
@@ -315,6 +345,7 @@ async fn fetch(
         view.copying.clear();
         return Ok((StatusCode::OK, Json(view)));
     }
+    datasets.check_copies_in(datasets.me);
     datasets.order_copy(&entry, datasets.me).await?;
     let (mut view, here) = (datasets.view(&entry)?, datasets.region(datasets.me));
     view.copying.retain(|copy| copy.region == here);

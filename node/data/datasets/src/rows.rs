@@ -6,6 +6,7 @@ use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
 use cpi::task::job::FolderInput;
 use node_api::datasets::DatasetCacheSettings;
 use node_storage::{Table, tables};
+use node_tasks::service::datasets::ResultFolder;
 use serde::{Deserialize, Serialize};
 
 /// Project, name and version.
@@ -60,6 +61,15 @@ pub(crate) struct Version {
     pub classifications: Vec<String>,
     /// The regions with a complete copy.
     pub stored_in: Vec<MemberId>,
+    /// The regions whose copy was found damaged or gone.
+    #[serde(default)]
+    pub lost_in: Vec<MemberId>,
+    /// Copies are made until this many regions store it.
+    #[serde(default)]
+    pub copies: u8,
+    /// The size of the copies and repairs that were made automatically.
+    #[serde(default)]
+    pub copied_bytes: u64,
     /// The regions that were allowed to fetch it, and so may have cached it.
     pub readers: Vec<MemberId>,
     pub task: Option<TaskId>,
@@ -68,6 +78,26 @@ pub(crate) struct Version {
 }
 
 impl Version {
+    /// Outputs that a task has returned, with its restrictions.
+    pub fn of_result(folder: ResultFolder) -> Self {
+        let content = Content { digest: folder.digest, size_bytes: folder.size_bytes };
+        Self {
+            residency: folder.residency,
+            classifications: folder.classifications,
+            copies: folder.copies,
+            task: Some(folder.task),
+            ..Self::new(crate::random_id(), Some(content), &folder.user)
+        }
+    }
+
+    /// Records a whole copy.
+    pub fn note_stored(&mut self, member: MemberId) {
+        if !self.stored_in.contains(&member) {
+            self.stored_in.push(member);
+        }
+        self.lost_in.retain(|lost| *lost != member);
+    }
+
     /// A version without restrictions that is stored nowhere.
     pub fn new(id: TaskId, content: Option<Content>, user: &str) -> Self {
         Self {
@@ -79,6 +109,9 @@ impl Version {
             residency: Vec::new(),
             classifications: Vec::new(),
             stored_in: Vec::new(),
+            lost_in: Vec::new(),
+            copies: 0,
+            copied_bytes: 0,
             readers: Vec::new(),
             task: None,
             created_ms: node_api::time::now_ms(),
@@ -125,7 +158,7 @@ impl StoredCopy {
     }
 }
 
-/// A copy that a user has asked for.
+/// A copy that a user or the repair loop has asked for.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Order {
     pub project: String,
@@ -133,6 +166,9 @@ pub(crate) struct Order {
     pub version: u32,
     /// Why it was given up.
     pub failure: Option<String>,
+    /// When the repair loop ordered it, in Unix ms.
+    #[serde(default)]
+    pub automatic_ms: Option<u64>,
 }
 
 /// The rental of a copy, at its home.
@@ -172,6 +208,8 @@ pub(crate) struct Written {
     pub user: String,
     /// The position and dataset of each output that is not in the catalogue yet.
     pub outputs: Vec<(u32, String)>,
+    #[serde(default)]
+    pub copies: u8,
     pub residency: Vec<String>,
     pub classifications: Vec<String>,
 }

@@ -96,7 +96,8 @@ impl Datasets {
         let Some((content, version)) = version.and_then(|version| Some((version.content?, version))) else {
             return ORDERS.remove(self.records(), &(id, member)).await.map_err(failed);
         };
-        let (was_stored, region) = (version.stored_in.contains(&member), self.region(member));
+        let was_stored = version.stored_in.contains(&member) || version.lost_in.contains(&member);
+        let region = self.region(member);
         let last = lock(&self.ordered).get(&(id, member)).cloned();
         let access = match last {
             _ if !self.is_reachable(member) => Err(format!("{region} cannot be reached")),
@@ -135,7 +136,8 @@ impl Datasets {
             // The order may have been withdrawn meanwhile.
             _ if !ORDERS.contains(self.records(), &(id, member)).unwrap_or(false) => {}
             None => {
-                version.stored_in.extend((!version.stored_in.contains(&member)).then_some(member));
+                version.note_stored(member);
+                version.copied_bytes += order.automatic_ms.map_or(0, |_| content.size_bytes);
                 ORDERS.delete(batch, &(id, member));
                 self.buy(batch, &key, id, member);
             }
@@ -144,7 +146,10 @@ impl Datasets {
                 DROPS.set(batch, &(member, id), (!was_stored).then_some(&content));
             }
         })
-        .await
-        .map(drop)
+        .await?;
+
+        // After a failure, another region may take the copy.
+        version.stored_in.iter().for_each(|stored| self.check_copies_in(*stored));
+        Ok(())
     }
 }

@@ -1,11 +1,11 @@
-//! `result`: lists the space that tasks take at a node, and deletes their results.
+//! `result`: lists the space that tasks take at a node, and shows, keeps or deletes their results.
 
 use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, bytes, column, wide};
 use crate::{Context, Reply, confirm};
 use clap::{Args, Subcommand};
-use node_api::storage::{DeletedResults, StorageView};
+use node_api::storage::{DeletedResults, ResultsView, StorageView};
 use reqwest::Method;
 use serde_json::json;
 
@@ -16,6 +16,16 @@ const STORED: &[Column] = &[
     column("PROJECT", "project", Kind::Text),
     column("STATE", "state", Kind::Text),
     column("STORED", "stored_bytes", Kind::Bytes),
+];
+
+const COPIES: &[Column] = &[
+    column("TASK", "task", Kind::Text),
+    column("OUTPUTS IN", "outputs_in", Kind::Text),
+    column("CHECKPOINT IN", "checkpoint_in", Kind::Text),
+    column("COPIED", "copied_bytes", Kind::Bytes),
+    column("CHARGED", "copies_charged", Kind::Text),
+    column("FETCHED", "fetched", Kind::Text),
+    column("EXPIRES", "expires_at", Kind::Text),
 ];
 
 const DELETED: &[Column] = &[
@@ -42,6 +52,26 @@ pub enum ResultCommand {
         after_help = "Examples:\n  causeway result delete ID --dry-run\n  causeway result delete sweep --inputs --yes"
     )]
     Delete(DeleteArgs),
+    /// Shows which regions store a task's outputs and checkpoint, what was copied, and when they expire.
+    #[command(after_help = "Example:\n  causeway result show train")]
+    #[non_exhaustive]
+    Show {
+        /// The task's id, short id or name.
+        task: String,
+    },
+    /// Keeps the files of an ended task or array for longer.
+    #[command(after_help = "Example:\n  causeway result keep train --for 90d")]
+    #[non_exhaustive]
+    Keep {
+        /// The task's id, short id or name.
+        task: String,
+        /// For how long from now, at most 365d. Default 30d.
+        #[arg(long = "for", value_name = "TIME")]
+        duration: Option<String>,
+    },
+    /// For operators: verifies all files in this region's store now, and repairs damaged ones from other regions.
+    #[command(after_help = "Example:\n  causeway result verify")]
+    Verify,
 }
 
 /// Arguments of `result delete`.
@@ -73,7 +103,21 @@ pub async fn run(command: ResultCommand, context: &Context) -> Result<Exit, CliE
             output.list(&client.get("/v1/storage/tasks", query).await?, STORED, "id")?;
             let store = client.get_as::<StorageView>("/v1/storage", Vec::new()).await?;
             output.say(format!("the node's store: {}", describe(&store)));
+            store.verified_at.iter().for_each(|at| output.say(format!("its last verification ended at {at}")));
             output.next("causeway result delete TASK");
+        }
+        ResultCommand::Show { task } => {
+            let path = format!("/v1/tasks/{}/results", encode(&task));
+            output.one(&client.get(&path, Vec::new()).await?, COPIES, "task")?;
+        }
+        ResultCommand::Keep { task, duration } => {
+            let path = format!("/v1/tasks/{}/results/keep", encode(&task));
+            let extra = Extra { query: vec![("for", duration)], ..Extra::default() };
+            output.one(&client.call_as::<ResultsView>(Method::POST, &path, extra).await?.json, COPIES, "task")?;
+        }
+        ResultCommand::Verify => {
+            client.call(Method::POST, "/v1/storage/verify", Extra::default()).await?;
+            output.say("the verification has begun; `causeway result list` shows when it has ended");
         }
         ResultCommand::Delete(arguments) => {
             // The dry run resolves names, and refuses before anything is deleted.

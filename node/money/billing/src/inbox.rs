@@ -181,6 +181,14 @@ impl RunObserver for Inbox {
         self.note([Fact::Saved(run, checkpoint)].into_iter());
     }
 
+    fn sold_copy(&self, run: Attempt, bytes: u64) {
+        self.note([Fact::Copied(run, bytes)].into_iter());
+    }
+
+    fn bought_copy(&self, run: Attempt, bytes: u64) {
+        self.note([Fact::Received(run, bytes)].into_iter());
+    }
+
     fn sent(&self, run: Attempt, bytes: u64) {
         self.append(|push| push(Input::Observed(now(), Observation::Sent(run, bytes))));
     }

@@ -99,6 +99,7 @@ pub(super) async fn datasets(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     let (datasets, backends) = placement.datasets.clone();
     app.provide(backends);
+    node_tasks::copies::watch(placement.tasks.service(), app.get()?, &app.stop);
     app.provide(datasets).start(&placement.tasks.service());
     Ok(())
 }

@@ -12,6 +12,7 @@ use crate::job::{Done, Job, Phase, keep_named, never_ran, outcome_of};
 use crate::judging::{Freezes, Judging};
 use crate::stage;
 use crate::table::{RunSnapshot, RunTable};
+use adapter_contract::chunks::CHUNKS_VARIABLE;
 use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState, Usage};
 use consensus_core::negotiation::{is_start_failure, start_failure};
 use cpi::ids::MemberId;
@@ -213,7 +214,13 @@ impl RunExecutor {
             (Some(adapter), Ok(spec)) => {
                 self.table.set_pool(key, &lease.pool);
                 self.table.set(key, RunSnapshot { readers: lease.readers(), adapter: Some(Arc::clone(&adapter)) });
+                let link = self.fetcher.store().link_for(key);
+                if let Some(backend) = adapter.chunks() {
+                    backend.attach_store(key, &link);
+                }
+
                 let job = Job {
+                    _link: link,
                     adapter,
                     spec: Arc::new(spec),
                     lease_until: Instant::now() + Duration::from_millis(lease.lease_ttl_ms),
@@ -309,27 +316,6 @@ impl RunExecutor {
         }
     }
 
-    /// Stages what the custodians give only to a bound run.
-    fn stage_bound(&mut self, key: RunKey) {
-        let Some(job) = self.jobs.get_mut(&key) else { return };
-        job.phase = Phase::Staging;
-        let (lease, spec, stop) = (job.lease.clone(), Arc::clone(&job.spec), job.stop.clone());
-        let image = TaggedImage::of(job, self.backends.image_pins());
-        let (custodians, store, done) = (self.custodians.clone(), self.fetcher.store().clone(), self.done.clone());
-        spawn_task(async move {
-            if spec.job.checkpoint.is_some() {
-                let (store, run) = (store.clone(), node_artifacts::PinOwner::Run(key));
-                // Without the mark, a restart only places the task again.
-                let mark = move || store.pin(run, [], []).and_then(|()| store.mark_unsubmitted(key));
-                let _ = spawn_blocking(mark).await;
-            }
-            let fetching = lease.trace.scope(BoundInputs::fetch(custodians, &lease, &spec, image, store));
-            if let Some(inputs) = stop.run_until_cancelled(fetching).await {
-                let _ = done.send(Done::StagedBound(key, inputs.map(Box::new)));
-            }
-        });
-    }
-
     pub(super) fn submit(&mut self, key: RunKey) {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         let has_tag = TaggedImage::of(job, self.backends.image_pins()).is_some();
@@ -352,7 +338,7 @@ impl RunExecutor {
         }
         crate::shared::add(&job.folders, &mut request, &mut options);
         if let Some(inputs) = &mut job.bound {
-            inputs.add_to(&mut request, &mut options, self.fetcher.store());
+            inputs.add_to(&mut request, &mut options);
         }
         job.phase = Phase::Starting;
         let trace = job.lease.trace;
@@ -364,6 +350,10 @@ impl RunExecutor {
                 let error = AdapterError::fatal(ReasonCode::DiskFull, format!("failed to record the start: {error}"));
                 return drop(done.send(Done::Submitted(key, Err(error))));
             }
+            if crate::delivery::moves_chunks(adapter.as_ref(), key).await {
+                request.env.insert(CHUNKS_VARIABLE.to_owned(), adapter_contract::run_key::name_of(&key));
+            }
+
             let mut wait = SUBMIT_BACK_OFF;
             let mut tries = 1;
             let mut submitted = loop {
@@ -620,6 +610,7 @@ impl RunExecutor {
                 spec: Arc::clone(&job.spec),
             },
             key,
+            me: self.fetcher.member(),
             readers: job.lease.readers(),
             adapter: Arc::clone(&job.adapter),
             store: self.fetcher.store().clone(),

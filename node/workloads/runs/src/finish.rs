@@ -5,13 +5,14 @@ use crate::job::figures_of;
 use crate::logs::store::{put_logs, put_rank_logs};
 use crate::outage::wait_for_backend;
 use crate::report;
-use adapter_contract::contract::{Adapter, OutputFound, RunEnd, RunKey};
+use adapter_contract::contract::{Adapter, AdapterError, OutputFound, RunEnd, RunKey};
 use adapter_files::outputs::executable_marker;
 use adapter_files::outputs::report::NoteKind;
 use bytes::Bytes;
 use consensus_core::negotiation::{FileRef, RunOutcome};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::Durability;
 use futures::StreamExt as _;
 use node_artifacts::{ArtifactStore, PinOwner, PutError, Stored};
 use node_telemetry::internal::spawn_blocking;
@@ -34,6 +35,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// Stores the results of one run.
 pub(super) struct Finisher {
     pub key: RunKey,
+    pub me: MemberId,
     /// Starts with the origin.
     pub readers: Vec<MemberId>,
     pub adapter: Arc<dyn Adapter>,
@@ -55,7 +57,18 @@ impl Finisher {
         for output in end.outputs.iter().take(OUTPUTS_MAX) {
             // A run that has stored one output must not wait for the space that this takes up.
             let may_wait = outcome.outputs.is_empty();
-            match self.retry(|| self.put_output(&store, output, may_wait)).await {
+            let stored = match self.deliver(&store, output, end.reason.is_none()).await {
+                Ok(Some(stored)) => self.retry(|| self.pin_output(&store, stored)).await,
+                Ok(None) => self.retry(|| self.put_output(&store, output, may_wait)).await,
+                Err(error) => {
+                    // The output went with its machine, so the task must run again.
+                    if error.reason.code == ReasonCode::RunLost {
+                        outcome.reason.get_or_insert(error.reason.clone());
+                    }
+                    Err(PutError::Source(io::Error::other(error)))
+                }
+            };
+            match stored {
                 Ok(Stored { digest, size_bytes }) => {
                     outcome.outputs.push(FileRef { path: output.path.clone(), digest, size_bytes });
                     if output.source.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o100 != 0) {
@@ -94,16 +107,72 @@ impl Finisher {
         if let Some((path, file)) = executable_marker(&is_executable).zip(smallest) {
             outcome.logs.push(FileRef { path, ..file.clone() });
         }
-        report::keep_left_behind(&mut report, left_behind, self.key.task, &self.readers, &self.store).await;
+        report::keep_left_behind(&mut report, left_behind, self.key, self.adapter.as_ref(), &self.readers, &self.store)
+            .await;
         if !report.is_empty() {
             outcome.logs.extend(self.retry(|| report::put(&report, &store)).await.ok());
         }
         match self.retry(|| self.pin(&outcome)).await {
-            Ok(()) => outcome,
+            Ok(()) => {
+                self.keep_spare_outputs(&outcome).await;
+                outcome
+            }
             Err(error) => {
                 let reason = Reason::new(ReasonCode::DiskFull, format!("failed to store the run's results: {error}"));
                 RunOutcome { reason: Some(reason), ..figures_of(&end) }
             }
+        }
+    }
+
+    /// Keeps the second copy of the outputs here, if the task has no custodian but its origin and has not chosen that.
+    async fn keep_spare_outputs(&self, outcome: &RunOutcome) {
+        let spec = &self.keepers.spec;
+        let is_wanted = spec.job.copies.map_or(spec.durability != Some(Durability::Local), |copies| copies > 1);
+        let &[origin] = self.readers.as_slice() else { return };
+        if !is_wanted || origin == self.me || outcome.outputs.is_empty() {
+            return;
+        }
+
+        let store = self.store.clone();
+        let task = self.key.task;
+        let digests: Vec<_> = outcome.outputs.iter().map(|file| file.digest).collect();
+        if let Err(error) =
+            blocking(move || store.keep_spares_for(origin, task, &digests).map_err(PutError::disk)).await
+        {
+            tracing::warn!(task_id = %task, %error, "failed to keep a second copy of a run's outputs");
+        }
+    }
+
+    /// Stores an output that is in chunks. Waits for space, and for the worker of a run that has succeeded.
+    async fn deliver(
+        &self,
+        store: &ArtifactStore,
+        output: &OutputFound,
+        has_succeeded: bool,
+    ) -> Result<Option<Stored>, AdapterError> {
+        let RunKey { task, fence } = self.key;
+        let mut attempts = 0;
+        let mut has_waited = false;
+        loop {
+            let error = match crate::delivery::store_output(store, self.adapter.as_ref(), self.key, output).await {
+                Err(error) => error,
+                stored => return stored,
+            };
+
+            let is_full = error.reason.code == ReasonCode::DiskFull;
+            let waits = (is_full || (error.retryable && has_succeeded)) && !self.stop.is_cancelled();
+            attempts += u32::from(!waits);
+            if attempts == TRIES || error.reason.code == ReasonCode::RunLost {
+                tracing::warn!(task_id = %task, %fence, %error, "failed to store run results");
+                return Err(error);
+            }
+
+            if waits && !std::mem::replace(&mut has_waited, true) {
+                tracing::error!(task_id = %task, %fence, %error, "cannot store run results yet; keeping them");
+                let until = if is_full { "the provider's operator frees space" } else { "they can be stored" };
+                (self.on_wait)(format!("the results are kept until {until}: {}", error.reason.detail));
+            }
+            tokio::time::sleep(SPACE_POLL_INTERVAL).await;
         }
     }
 
@@ -162,9 +231,14 @@ impl Finisher {
             Err(PutError::TooLarge { .. }) => put_beyond_limit(store, output).await,
             stored => stored,
         };
-        // The next output or the logs may wait for days, and this one must not be collected meanwhile.
-        let (stored, here, key) = (stored?, store.clone(), self.key);
-        blocking(move || here.pin(PinOwner::Run(key), [digest], []).map_err(PutError::disk)).await?;
+        self.pin_output(store, stored?).await
+    }
+
+    /// The next output or the logs may wait for days, and this one must not be collected meanwhile.
+    async fn pin_output(&self, store: &ArtifactStore, stored: Stored) -> Result<Stored, PutError> {
+        let here = store.clone();
+        let owner = PinOwner::Run(self.key);
+        blocking(move || here.pin(owner, [stored.digest], []).map_err(PutError::disk)).await?;
         Ok(stored)
     }
 

@@ -5,6 +5,8 @@
 
 mod admission;
 pub mod checkpoints;
+#[doc(hidden)] // for the program and for datasets
+pub mod copies;
 mod deferred;
 mod document_digests;
 mod image_pins;

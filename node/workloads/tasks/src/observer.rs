@@ -25,6 +25,12 @@ pub trait RunObserver: Send + Sync {
     }
     /// The custodians have saved a checkpoint of a run in this region. It may be repeated.
     fn saved(&self, _run: Attempt, _checkpoint: CheckpointMark) {}
+    /// The buyer of a run in this region has agreed to pay for more bytes of its checkpoints.
+    #[doc(hidden)]
+    fn sold_copy(&self, _run: Attempt, _bytes: u64) {}
+    /// This region has received more bytes of checkpoints that the run's terms count as egress.
+    #[doc(hidden)]
+    fn bought_copy(&self, _run: Attempt, _bytes: u64) {}
 }
 
 /// Reports to each observer in turn.
@@ -55,6 +61,14 @@ impl RunObserver for Vec<Arc<dyn RunObserver>> {
 
     fn saved(&self, run: Attempt, checkpoint: CheckpointMark) {
         self.iter().for_each(|observer| observer.saved(run, checkpoint));
+    }
+
+    fn sold_copy(&self, run: Attempt, bytes: u64) {
+        self.iter().for_each(|observer| observer.sold_copy(run, bytes));
+    }
+
+    fn bought_copy(&self, run: Attempt, bytes: u64) {
+        self.iter().for_each(|observer| observer.bought_copy(run, bytes));
     }
 }
 

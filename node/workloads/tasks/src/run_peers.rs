@@ -51,6 +51,10 @@ pub struct RunPeers {
 }
 
 impl RunPeers {
+    pub(crate) fn timeout_for(&self, to: MemberId) -> Duration {
+        if to == self.mesh.me() || self.mesh.is_connected(to) { TIMEOUT } else { DIAL_TIMEOUT }
+    }
+
     /// Sends a request. `None` if there is no valid response, which includes a member of an older release.
     pub(crate) async fn call<T: Serialize + DeserializeOwned, Q, R>(
         &self,
@@ -58,7 +62,7 @@ impl RunPeers {
         endpoint: Endpoint<Q, R>,
         request: &Q,
     ) -> Option<T> {
-        let timeout = if to == self.mesh.me() || self.mesh.is_connected(to) { TIMEOUT } else { DIAL_TIMEOUT };
+        let timeout = self.timeout_for(to);
         let response =
             self.mesh.call(endpoint.returning(Codec::bincode::<VERSION>()).timeout(timeout), to, request).await;
         response.inspect_err(|error| tracing::debug!(member = %to, %error, "request to a custodian failed")).ok()

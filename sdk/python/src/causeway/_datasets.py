@@ -32,13 +32,20 @@ class DatasetCalls:
         residency: str | Sequence[str] | None = None,
         classification: str | Sequence[str] | None = None,
         follow_links: bool = False,
+        copies: int | None = None,
     ) -> Dataset:
         """Uploads a folder or a file as the next version. If nothing has changed, returns the latest version.
 
+        With `task:TASK/OUTPUT` as the source, nothing is transferred. `copies` is the number of regions that store it.
         The restrictions default to those of the latest version. An empty list lifts one.
         """
         given = {"residency": residency, "classifications": classification}
-        new = {key: [one] if isinstance(one, str) else list(one) for key, one in given.items() if one is not None}
+        new: Json = {key: [one] if isinstance(one, str) else list(one) for key, one in given.items() if one is not None}
+        if copies is not None:
+            new["copies"] = copies
+        if isinstance(source, str) and source.startswith("task:") and not Path(source).exists():
+            return Dataset.parse(self._connection.call("PUT", _path(name), json=new | {"from": source}))
+
         self._connection.call("PUT", _path(name), params={"dry_run": True}, json=new)
         with tempfile.TemporaryDirectory() as scratch:
             inputs = Inputs(Path(), Path(scratch), follow_links)

@@ -265,6 +265,16 @@ class Client(DatasetCalls):
         found = Checkpoint.parse(self._connection.call_when_ready("GET", _path(task) + "/checkpoint", params=params))
         return self._save([Artifact("checkpoint", found.digest, found.size_bytes, False, ".")], Path(folder), None)
 
+    def result_copies(self, task: Task | str) -> Json:
+        """Returns which regions store a task's outputs and checkpoint, the bytes copied, and when they expire."""
+        copies: Json = self._connection.call("GET", _path(task) + "/results")
+        return copies
+
+    def keep_results(self, task: Task | str, duration: timedelta = timedelta(days=30)) -> None:
+        """Keeps an ended task's files for `duration` from now, at most a year."""
+        params = {"for": f"{int(duration.total_seconds())}s"}
+        self._connection.call("POST", _path(task) + "/results/keep", params=params)
+
     def delete_results(self, task: Task | str, *, inputs: bool = False, dry_run: bool = False) -> int:
         """Deletes an ended task's outputs, logs and checkpoints, and optionally its inputs. Returns the bytes freed."""
         params = {"inputs": inputs, "dry_run": dry_run}

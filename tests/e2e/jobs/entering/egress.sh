@@ -64,3 +64,14 @@ transfers() {
 print([(it["state"], it["amount_micro"] // 10**6) for it in json.load(sys.stdin)["items"] if it.get("kind") == "volume" and it["amount_micro"]])'
 }
 eventually prints "[('confirmed', 5)]" transfers
+
+# The copies of checkpoints are free, unless the tariff counts them as egress.
+saver() {
+  causeway run --name "$1" --in r1 --storage 16MiB --checkpoint state -- sh -c 'mkdir -p state; head -c 2M /dev/urandom > next; mv next state/weights'
+}
+saver free
+echo 'egress_includes_checkpoints = true' >> tariff.toml
+AT=$NODE1 causeway tariff set tariff.toml
+saver priced
+eventually prints 'confirmed 0' charged free
+eventually prints 'confirmed 2' charged priced

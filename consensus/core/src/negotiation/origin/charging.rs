@@ -109,6 +109,10 @@ impl Task {
     /// Records the terms of the run that was just bound.
     pub(super) fn begin_charged(&mut self, terms: Option<ChargingTerms>) {
         let Some((binding, terms)) = self.custody.binding.as_deref().zip(terms) else { return };
+        if terms.charges_checkpoints {
+            self.extensions.set(tags::CHECKPOINT_EGRESS_RUN, &binding.fence);
+        }
+
         let mut runs = ChargedRun::all(&self.extensions);
         runs.drain(..runs.len().saturating_sub(RUNS_MAX - 1));
         runs.push(ChargedRun::new(binding.clone(), terms));

@@ -39,6 +39,7 @@ impl Provider {
         let partner = place.map_or("", |place| place.region.as_str());
         let egress = schedule.filter(|_| holder != self.me).map_or(0, |it| it.egress_gib_micro(partner, now));
         let mut terms = terms.with_egress(egress, fit.quantity.storage_bytes);
+        terms.charges_checkpoints = egress > 0 && schedule.is_some_and(|it| it.egress_includes_checkpoints(now));
         // Staging, a platform's queue and frozen time delay the run beyond what the offer expects.
         let expected_ms = fit.start_in_ms.saturating_add(need.max_runtime_ms);
         let end = now.0.saturating_add(expected_ms).saturating_add(expected_ms.min(7 * DAY_MS) + DAY_MS);

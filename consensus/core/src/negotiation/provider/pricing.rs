@@ -31,6 +31,11 @@ pub trait PriceSchedule: std::fmt::Debug + Send + Sync {
     fn egress_gib_micro(&self, _partner: &str, _at: Timestamp) -> u64 {
         0
     }
+    /// Whether that price also applies to the copies of checkpoints.
+    #[doc(hidden)]
+    fn egress_includes_checkpoints(&self, _at: Timestamp) -> bool {
+        false
+    }
     /// The public prices of a server class at `at`, or `None` if the declared price applies. Unless `has_fallback`,
     /// a time without a rate of its own may take that of another day.
     fn class_rate_at(&self, _class: &str, at: Timestamp, _has_fallback: bool) -> Option<ClassPrice> {

@@ -65,7 +65,6 @@ fn unsuitable(task: &ParsedTask, spec: &ServiceSpec) -> Option<(&'static str, &'
             "replicas are `local`: only the origin can use them",
         ),
         (spec.guaranteed > 0 && !is_spot, "capacity", "`service.guaranteed` needs `capacity: spot` or `auto`"),
-        (!job.task_inputs.is_empty(), "inputs", "a task's outputs expire; write them to a dataset, and name that"),
         (job.stall_timeout.is_some(), "stall_timeout", "an idle replica is silent; `service.ready` checks its health"),
         (task.deadline.is_some(), "deadline", BATCH),
         (job.array.is_some(), "array", BATCH),

@@ -32,6 +32,26 @@ pub struct TaskCheckpointList {
     pub resumed_from: Option<String>,
     /// The id of the task that a retry made of this one.
     pub retried_as: Option<String>,
+    /// The newest checkpoint in the store of the region that saved it. It survives the loss of a machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_provider: Option<CheckpointTierView>,
+    /// The newest that was copied to another region. It survives the loss of the provider.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_other_region: Option<CheckpointTierView>,
+}
+
+/// The newest checkpoint in one place.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct CheckpointTierView {
+    /// Its number.
+    pub sequence: u64,
+    /// The region that stores it, such as `dalian`.
+    pub region: String,
+    /// When the run wrote it; RFC 3339 UTC.
+    pub saved_at: String,
+    /// The seconds since then.
+    pub age_s: u64,
 }
 
 /// What to change when a single task runs again. An array takes none of these.

@@ -144,7 +144,7 @@ pub(super) fn job_features(declared: &[PoolSpec], backends: &Backends) -> BTreeM
     let of = |pool: &PoolSpec| {
         let started = backends.get(&pool.backend).filter(|it| it.describe().version != adapter_host::NOT_STARTED);
         let own = started.map_or(JobFeatures(u32::MAX), |adapter| adapter.job_features());
-        let own = own.with(JobFeatures::STALL_TIMEOUT);
+        let own = own.with(JobFeatures::STALL_TIMEOUT).with(JobFeatures::OWN_SHARDS).with(JobFeatures::COPIES);
         // The node copies a dataset to a backend that cannot mount it.
         if own.contains(JobFeatures::FOLDERS) {
             own.with(JobFeatures::DATASETS).with(backends.node_features())

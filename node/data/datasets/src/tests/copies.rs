@@ -10,7 +10,7 @@ use node_artifacts::Retention;
 use node_testkit::{DAY, HOME, HOST, HOUR, MINUTE, PROJECT, SECOND, THIRD, run_for, skip};
 use std::time::SystemTime;
 
-fn lose_file(region: &Region) {
+pub(super) fn lose_file(region: &Region) {
     let hex = ContentDigest::of(NAME.as_bytes()).hex();
     std::fs::remove_file(region.node.dir().join(format!("artifacts/sha256/{}/{hex}.sealed", &hex[..2]))).unwrap();
 }

@@ -2,6 +2,7 @@
 
 mod copies;
 mod rent;
+mod repair;
 mod runs;
 
 use crate::catalogue::Entry;
@@ -86,6 +87,8 @@ impl Region {
         });
         let tasks = task_service(&node, store);
         datasets.start(&tasks);
+        let repair = node.negotiation.read_model().repairs().clone().run(vec![datasets.repairer(Vec::new())]);
+        tokio::spawn(node.stop.clone().run_until_cancelled_owned(repair));
 
         let accounts =
             billing::spawn(node.identity(), &node.negotiation, &node.network.members, &node.mesh, &node.stop);

@@ -124,7 +124,7 @@ async fn the_output_of_a_two_week_run_is_kept_until_its_home_can_claim_it() {
     }
 
     skip(14 * DAY).await;
-    assert_eq!(home.view().stored_in, ["host"]);
+    assert_eq!(home.view().stored_in, ["host", "home"]);
     assert!(host.has(home.entry().1.content.unwrap()));
 }
 
@@ -147,7 +147,8 @@ async fn the_output_of_a_cancelled_task_expires_after_seven_days() {
 #[tokio::test(start_paused = true)]
 async fn an_output_is_charged_as_egress_once_when_it_leaves() {
     let (_network, home, host) = regions().await;
-    let task = submit_writer(&home).await;
+    let mut task = submit_writer(&home).await;
+    task.job.copies = Some(1);
     write_output(&host, &task).await;
     home.node.store_task(&task, TaskState::Succeeded);
     run_for(5 * SECOND).await;

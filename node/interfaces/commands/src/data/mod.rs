@@ -23,6 +23,7 @@ const COLUMNS: &[Column] = &[
     column("SIZE", "size_bytes", Kind::Bytes),
     column("FILES", "files", Kind::Text),
     column("STORED IN", "stored_in", Kind::Text),
+    column("STATE", "state", Kind::Text),
     column("RESIDENCY", "residency", Kind::Text),
     column("CLASSIFICATION", "classifications", Kind::Text),
     wide("PROJECT", "project", Kind::Text),
@@ -37,6 +38,10 @@ const DETAILS: &[Column] = &[
     column("SIZE", "size_bytes", Kind::Bytes),
     column("FILES", "files", Kind::Text),
     column("STORED IN", "stored_in", Kind::Text),
+    column("STATE", "state", Kind::Text),
+    column("LOST IN", "lost_in", Kind::Text),
+    column("COPIES WANTED", "copies", Kind::Text),
+    column("COPIED AUTOMATICALLY", "copied_bytes", Kind::Bytes),
     column("CACHED IN", "cached_in", Kind::Text),
     column("RESIDENCY", "residency", Kind::Text),
     column("CLASSIFICATION", "classifications", Kind::Text),
@@ -139,8 +144,11 @@ impl Restrictions {
 pub struct PutArgs {
     /// The dataset's name.
     name: DatasetRef,
-    /// The folder or file.
+    /// The folder or file. With `task:TASK/OUTPUT`, an output of an ended task, which is not transferred.
     source: PathBuf,
+    /// Keep it in this many regions; others than this one may charge. Default: as the task or the previous version, or 1.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=3))]
+    copies: Option<u8>,
     #[command(flatten)]
     restrictions: Restrictions,
     /// Send the targets of links that leave the folder.
@@ -167,7 +175,7 @@ pub struct RegisterArgs {
 pub struct DeleteArgs {
     /// NAME@VERSION, or NAME for all versions.
     dataset: String,
-    /// Delete only this region's copy, of the named version or the latest.
+    /// Delete only this region's copy, of the named version or the latest. It is not made again.
     #[arg(long, value_name = "REGION")]
     from: Option<String>,
     /// Delete it even if a task that has not ended reads it.
@@ -186,8 +194,14 @@ fn path(dataset: &impl ToString) -> String {
 pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliError> {
     let (client, output) = (context.client()?, &context.output);
     match command {
-        DataCommand::Put(PutArgs { name, source, restrictions, follow_links }) => {
+        DataCommand::Put(PutArgs { name, source, copies, restrictions, follow_links }) => {
             let mut new = restrictions.request();
+            new.copies = copies;
+            new.from = source.to_str().filter(|text| text.starts_with("task:") && !source.exists()).map(str::to_owned);
+            if new.from.is_some() {
+                return add(&client, output, &name, &new).await.map(|()| Exit::Ok);
+            }
+
             let dry_run = Extra { query: vec![("dry_run", Some("true".to_owned()))], ..Extra::json(&new) };
             client.call(Method::PUT, &path(&name), dry_run).await?;
             upload_folder(&client, output, &source, follow_links, &mut new).await?;

@@ -4,9 +4,9 @@ use super::failover::TaskClient;
 use super::files::fetch_archive;
 use crate::Context;
 use crate::exit::CliError;
-use crate::output::{Column, Kind, Output, bytes, column};
+use crate::output::{Column, Kind, Output, age, bytes, column};
 use cpi::reason::ReasonCode;
-use node_api::tasks::checkpoint::{TaskCheckpointList, TaskCheckpointView};
+use node_api::tasks::checkpoint::{CheckpointTierView, TaskCheckpointList, TaskCheckpointView};
 use node_api::tasks::{ArtifactView, TaskView};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -33,9 +33,21 @@ pub(super) fn status_line(task: &TaskView) -> String {
     })
 }
 
-/// Adds to a task's status why nothing is being saved, or how the task continues.
+/// Reports the age of the newest checkpoint in each tier.
+fn report_tiers(output: &Output, list: &TaskCheckpointList) {
+    let describe = |tier: &CheckpointTierView| {
+        format!("{} in {}, {} old", tier.sequence, tier.region, age(tier.age_s.cast_signed()))
+    };
+    if let Some(newest) = &list.at_provider {
+        let copy = list.in_other_region.as_ref().map_or_else(|| "none".to_owned(), describe);
+        output.say(format!("newest checkpoint: {}; copy in another region: {copy}", describe(newest)));
+    }
+}
+
+/// Adds to a task's status the age of its checkpoints, why nothing is being saved, or how the task continues.
 pub(super) async fn report_state(client: &TaskClient<'_>, task: &TaskView) {
-    if !matches!(task.state.as_str(), "running" | "failed" | "cancelled") {
+    let is_restarting = task.checkpoint.is_some() && task.ended_at.is_none();
+    if !is_restarting && !matches!(task.state.as_str(), "running" | "failed" | "cancelled") {
         return;
     }
     // The node may be of an earlier release, or the user may lack the permission.
@@ -44,6 +56,7 @@ pub(super) async fn report_state(client: &TaskClient<'_>, task: &TaskView) {
     else {
         return;
     };
+    report_tiers(client.output, &list);
     list.warning.iter().for_each(|warning| client.output.say(format!("warning: {warning}")));
     if let Some(retry) = &list.retried_as {
         client.output.say(format!("this task was retried as {retry}"));
@@ -83,6 +96,7 @@ pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<
     if list {
         let list = task.call(async |client| client.get_as::<TaskCheckpointList>(&path, Vec::new()).await).await?;
         list.warning.iter().for_each(|warning| output.say(format!("warning: {warning}")));
+        report_tiers(output, &list);
         return output.list(&list.json, COLUMNS, "digest");
     }
     let known = task.status().await?.checkpoint.clone();

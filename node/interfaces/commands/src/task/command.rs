@@ -58,6 +58,9 @@ pub struct CommandArgs {
     /// Restart a run that neither logs nor saves a checkpoint for this long.
     #[arg(long, value_name = "TIME")]
     stall_timeout: Option<String>,
+    /// The regions that store its checkpoints and large results: 2, or 1 for no automatic copy.
+    #[arg(long, value_name = "N")]
+    copies: Option<u8>,
     /// Run again up to this many times if the program fails; 0 for never. Interruptions do not count.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=19))]
     retry: Option<u32>,
@@ -92,6 +95,9 @@ pub struct CommandArgs {
     /// Save this folder periodically, and restore it if the task runs again.
     #[arg(long, value_name = "DIR")]
     checkpoint: Option<String>,
+    /// Give each rank back only its own shards of the checkpoint.
+    #[arg(long, requires = "checkpoint")]
+    own_shards: bool,
     #[command(flatten)]
     resume: super::retry::ResumeArgs,
     /// guaranteed, spot (cheaper, but may be preempted), or auto (spot where that is safe). Default: guaranteed.
@@ -192,11 +198,16 @@ impl CommandArgs {
             "max_runtime": self.max_runtime,
             "grace_period": self.grace_period,
             "stall_timeout": self.stall_timeout,
+            "copies": self.copies,
             "secrets": self.secret,
             "inputs": self.input,
             "volumes": self.volume,
             "outputs": self.fetch,
-            "checkpoint": self.checkpoint,
+            "checkpoint": if self.own_shards {
+                json!({ "path": self.checkpoint, "own_shards": true })
+            } else {
+                json!(self.checkpoint)
+            },
             "capacity": self.capacity,
             "start": self.start,
             "array": self.array,

@@ -153,6 +153,7 @@ async fn the_log_of_an_ended_run_outlasts_an_outage_of_its_backend() {
     let status = region.fake.status(lease.key).await.unwrap().unwrap();
     let RunState::Ended(end) = status.state else { panic!("the run has not ended") };
     let finisher = crate::finish::Finisher {
+        me: cpi::ids::MemberId(1),
         key: lease.key,
         readers: vec![ORIGIN],
         adapter: Arc::new(region.fake.clone()),

@@ -14,9 +14,16 @@ use node_mesh::Endpoint;
 const DELIVERED: Endpoint<Attempt, CheckpointMark> = Endpoint::new("runs.delivered");
 
 impl TaskCheckpoints {
-    /// Lets origins acknowledge the work of their runs in this region.
+    /// Lets origins acknowledge the work of their runs in this region, and serves the other calls about checkpoints
+    /// that are not on the released endpoint.
     pub fn serve_acknowledgements(&self) {
         self.peers.mesh.serve(DELIVERED, self.clone(), Self::note_delivered);
+        self.peers.mesh.serve(
+            super::OFFER,
+            self.clone(),
+            |this, from, offer| async move { this.offer(from, offer).await },
+        );
+        self.peers.mesh.serve(super::local::SHARE, self.clone(), Self::share);
     }
 
     async fn note_delivered(self, from: MemberId, run: Attempt) -> Result<CheckpointMark, String> {

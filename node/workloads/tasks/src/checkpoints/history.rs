@@ -7,8 +7,9 @@ use node_artifacts::PinOwner;
 use node_runs::custodians::Checkpoint;
 use serde::{Deserialize, Serialize};
 
-/// Checkpoints kept besides the latest.
-const EARLIER_MAX: usize = 2;
+/// Checkpoints kept besides the latest at the origin, where users choose among them, and at another custodian.
+const EARLIER_AT_ORIGIN: usize = 2;
+const EARLIER_ELSEWHERE: usize = 1;
 /// Shorter text is a checkpoint's number.
 const DIGEST_PREFIX_CHARS_MIN: usize = 8;
 
@@ -50,15 +51,27 @@ impl TaskCheckpoints {
 
     /// Adds `replaced` to the earlier checkpoints, and deletes the oldest. The caller holds the lock of the records.
     pub(super) async fn retire(&self, task: TaskId, replaced: Checkpoint, latest: Checkpoint) -> Result<(), String> {
+        let is_origin = !self.peers.negotiation.read_model().is_kept(task);
+        let earlier_max = if is_origin { EARLIER_AT_ORIGIN } else { EARLIER_ELSEWHERE };
         let add = |CheckpointHistory { earlier, .. }: &mut CheckpointHistory| {
             earlier.retain(|one| one.digest != latest.digest && one.digest != replaced.digest);
+            // Only logs have changed, which must not push an earlier state out.
+            if replaced.at == latest.at {
+                return vec![replaced];
+            }
             earlier.insert(0, replaced);
-            earlier.split_off(EARLIER_MAX.min(earlier.len()))
+            earlier.split_off(earlier_max.min(earlier.len()))
         };
         let (oldest, store) = (self.change_history(task, add).await?, self.fetcher.store().clone());
         blocking(move || {
-            store.mark_expendable(PinOwner::Task(task), &replaced.digest)?;
-            oldest.iter().try_for_each(|old| store.release(PinOwner::Task(task), &old.digest))
+            // The second name of a checkpoint is pinned too if an older release has asked for it.
+            let names = |checkpoint: &Checkpoint| {
+                let archive = store.known_archive(&checkpoint.digest).map(|archive| archive.digest);
+                let archive = archive.filter(|archive| ![checkpoint.digest, latest.digest].contains(archive));
+                archive.into_iter().chain([checkpoint.digest])
+            };
+            names(&replaced).try_for_each(|digest| store.mark_expendable(PinOwner::Task(task), &digest))?;
+            oldest.iter().flat_map(names).try_for_each(|digest| store.release(PinOwner::Task(task), &digest))
         })
         .await
     }
@@ -69,13 +82,14 @@ impl TaskCheckpoints {
         let all = self.record(task)?.stored.into_iter().chain(self.history(task)?.earlier);
         Ok(all.filter(|one| store.is_pinned_by(PinOwner::Task(task), &one.digest) && store.has(&one.digest)).collect())
     }
-}
 
-/// Whether `selector` is the checkpoint's number, or begins its digest.
-pub(super) fn is_selected(checkpoint: &Checkpoint, selector: &str) -> bool {
-    let hex = selector.strip_prefix("sha256:").unwrap_or(selector);
-    selector.parse() == Ok(checkpoint.sequence)
-        || (hex.len() >= DIGEST_PREFIX_CHARS_MIN && checkpoint.digest.hex().starts_with(hex))
+    /// Whether `selector` is the checkpoint's number, or begins one of its digests.
+    pub(super) fn is_selected(&self, checkpoint: Checkpoint, selector: &str) -> bool {
+        let hex = selector.strip_prefix("sha256:").unwrap_or(selector);
+        let mut names = self.known_archive(checkpoint).into_iter().chain([checkpoint]);
+        selector.parse() == Ok(checkpoint.sequence)
+            || (hex.len() >= DIGEST_PREFIX_CHARS_MIN && names.any(|named| named.digest.hex().starts_with(hex)))
+    }
 }
 
 pub(super) fn not_kept(task: TaskId, selector: &str) -> ApiError {

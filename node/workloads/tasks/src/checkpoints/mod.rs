@@ -1,18 +1,21 @@
-//! Copies a run's checkpoints to its task's custodians, and restores the latest one for the next attempt.
+//! Stores a run's checkpoints in two tiers, and restores the latest one for the next attempt.
 //!
-//! The decisions are in `protocol`. `save` and `restore` drive the provider's side and `custodian` the other. Archives
-//! move as ordinary artifacts. At a custodian they are part of the task's pin, so they count towards its project's quota
-//! and expire with its results.
+//! Each save goes to the provider's store at once (`save`, `local`). One other region gets the newest whenever the
+//! previous copy is complete (`remote`, `custodian`). The decisions are in `protocol`. At a custodian, checkpoints are
+//! part of the task's pin, so they count towards its project's quota and expire with its results.
 //!
 //! ```text
-//! backend -> provider's store -- Offer --> custodians fetch it -> saved: an event; the oldest archive is deleted
-//! next run -- Latest --> a majority of the custodians -> fetch from one that stores it -> RunOptions.archives
+//! backend -> provider's store -- Offer --> one custodian fetches it, all record it -> saved: an event, and the bill
+//! next run -- Latest --> a majority of the custodians -> fetch from one that stores it, or from the last provider
 //! ```
 
+mod archives;
 mod custodian;
 mod delivery;
 mod history;
+mod local;
 mod protocol;
+mod remote;
 mod restore;
 mod resume;
 mod save;
@@ -20,10 +23,11 @@ mod save;
 mod tests;
 
 pub(crate) use history::CheckpointHistory;
-pub(crate) use protocol::CheckpointRecord;
+pub(crate) use protocol::{CheckpointRecord, CopyStatus, position};
 pub(crate) use resume::ResumeSource;
 
-use crate::records::TaskRecords;
+use crate::records::copies::{COPIES, CopyState};
+use crate::records::{TaskRecords, TaskRecordsError};
 use crate::run_peers::{RunPeers, VERSION};
 use async_trait::async_trait;
 use consensus_core::negotiation::{Attempt, RunNote};
@@ -41,7 +45,7 @@ use node_registry::transport::RegistryTopic;
 use node_runs::channel::RunLease;
 use node_runs::custodians::{Checkpoint, CheckpointTransfer, SavingRun};
 use node_telemetry::internal::spawn_blocking;
-use protocol::{CustodianSet, Restore, Stage};
+use protocol::{CustodianSet, Reach, Restore, Stage};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -51,14 +55,54 @@ use std::time::Duration;
 
 const ENDPOINT: Endpoint<Request, Reply> =
     RegistryTopic::Checkpoints.endpoint("runs.checkpoints", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>());
+/// From the bound run to each custodian.
+const OFFER: Endpoint<Offer, OfferReply> = Endpoint::new("runs.checkpoint_offer");
 /// How long a search waits for further custodians after a majority has responded. One of them may have a later
 /// checkpoint that was not saved yet.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
 
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Offer {
+    run: Attempt,
+    checkpoint: Checkpoint,
+    stage: Stage,
+    reach: Reach,
+    /// Whether the recipient is to store it, and not only record it.
+    wants_copy: bool,
+    /// The other region that stores it.
+    stored_at: Option<MemberId>,
+    /// The newest checkpoint in the provider's store.
+    newest: Checkpoint,
+}
+
+impl Offer {
+    /// Asks the recipient to store `checkpoint`.
+    fn of_copy(run: Attempt, checkpoint: Checkpoint, stage: Stage) -> Self {
+        Self {
+            run,
+            checkpoint,
+            stage,
+            reach: Reach::OtherRegion,
+            wants_copy: true,
+            stored_at: None,
+            newest: checkpoint,
+        }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct OfferReply {
+    /// `None` if it has only recorded the offer.
+    status: Option<CopyStatus>,
+    custodians: CustodianSet,
+    /// From the origin: the bytes of the run's checkpoints that it agrees to pay for.
+    charged_bytes: u64,
+}
+
 /// The encoding is positional, so add variants only at the end.
 #[derive(Serialize, Deserialize)]
 enum Request {
-    /// From the bound run: store this checkpoint. The response is a `(CopyStatus, CustodianSet)`.
+    /// Like [`Offer::of_copy`], to or from a release before 0.4.0. The response is a `(CopyStatus, CustodianSet)`.
     Offer { run: Attempt, checkpoint: Checkpoint, stage: Stage },
     /// Requests the latest checkpoint. Sent by the run bound under `fence`, or by a custodian if `fence` is `None`. The
     /// response is a `(CheckpointRecord, CustodianSet)`.
@@ -71,7 +115,7 @@ enum Request {
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Reply {
-    Offer((protocol::CopyStatus, CustodianSet)),
+    Offer((CopyStatus, CustodianSet)),
     Latest(Box<(CheckpointRecord, CustodianSet)>),
     Note(bool),
 }
@@ -84,12 +128,43 @@ pub struct TaskCheckpoints {
     transfers: Arc<custodian::Transfers>,
     /// Held from the check of a binding until the dependent read or write of a record is complete.
     records_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a [`CopyState`] changes.
+    copies_lock: Arc<tokio::sync::Mutex<()>>,
+    conversions: Arc<archives::Conversions>,
 }
 
 impl TaskCheckpoints {
     /// Creates the service, which moves archives with `fetcher`.
     pub fn new(peers: RunPeers, fetcher: ArtifactFetcher) -> Self {
-        Self { peers, fetcher, transfers: Arc::default(), records_lock: Arc::default() }
+        Self {
+            peers,
+            fetcher,
+            transfers: Arc::default(),
+            records_lock: Arc::default(),
+            copies_lock: Arc::default(),
+            conversions: Arc::default(),
+        }
+    }
+
+    pub(crate) fn fetcher(&self) -> &ArtifactFetcher {
+        &self.fetcher
+    }
+
+    /// Changes what is known of a task's copies, and returns the earlier state. Durable on return.
+    pub(crate) async fn change_copies(
+        &self,
+        task: TaskId,
+        change: impl FnOnce(&mut CopyState),
+    ) -> Result<CopyState, TaskRecordsError> {
+        let _lock = self.copies_lock.lock().await;
+        let before = self.records().copy_state(task)?;
+
+        let mut state = before;
+        change(&mut state);
+        if state != before {
+            COPIES.store(self.records().records(), &task, &state).await?;
+        }
+        Ok(before)
     }
 
     fn records(&self) -> &TaskRecords {

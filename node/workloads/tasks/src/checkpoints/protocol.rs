@@ -1,14 +1,42 @@
 //! The decisions of checkpoint replication, sans-IO: quorum writes and reads of a pointer, with the archive copied first.
 //!
-//! A run offers a checkpoint to all custodians. It is *saved* once another region stores the archive and a majority
-//! knows of it. The next run reads from a majority that has seen its binding, so it learns of every saved checkpoint,
-//! and no earlier run can save another.
+//! A run offers a checkpoint to all custodians, and asks one of them, the *keeper*, to store it. It is *saved* once
+//! another region stores it and a majority knows of it. The next run reads from a majority that has seen its binding, so
+//! it learns of every saved checkpoint, and no earlier run can save another.
 
 use consensus_core::custody::{CustodyRecord, Quorum};
-use cpi::ids::{Epoch, MemberId};
+use cpi::ids::{Epoch, Fence, MemberId};
 use node_runs::custodians::Checkpoint;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// A keeper is replaced after this many failed requests in a row, and one more for each GiB of the checkpoint: a large
+/// copy is worth waiting for the restart of a node.
+const KEEPER_FAILURES_MIN: u64 = 3;
+const KEEPER_FAILURES_MAX: u64 = 300;
+
+/// What orders checkpoints. One checkpoint may have two digests, its manifest's and its archive's.
+pub(crate) fn position(checkpoint: impl Into<Option<Checkpoint>>) -> Option<(Fence, u64)> {
+    checkpoint.into().map(|checkpoint| (checkpoint.fence, checkpoint.sequence))
+}
+
+/// Replaces `known` if `checkpoint` is later.
+pub(crate) fn advance(known: &mut Option<Checkpoint>, checkpoint: Checkpoint) {
+    if position(checkpoint) > position(*known) {
+        *known = Some(checkpoint);
+    }
+}
+
+/// Where a checkpoint must be stored before the custodians record it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Reach {
+    OtherRegion,
+    /// At the provider, because the run has ended. The custodians complete the copy.
+    HandedOver,
+    /// At the provider, because the owner has turned copies off.
+    Provider,
+}
 
 /// How far a checkpoint has got. The provider sends it with each offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,22 +105,24 @@ impl CheckpointRecord {
     /// Records an offer from the bound run.
     pub fn offered(&mut self, checkpoint: Checkpoint, stage: Stage) {
         if stage >= Stage::Copied {
-            self.latest = self.latest.max(Some(checkpoint));
+            advance(&mut self.latest, checkpoint);
         }
         if stage == Stage::Saved {
-            self.saved = self.saved.max(Some(checkpoint));
+            advance(&mut self.saved, checkpoint);
         }
     }
 
     /// Whether `checkpoint` is newer than the stored one.
     pub fn wants(&self, checkpoint: Checkpoint) -> bool {
-        self.stored < Some(checkpoint)
+        position(self.stored) < position(checkpoint)
     }
 
     /// Records that the archive of a wanted checkpoint has arrived.
     pub fn store(&mut self, checkpoint: Checkpoint) {
-        self.stored = self.stored.max(Some(checkpoint));
-        self.latest = self.latest.max(Some(checkpoint));
+        self.stored = Some(checkpoint);
+        if position(checkpoint) >= position(self.latest) {
+            self.latest = Some(checkpoint);
+        }
     }
 }
 
@@ -114,41 +144,83 @@ pub(crate) enum CopyStatus {
 pub(crate) struct Replication {
     pub checkpoint: Checkpoint,
     pub custodians: CustodianSet,
+    pub reach: Reach,
     me: MemberId,
-    /// Each custodian's last response, and the stage that it responded to.
-    responses: BTreeMap<MemberId, (Stage, CopyStatus)>,
-    /// The custodians whose last request failed.
-    unreachable: Vec<MemberId>,
+    /// Each custodian's last response, and the stage that it responded to. Without a status, it has only recorded the offer.
+    responses: BTreeMap<MemberId, (Stage, Option<CopyStatus>)>,
+    /// How many requests in a row have failed.
+    failures: BTreeMap<MemberId, u64>,
 }
 
 impl Replication {
     pub fn new(me: MemberId, checkpoint: Checkpoint, custodians: CustodianSet) -> Self {
-        Self { checkpoint, custodians, me, responses: BTreeMap::new(), unreachable: Vec::new() }
+        let reach = Reach::OtherRegion;
+        Self { checkpoint, custodians, reach, me, responses: BTreeMap::new(), failures: BTreeMap::new() }
+    }
+
+    /// Begins again with `checkpoint`, and remembers which custodians are unreachable.
+    pub fn restart(&mut self, checkpoint: Checkpoint) {
+        self.checkpoint = checkpoint;
+        self.responses.clear();
     }
 
     /// Applies the result of an offer at `stage`; `None` if it failed.
-    pub fn handle(&mut self, from: MemberId, stage: Stage, response: Option<(CopyStatus, CustodianSet)>) {
-        self.unreachable.retain(|member| *member != from);
-        match response {
-            Some((status, custodians)) => {
-                self.responses.insert(from, (stage, status));
-                self.custodians.update(custodians);
-            }
-            None => self.unreachable.push(from),
+    pub fn handle(&mut self, from: MemberId, stage: Stage, response: Option<(Option<CopyStatus>, CustodianSet)>) {
+        let Some((status, custodians)) = response else {
+            *self.failures.entry(from).or_default() += 1;
+            return;
+        };
+
+        let refusal = self.status(from).filter(|known| matches!(known, CopyStatus::Refused(_))).cloned();
+        self.responses.insert(from, (stage, status.or(refusal)));
+        self.failures.remove(&from);
+        self.custodians.update(custodians);
+    }
+
+    fn status(&self, member: MemberId) -> Option<&CopyStatus> {
+        self.responses.get(&member)?.1.as_ref()
+    }
+
+    /// Another region that stores the checkpoint.
+    pub fn stored_at(&self) -> Option<MemberId> {
+        let mut others = self.responses.keys().copied().filter(|member| *member != self.me);
+        others.find(|member| self.status(*member) == Some(&CopyStatus::Stored))
+    }
+
+    /// The custodian that is to fetch it: one that has begun, or else the first that can. That is normally the origin.
+    fn keeper(&self) -> Option<MemberId> {
+        if self.reach == Reach::Provider || self.stored_at().is_some() {
+            return None;
         }
+
+        let failures_max = KEEPER_FAILURES_MAX.min(KEEPER_FAILURES_MIN + (self.checkpoint.size_bytes >> 30));
+        let is_able = |member: &MemberId| {
+            *member != self.me
+                && self.failures.get(member).is_none_or(|count| *count < failures_max)
+                && matches!(self.status(*member), None | Some(CopyStatus::Fetching))
+        };
+        self.custodians.members().into_iter().filter(is_able).min_by_key(|member| self.status(*member).is_none())
+    }
+
+    /// Whether the next offer asks `member` to store the checkpoint.
+    pub fn wants_copy_at(&self, member: MemberId) -> bool {
+        member == self.me || self.keeper() == Some(member)
     }
 
     /// The stage to send with the next offer.
     pub fn stage(&self) -> Stage {
-        let is_alone = self.custodians.members() == [self.me];
-        let mut stored = self.responses.iter().filter(|(_, (_, status))| *status == CopyStatus::Stored);
-        if !stored.any(|(member, _)| *member != self.me || is_alone) {
+        let members = self.custodians.members();
+        let is_kept_here = !members.contains(&self.me) || self.status(self.me) == Some(&CopyStatus::Stored);
+        let is_one_enough = self.reach != Reach::OtherRegion || members == [self.me];
+        let is_stored = self.stored_at().is_some() || (is_one_enough && is_kept_here);
+        if !is_stored {
             return Stage::Offered;
         }
+
         let informed = self.responses.iter().filter(|(_, (stage, status))| match status {
-            CopyStatus::Stored => true,
-            CopyStatus::Fetching | CopyStatus::Refused(_) => *stage >= Stage::Copied,
-            CopyStatus::Superseded => false,
+            Some(CopyStatus::Stored) => true,
+            None | Some(CopyStatus::Fetching | CopyStatus::Refused(_)) => *stage >= Stage::Copied,
+            Some(CopyStatus::Superseded) => false,
         });
         if self.custodians.is_majority(informed.map(|(member, _)| *member)) { Stage::Saved } else { Stage::Copied }
     }
@@ -156,35 +228,41 @@ impl Replication {
     /// The custodians that need another offer.
     pub fn pending(&self) -> Vec<MemberId> {
         let stage = self.stage();
+        let keeper = self.keeper();
         let is_pending = |member: &MemberId| match self.responses.get(member) {
-            None | Some((_, CopyStatus::Fetching)) => true,
-            Some((_, CopyStatus::Superseded)) => false,
-            Some((known, _)) => *known < stage,
+            None | Some((_, Some(CopyStatus::Fetching))) => true,
+            Some((_, Some(CopyStatus::Superseded))) => false,
+            Some((known, _)) => *known < stage || keeper == Some(*member) || self.is_unreachable(*member),
         };
         self.custodians.members().into_iter().filter(is_pending).collect()
     }
 
     /// Whether the last request to `member` failed.
     pub fn is_unreachable(&self, member: MemberId) -> bool {
-        self.unreachable.contains(&member)
+        self.failures.contains_key(&member)
+    }
+
+    /// Whether there is no point in waiting for `member`.
+    fn is_absent(&self, member: MemberId) -> bool {
+        self.is_unreachable(member) && (self.keeper() != Some(member) || self.stage() == Stage::Saved)
     }
 
     /// Whether every reachable custodian has done what it can.
     pub fn is_settled(&self) -> bool {
-        self.pending().into_iter().all(|member| self.is_unreachable(member))
+        self.pending().into_iter().all(|member| self.is_absent(member))
     }
 
     /// Whether the next checkpoint may take this one's place. Waiting for that keeps a slow link from never completing
     /// a copy.
     pub fn is_replaceable(&self) -> bool {
         let knows = |member: &MemberId| self.responses.get(member).is_some_and(|(stage, _)| *stage == Stage::Saved);
-        self.pending().iter().all(|member| self.is_unreachable(*member) || knows(member))
+        self.pending().iter().all(|member| self.is_absent(*member) || knows(member))
     }
 
     /// The custodians that cannot store the archive, with their reasons.
     pub fn refusals(&self) -> impl Iterator<Item = (MemberId, &str)> {
         self.responses.iter().filter_map(|(member, (_, status))| match status {
-            CopyStatus::Refused(why) => Some((*member, why.as_str())),
+            Some(CopyStatus::Refused(why)) => Some((*member, why.as_str())),
             _ => None,
         })
     }
@@ -218,7 +296,8 @@ pub(crate) fn restore(
         return Restore::NoQuorum;
     }
     let (found, sources) = best_stored(records);
-    let lost = records.values().filter_map(|record| record.latest).max().filter(|latest| Some(*latest) > found);
+    let lost = records.values().filter_map(|record| record.latest).max();
+    let lost = lost.filter(|latest| position(*latest) > position(found));
     let is_one_absent = custodians.members().iter().any(|member| !records.contains_key(member));
     match lost {
         Some(latest) if is_one_absent && !has_waited => Restore::Wait(latest),

@@ -1,13 +1,14 @@
 //! The provider's driver before a run starts: finds and fetches the task's latest checkpoint.
 
-use super::protocol::{self, CheckpointRecord, CustodianSet, Restore};
+use super::protocol::{self, CheckpointRecord, CustodianSet, Restore, position};
 use super::{Request, ResumeSource, TaskCheckpoints, blocking};
 use consensus_core::negotiation::{Attempt, HostInput, RunNote, read_document};
+use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::{FetchError, PinOwner, Wanted};
 use node_runs::channel::RunLease;
 use node_runs::custodians::Checkpoint;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -18,11 +19,13 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 const STALLED_FETCH_MAX: Duration = Duration::from_secs(180);
 /// A longer wait is shown as the task's reason.
 const WAIT_SHOWN_AFTER: Duration = Duration::from_secs(2);
+/// How long the last provider may take to learn from a custodian that this one may read its checkpoint.
+const SHARED_WITHIN: Duration = Duration::from_secs(10);
 /// First and longest pause between requests.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 
 /// Returns the checkpoint to start from, stored and pinned for the run. If a later one is lost, that is recorded in the
-/// task's history. A task that has had a checkpoint never starts without one.
+/// task's history. A task that has saved a checkpoint never starts without one.
 pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Result<Option<Checkpoint>, Reason> {
     let (run, me) = (lease.key, service.peers.mesh.me());
     let mut custodians = CustodianSet::assumed(lease.readers());
@@ -32,6 +35,7 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
     let source = read_document(&lease.document).ok().and_then(|spec| ResumeSource::of(&spec));
     let source = source.filter(|source| source.digest.is_some());
     let mut waits_for_all = false;
+    let mut denied_at: Option<Instant> = None;
     let progress = service.fetcher.progress(run.task);
     progress.show_to(lease.readers());
     loop {
@@ -50,6 +54,7 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
             record.stored = record.stored.filter(|stored| !unusable.contains(&(*member, *stored)));
         }
         let responders: Vec<_> = records.keys().copied().collect();
+        let last_provider = add_last_provider(service, lease, &custodians, &mut records, &unusable);
         let awaited = match protocol::restore(&custodians, &records, has_waited) {
             Restore::NoQuorum if has_waited => {
                 let detail = "too few of the task's custodians responded to find its latest checkpoint";
@@ -60,6 +65,12 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
             Restore::Start { found: None, lost, .. } => {
                 let resumed = source.map(|source| format!("the checkpoint of task {}", source.task));
                 let Some(lost) = lost.map(|lost| service.describe(&lost)).or(resumed) else { return Ok(None) };
+                // The first run had only handed its checkpoint over, and its provider is lost.
+                if has_waited && source.is_none() && records.values().all(|record| record.saved.is_none()) {
+                    let text = format!("started from the beginning, because {lost} was lost before it was copied");
+                    service.note(run, responders, RunNote::Checkpoint(text)).await;
+                    return Ok(None);
+                }
                 if has_waited {
                     let detail =
                         format!("no reachable custodian stores {lost}; `causeway task retry --fresh` starts over");
@@ -88,6 +99,9 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
                         }
                         Err(FetchError::Store(error)) => return Err(no_space(error.to_string())),
                         Err(FetchError::Unreachable { .. }) if !has_waited => {}
+                        Err(FetchError::Denied { .. })
+                            if last_provider == Some(source)
+                                && denied_at.get_or_insert_with(Instant::now).elapsed() < SHARED_WITHIN => {}
                         Err(error) => {
                             tracing::warn!(task_id = %run.task, %error, "failed to fetch a copy of a checkpoint");
                             unusable.insert((source, found));
@@ -104,6 +118,30 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(PAUSE.1);
     }
+}
+
+/// Adds the region that saved the latest checkpoint as a source and returns it, if that is this one or no custodian has a copy.
+fn add_last_provider(
+    service: &TaskCheckpoints,
+    lease: &RunLease,
+    custodians: &CustodianSet,
+    records: &mut BTreeMap<MemberId, CheckpointRecord>,
+    unusable: &BTreeSet<(MemberId, Checkpoint)>,
+) -> Option<MemberId> {
+    let latest = records.values().filter_map(|record| record.latest).max()?;
+    let provider = latest.provider;
+    let is_useful = if provider == service.peers.mesh.me() {
+        service.fetcher.store().is_kept_for(lease.origin, lease.key.task, &latest.digest)
+    } else {
+        service.peers.members.load().contains_key(&provider)
+            && records.values().all(|record| position(record.stored) < position(latest))
+    };
+    if !is_useful || custodians.members().contains(&provider) || unusable.contains(&(provider, latest)) {
+        return None;
+    }
+
+    records.entry(provider).or_default().store(latest);
+    Some(provider)
 }
 
 /// Records on the lease that the run's checkpoints follow number `base`, and waits until that is written.

@@ -1,6 +1,6 @@
 //! A seeded simulation of checkpoint replication, with lost messages, full disks, lagging records and superseded runs.
 
-use super::protocol::{CheckpointRecord, CopyStatus, CustodianSet, Replication, Restore, Stage, restore};
+use super::protocol::{CheckpointRecord, CopyStatus, CustodianSet, Reach, Replication, Restore, Stage, restore};
 use crate::run_peers::RunStatus;
 use consensus_core::custody::{Binding, CustodyRecord};
 use consensus_core::negotiation::Target;
@@ -20,22 +20,22 @@ struct Custodian {
 }
 
 impl Custodian {
-    /// Responds as the driver does. `transfer` is what becomes of a fetch.
+    /// Responds as the driver does. `transfer` is what becomes of a fetch, if the offer asks for one.
     fn offer(
         &mut self,
         checkpoint: Checkpoint,
         stage: Stage,
-        transfer: CopyStatus,
-    ) -> Option<(CopyStatus, CustodianSet)> {
+        transfer: Option<CopyStatus>,
+    ) -> Option<(Option<CopyStatus>, CustodianSet)> {
         let status = match RunStatus::of(&self.custody, checkpoint.provider, checkpoint.fence) {
             RunStatus::Unknown => return None,
-            RunStatus::Superseded => CopyStatus::Superseded,
+            RunStatus::Superseded => Some(CopyStatus::Superseded),
             RunStatus::Bound => {
                 self.record.offered(checkpoint, stage);
-                if self.record.wants(checkpoint) && transfer == CopyStatus::Stored {
+                if self.record.wants(checkpoint) && transfer == Some(CopyStatus::Stored) {
                     self.record.store(checkpoint);
                 }
-                if self.record.wants(checkpoint) { transfer } else { CopyStatus::Stored }
+                if self.record.wants(checkpoint) { transfer } else { Some(CopyStatus::Stored) }
             }
         };
         Some((status, CustodianSet::of(&self.custody)))
@@ -108,13 +108,14 @@ impl World {
         let (checkpoint, stage, pending) = (run.checkpoint, run.stage(), run.pending());
         if pending.is_empty() || (run.is_replaceable() && self.rng.random_bool(0.3)) {
             let next = Checkpoint { sequence: checkpoint.sequence + 1, ..checkpoint };
-            *run = Replication::new(next.provider, next, run.custodians.clone());
+            run.restart(next);
             return;
         }
         let member = pending[self.rng.random_range(0..pending.len())];
         let custodian = self.custodians.get_mut(&member).unwrap();
         let transfers = [CopyStatus::Stored, CopyStatus::Fetching, CopyStatus::Refused("full".to_owned())];
         let (before, transfer) = (custodian.record, transfers[self.rng.random_range(0..3)].clone());
+        let transfer = run.wants_copy_at(member).then_some(transfer);
         let response = if self.rng.random_bool(0.85) { custodian.offer(checkpoint, stage, transfer) } else { None };
         assert!(custodian.record.stored >= before.stored && custodian.record.latest >= custodian.record.stored);
         assert!(custodian.record == before || custodian.custody.fence == checkpoint.fence, "a superseded run wrote");
@@ -156,6 +157,72 @@ fn a_sole_custodian_that_runs_the_task_saves_to_its_own_disk() {
     let (fence, digest, custodians) = (custody.fence, ContentDigest([0; 32]), CustodianSet::of(&custody));
     let checkpoint = Checkpoint { fence, sequence: 1, provider: MemberId(1), digest, size_bytes: 1, at: Timestamp(0) };
     let mut replication = Replication::new(MemberId(1), checkpoint, custodians.clone());
-    replication.handle(MemberId(1), Stage::Offered, Some((CopyStatus::Stored, custodians)));
+    replication.handle(MemberId(1), Stage::Offered, Some((Some(CopyStatus::Stored), custodians)));
     assert_eq!((replication.stage(), replication.pending()), (Stage::Saved, vec![MemberId(1)]));
+}
+
+/// The copy of a checkpoint by a provider that is no custodian.
+fn replication_of(size_bytes: u64) -> Replication {
+    let custody = CustodyRecord::submitted(TaskId([1; 16]), CUSTODIANS.to_vec(), CUSTODIANS[0]);
+    let provider = MemberId(4);
+    let digest = ContentDigest([0; 32]);
+    let checkpoint = Checkpoint { fence: custody.fence, sequence: 1, provider, digest, size_bytes, at: Timestamp(0) };
+    Replication::new(provider, checkpoint, CustodianSet::of(&custody))
+}
+
+/// Sends ten rounds of offers, and returns the custodians that were asked for a copy. `origin` is what becomes of the
+/// origin's transfer, or `None` if it is unreachable. The others' succeed.
+fn asked_for_copies(run: &mut Replication, origin: Option<CopyStatus>) -> Vec<u64> {
+    let mut asked = Vec::new();
+    for _ in 0..10 {
+        for member in run.pending() {
+            if run.wants_copy_at(member) && !asked.contains(&member.0) {
+                asked.push(member.0);
+            }
+            let transfer = if member == CUSTODIANS[0] { origin.clone() } else { Some(CopyStatus::Stored) };
+            let response = transfer.map(|status| (asked.contains(&member.0).then_some(status), run.custodians.clone()));
+            run.handle(member, run.stage(), response);
+        }
+    }
+    asked
+}
+
+#[test]
+fn one_other_region_gets_the_copy_and_the_next_stands_in_for_it() {
+    let full = CopyStatus::Refused("full".to_owned());
+    for (origin, expected) in [(Some(CopyStatus::Stored), vec![1]), (Some(full), vec![1, 2]), (None, vec![1, 2])] {
+        let mut run = replication_of(1);
+        assert_eq!(asked_for_copies(&mut run, origin), expected);
+        assert_eq!(run.stage(), Stage::Saved);
+        assert!(run.is_replaceable());
+    }
+}
+
+#[test]
+fn a_terabyte_waits_for_a_restart_of_its_keeper() {
+    let mut run = replication_of(1 << 40);
+    assert_eq!(asked_for_copies(&mut run, None), [1]);
+    assert!(!run.is_replaceable());
+
+    assert_eq!(asked_for_copies(&mut run, Some(CopyStatus::Stored)), [1]);
+    assert_eq!(run.stage(), Stage::Saved);
+}
+
+#[test]
+fn a_copy_in_flight_counts_only_once_it_is_handed_over() {
+    let mut run = replication_of(1);
+    asked_for_copies(&mut run, Some(CopyStatus::Fetching));
+    assert_eq!((run.stage(), run.is_replaceable()), (Stage::Offered, false));
+
+    run.reach = Reach::HandedOver;
+    assert_eq!(asked_for_copies(&mut run, Some(CopyStatus::Fetching)), [1]);
+    assert_eq!((run.stage(), run.is_replaceable()), (Stage::Saved, true));
+}
+
+#[test]
+fn with_copies_turned_off_the_custodians_only_record_it() {
+    let mut run = replication_of(1);
+    run.reach = Reach::Provider;
+    assert!(asked_for_copies(&mut run, Some(CopyStatus::Stored)).is_empty());
+    assert_eq!(run.stage(), Stage::Saved);
 }

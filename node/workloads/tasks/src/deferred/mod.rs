@@ -193,6 +193,13 @@ impl DeferredTasks {
         task.position_of(id).map(|position| read(task, position))
     }
 
+    /// The end of the deferred task that `id` is or belongs to, if there is such a task.
+    pub fn end_of_parent(&self, id: TaskId) -> Option<Option<consensus_core::time::Timestamp>> {
+        let inner = self.lock();
+        let (_, outline) = inner.tasks.outlines.range(..=id).next_back()?;
+        (id <= outline.last_element).then_some(outline.ended)
+    }
+
     /// Visits the tasks that have not become ordinary ones, newest first. `visit` runs under the lock.
     pub fn each(&self, mut visit: impl FnMut(TaskId, TaskState, &Labels)) {
         for (id, outline) in self.lock().tasks.outlines.iter().rev().filter(|(_, outline)| !outline.is_released) {
@@ -297,14 +304,20 @@ impl DeferredTasks {
 
     /// Removes the tasks that ended at or before `before_ms`, and the oldest ended ones beyond `ended_max`. Returns their
     /// ids. A removal that a crash undoes is repeated by the next call.
-    pub fn forget(&self, records: &TaskRecords, before_ms: u64, ended_max: usize) -> Vec<TaskId> {
+    pub fn forget(
+        &self,
+        records: &TaskRecords,
+        before_ms: u64,
+        ended_max: usize,
+        kept: &BTreeSet<TaskId>,
+    ) -> Vec<TaskId> {
         let needed = self.needed(u64::MAX);
         let inner = &mut *self.lock();
         let excess = (inner.tasks.outlines.len() - inner.open.len()).saturating_sub(ended_max);
         let ended = inner.tasks.outlines.iter().filter_map(|(id, outline)| Some((*id, outline.ended?)));
         let expired =
             ended.enumerate().filter(|(rank, (id, at))| (*rank < excess || at.0 <= before_ms) && !needed.contains(*id));
-        let expired: Vec<TaskId> = expired.map(|(_, (id, _))| id).collect();
+        let expired: Vec<TaskId> = expired.map(|(_, (id, _))| id).filter(|id| !kept.contains(id)).collect();
         let mut batch = RecordBatch::default();
         for id in &expired {
             inner.tasks.remove(*id);

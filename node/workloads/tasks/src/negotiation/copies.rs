@@ -1,11 +1,11 @@
 //! Copies a task's files to its custodians: the inputs while the task is open, the results once it is closed.
 //!
 //! Copying never delays a task. Inputs above [`COPIED_BYTES_MAX`] stay at the origin, and the submitter is informed.
-//! Results beyond it are copied only to the origin; `service/arrivals.rs` fetches them on demand for readers elsewhere.
-//! Inputs count as copied only after the custodians have confirmed it. `copy_repair.rs` takes over a copy that fails.
+//! Results beyond it are copied to the origin, and by the repair loop to one more custodian.
+//! Inputs count as copied only after the custodians have confirmed it. That loop takes over a copy that fails.
 
 use super::ResultFetcher;
-use super::copy_repair::FailedCopies;
+use crate::copies::{Repairs, Subject};
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::{FileRef, Record, TaskRecord, read_document};
 use cpi::ids::{MemberId, TaskId};
@@ -29,7 +29,7 @@ pub struct Copies {
     me: MemberId,
     fetcher: Arc<dyn ResultFetcher>,
     slots: Arc<Semaphore>,
-    failed: FailedCopies,
+    repairs: Option<Repairs>,
 }
 
 /// Returns the inputs listed in the task document, or `None` if their total size is too large or one has no digest.
@@ -64,15 +64,29 @@ pub(super) fn results_to_copy(custody: &CustodyRecord, me: MemberId) -> Vec<File
     files
 }
 
+/// The outputs of a closed task.
+pub(crate) fn outputs_of(custody: &CustodyRecord) -> &[FileRef] {
+    let outcome = custody.end.as_ref().filter(|_| custody.closed).and_then(|end| end.outcome.as_ref());
+    outcome.map_or(&[], |outcome| &outcome.outputs)
+}
+
+/// Whether a closed task has outputs that not every custodian copies.
+pub(crate) fn has_large_results(custody: &CustodyRecord) -> bool {
+    let logs = custody.end.iter().filter_map(|end| end.outcome.as_ref()).flat_map(|outcome| &outcome.logs);
+    let outputs = outputs_of(custody);
+    !outputs.is_empty()
+        && logs.chain(outputs).map(|file| file.size_bytes).fold(0, u64::saturating_add) > COPIED_BYTES_MAX
+}
+
 impl Copies {
     /// Creates a copier for member `me` that transfers files with `fetcher`.
     pub fn new(me: MemberId, fetcher: Arc<dyn ResultFetcher>) -> Self {
-        Self { me, fetcher, slots: Arc::new(Semaphore::new(COPIES_AT_ONCE)), failed: FailedCopies::default() }
+        Self { me, fetcher, slots: Arc::new(Semaphore::new(COPIES_AT_ONCE)), repairs: None }
     }
 
-    /// Adds the tasks whose copies fail to `failed`.
-    pub(super) fn reporting_to(self, failed: FailedCopies) -> Self {
-        Self { failed, ..self }
+    /// Leaves failed copies and large results to the repair loop.
+    pub(super) fn reporting_to(self, repairs: Repairs) -> Self {
+        Self { repairs: Some(repairs), ..self }
     }
 
     /// Starts the copies that newly durable `records` call for: inputs of a task that this node has become a custodian
@@ -80,6 +94,10 @@ impl Copies {
     pub fn start_needed(&self, records: &[Record]) {
         for record in records {
             let Record::Custody(custody) = record else { continue };
+            if let Some(repairs) = self.repairs.as_ref().filter(|_| has_large_results(custody)) {
+                repairs.request(Subject::Task(custody.task));
+            }
+
             let holder = custody.written.member;
             if holder == self.me || !(custody.is_seated(self.me) || custody.origin == self.me) {
                 continue;
@@ -116,7 +134,9 @@ impl Copies {
         if files.is_empty() {
             return;
         }
-        let (fetcher, slots, failed) = (Arc::clone(&self.fetcher), Arc::clone(&self.slots), self.failed.clone());
+        let fetcher = Arc::clone(&self.fetcher);
+        let slots = Arc::clone(&self.slots);
+        let repairs = self.repairs.clone();
         spawn_task(async move {
             let Ok(slot) = slots.acquire().await else { return };
             let fetch = || async {
@@ -126,9 +146,11 @@ impl Copies {
                 }
                 fetched.is_ok()
             };
+            // The holder may deny an early request, which the repair loop would take for a loss.
             if !insist(fetch).await {
                 tracing::warn!(task_id = %task, member = %from, "failed to copy task files to this custodian; will retry");
-                return failed.add(task);
+                repairs.iter().for_each(|repairs| repairs.request(Subject::Task(task)));
+                return;
             }
             // Release the slot first, so an unresponsive origin does not delay other copies.
             drop(slot);

@@ -1,42 +1,19 @@
-//! Completes the copies of task files that [`super::copies`] gave up or never began, because their source was offline or
-//! this node was restarted or restored.
-//!
-//! Nothing is stored for this: a scan at the start compares the tasks with the artifact store.
+//! The part of a task's repair that needs no agreement between custodians: fetches the files that [`super::copies`]
+//! assigns to this node, if they never arrived or were lost.
 
 use super::copies::{inputs_to_copy, results_to_copy};
 use super::results::{fetch_each, sources};
 use super::{ResultFetcher, TaskReadModel};
+use crate::copies::{Outcome, RepairError, Repairer, Subject};
 use crate::records::TaskRecordsError;
+use async_trait::async_trait;
 use consensus_core::custody::CustodyRecord;
 use consensus_core::negotiation::{FileRef, read_document};
 use cpi::ids::{MemberId, TaskId};
 use cpi::task::job::FolderInput;
-use futures::StreamExt as _;
-use node_api::time::now_ms;
-use node_telemetry::internal::spawn_blocking;
-use std::collections::BTreeSet;
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-const TASKS_AT_ONCE: usize = 8;
-/// The delay between rounds doubles while a copy keeps failing.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(600);
-
-type Failure = Box<dyn Error + Send + Sync>;
-
-/// The tasks whose copies are still to be repaired. Clones share the set.
-#[derive(Clone, Default)]
-pub(super) struct FailedCopies(watch::Sender<BTreeSet<TaskId>>);
-
-impl FailedCopies {
-    pub fn add(&self, task: TaskId) {
-        self.0.send_modify(|tasks| _ = tasks.insert(task));
-    }
-}
 
 /// What this node should have of a task.
 #[derive(Default)]
@@ -63,53 +40,23 @@ impl CopyRepair {
 
     /// Retries each copy until it is complete, has expired or is missing at all custodians. Returns after `stop`.
     pub async fn run(self, stop: CancellationToken) {
-        let (scanner, cancel) = (self.clone(), stop.clone());
-        let scan = spawn_blocking(move || scanner.scan(&cancel)).await;
-        if let Err(error) = scan.map_err(Failure::from).and_then(|result| Ok(result?)) {
-            tracing::warn!(%error, "failed to scan for missing copies of task files");
-        }
-        stop.run_until_cancelled(self.retry_failed()).await;
+        let repairs = self.tasks.repairs().clone();
+        stop.run_until_cancelled(repairs.run(vec![Arc::new(Standalone(self))])).await;
     }
 
-    fn scan(&self, stop: &CancellationToken) -> Result<(), TaskRecordsError> {
-        for custody in self.tasks.records().custody_records().take_while(|_| !stop.is_cancelled()) {
-            let custody = custody?;
-            let Needed { files, folders } = self.needed(&custody)?;
-            // A custodian may have stopped between a folder's manifest and its parts.
-            if !self.keeps_all(custody.task, &files) || (!folders.is_empty() && custody.origin != self.me) {
-                self.tasks.failed_copies().add(custody.task);
-            }
-        }
-        Ok(())
+    pub(crate) fn may_lack_files(&self, custody: &CustodyRecord) -> Result<bool, TaskRecordsError> {
+        let Needed { files, folders } = self.needed(custody)?;
+        // A folder's manifest may be here without its parts.
+        Ok(!self.keeps_all(custody.task, &files) || (!folders.is_empty() && !custody.closed))
     }
 
-    async fn retry_failed(&self) {
-        let (failed, mut delay) = (self.tasks.failed_copies(), RETRY_MIN);
-        loop {
-            if failed.0.borrow().is_empty() {
-                let _ = failed.0.subscribe().wait_for(|tasks| !tasks.is_empty()).await;
-                delay = RETRY_MIN;
-            }
-            let round = futures::stream::iter(failed.0.send_replace(BTreeSet::new()));
-            let repair = |task: TaskId| async move {
-                if let Err(error) = self.repair(task).await {
-                    tracing::debug!(task_id = %task, %error, "failed to repair a copy of task files; will retry");
-                    failed.add(task);
-                }
-            };
-            round.for_each_concurrent(TASKS_AT_ONCE, repair).await;
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(RETRY_MAX);
-        }
-    }
-
-    async fn repair(&self, task: TaskId) -> Result<(), Failure> {
+    pub(crate) async fn fetch_missing(&self, task: TaskId) -> Result<(), RepairError> {
         let Some(custody) = self.tasks.records().custody(task)? else { return Ok(()) };
         let Needed { files, folders } = self.needed(&custody)?;
         let mut is_complete = !files.is_empty() && self.fetch(&custody, files).await?;
         for folder in folders {
             if self.fetcher.keeps(task, &folder.digest) {
-                let parts = self.fetcher.folder_parts(folder).await.map_err(|reason| reason.to_string())?;
+                let parts = self.fetcher.folder_parts(folder).await?;
                 is_complete &= self.fetch(&custody, parts).await?;
             }
         }
@@ -122,10 +69,9 @@ impl CopyRepair {
     }
 
     /// Returns false if a file is missing at all custodians, or was deleted by a user.
-    async fn fetch(&self, custody: &CustodyRecord, files: Vec<FileRef>) -> Result<bool, Failure> {
+    async fn fetch(&self, custody: &CustodyRecord, files: Vec<FileRef>) -> Result<bool, RepairError> {
         let missing = files.iter().filter(|file| !self.fetcher.keeps(custody.task, &file.digest)).cloned().collect();
-        let fetched = fetch_each(&*self.fetcher, custody.task, &sources(custody, self.me), missing).await;
-        fetched.map_err(|reason| reason.to_string())?;
+        fetch_each(&*self.fetcher, custody.task, &sources(custody, self.me), missing).await?;
         Ok(self.keeps_all(custody.task, &files))
     }
 
@@ -135,12 +81,12 @@ impl CopyRepair {
 
     fn needed(&self, custody: &CustodyRecord) -> Result<Needed, TaskRecordsError> {
         let is_custodian = custody.origin == self.me || custody.is_seated(self.me);
-        let is_expired = custody.end.as_ref().is_some_and(|end| now_ms().saturating_sub(end.at.0) >= self.results_ms);
-        if !is_custodian || is_expired || custody.seats().all(|member| member == self.me) {
+        if !is_custodian || self.tasks.records().has_expired(custody, self.results_ms)? {
             return Ok(Needed::default());
         }
         // The origin needs an ended task's inputs for `task retry`.
-        let needs_inputs = !custody.closed || custody.origin == self.me;
+        let needs_inputs =
+            (!custody.closed || custody.origin == self.me) && custody.seats().any(|member| member != self.me);
         let record = if needs_inputs { self.tasks.records().task(custody.task)? } else { None };
         let inputs = record.and_then(|record| {
             let files = inputs_to_copy(&record).filter(|files| !files.is_empty())?;
@@ -149,5 +95,35 @@ impl CopyRepair {
         let mut needed = inputs.unwrap_or_default();
         needed.files.extend(results_to_copy(custody, self.me));
         Ok(needed)
+    }
+}
+
+/// The repair of only these files, for [`CopyRepair::run`].
+struct Standalone(CopyRepair);
+
+#[async_trait]
+impl Repairer for Standalone {
+    fn owns(&self, subject: Subject) -> bool {
+        matches!(subject, Subject::Task(_))
+    }
+
+    fn interval(&self) -> Duration {
+        Duration::from_secs(86_400)
+    }
+
+    fn subjects(&self) -> Result<Vec<Subject>, RepairError> {
+        let mut subjects = Vec::new();
+        for custody in self.0.tasks.records().custody_records() {
+            let custody = custody?;
+            subjects.extend(self.0.may_lack_files(&custody)?.then_some(Subject::Task(custody.task)));
+        }
+        Ok(subjects)
+    }
+
+    async fn repair(&self, subject: Subject) -> Result<Outcome, RepairError> {
+        if let Subject::Task(task) = subject {
+            self.0.fetch_missing(task).await?;
+        }
+        Ok(Outcome::default())
     }
 }

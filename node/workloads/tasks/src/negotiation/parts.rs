@@ -134,7 +134,7 @@ pub fn start_prepared(
         refusal: Arc::default(),
         funds: Arc::default(),
     };
-    let copies = Copies::new(parts.me, Arc::clone(&parts.results)).reporting_to(read_model.failed_copies().clone());
+    let copies = Copies::new(parts.me, Arc::clone(&parts.results)).reporting_to(read_model.repairs().clone());
     let digest_ttl_ms = parts.digest_ttl_ms;
     let machine = Negotiator::new(parts.me, incarnation, parts.config, parts.dictionary, parts.seed);
     let mut driver = Driver {

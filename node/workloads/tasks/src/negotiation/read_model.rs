@@ -3,9 +3,9 @@
 //! Open tasks and the most recently ended ones are cached in memory; others are read from disk. Events of all tasks
 //! form one numbered stream. Numbering starts from the wall clock, so it keeps increasing across restarts.
 
-use super::copy_repair::FailedCopies;
 use super::index::TaskIndex;
 use super::labels::{Labels, provider_of};
+use crate::copies::Repairs;
 use crate::deferred::DeferredTasks;
 use crate::records::{Summary, TaskRecords, TaskRecordsError};
 use consensus_core::custody::{CustodyRecord, Durability};
@@ -130,7 +130,7 @@ pub struct TaskReadModel {
     inner: Shared<RwLock<Inner>>,
     records: TaskRecords,
     deferred: Shared<DeferredTasks>,
-    failed_copies: FailedCopies,
+    repairs: Repairs,
     watchers: Shared<broadcast::Sender<(u64, Arc<TaskEvent>)>>,
 }
 
@@ -141,13 +141,7 @@ impl TaskReadModel {
         let inner = Inner { next_index: started, ..Inner::default() };
         let deferred = Shared::new(DeferredTasks::new(records.records().clone()));
         let watchers = Shared::new(broadcast::channel(WATCHERS_LAG_MAX).0);
-        Self {
-            inner: Shared::new(RwLock::new(inner)),
-            records,
-            deferred,
-            failed_copies: FailedCopies::default(),
-            watchers,
-        }
+        Self { inner: Shared::new(RwLock::new(inner)), records, deferred, repairs: Repairs::default(), watchers }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner> {
@@ -354,8 +348,10 @@ impl TaskReadModel {
         &self.deferred
     }
 
-    pub(super) fn failed_copies(&self) -> &FailedCopies {
-        &self.failed_copies
+    /// The loop that repairs copies.
+    #[doc(hidden)]
+    pub fn repairs(&self) -> &Repairs {
+        &self.repairs
     }
 
     /// Adds events of deferred tasks to the stream of all events.

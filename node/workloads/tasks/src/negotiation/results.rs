@@ -41,10 +41,14 @@ pub trait ResultFetcher: Send + Sync {
     }
 }
 
-/// The custodians other than `me`, beginning with the one that wrote the record.
+/// The custodians other than `me`, beginning with the one that wrote the record. Without any, the provider, which
+/// then keeps the outputs.
 pub(crate) fn sources(custody: &CustodyRecord, me: MemberId) -> Vec<MemberId> {
     let mut sources: Vec<MemberId> = custody.seats().filter(|member| *member != me).collect();
     sources.sort_by_key(|member| *member != custody.written.member);
+    if sources.is_empty() && !super::copies::outputs_of(custody).is_empty() {
+        sources.extend(custody.binding.as_ref().map(|binding| binding.provider).filter(|provider| *provider != me));
+    }
     sources
 }
 

@@ -1,8 +1,9 @@
 //! `/v1/tasks/{id}/checkpoint` and `/checkpoints`: a task's checkpoints.
 
 use super::tasks::task_id;
-use crate::checkpoints::{TaskCheckpoints, view};
+use crate::checkpoints::{TaskCheckpoints, internal, view};
 use crate::service::TaskService;
+use cpi::reason::{Reason, ReasonCode};
 use node_api::problem::ApiError;
 use node_api::tasks::checkpoint::{TaskCheckpointList, TaskCheckpointView};
 use node_http::extract::{Json, Path, Query, Service};
@@ -16,8 +17,8 @@ pub struct CheckpointQuery {
     checkpoint: Option<String>,
 }
 
-/// Returns a checkpoint of a task; download its archive from `/v1/artifacts/{digest}`. If only another custodian
-/// stores it, it is fetched first, and the response is `busy` until it has arrived.
+/// Returns a checkpoint of a task; download its archive from `/v1/artifacts/{digest}`. If only another region
+/// stores it, it is fetched first. The response is `busy` until it has arrived and its archive's digest is computed.
 #[utoipa::path(get, path = "/v1/tasks/{id}/checkpoint", tag = "tasks",
     params(("id" = String, Path, description = "The task's id"), CheckpointQuery),
     responses((status = 200, description = "The checkpoint", body = TaskCheckpointView)))]
@@ -31,7 +32,10 @@ pub async fn checkpoint(
     tasks.check_not_deleted(task.record.task)?;
     let found = checkpoints.obtain(&task, query.checkpoint.as_deref(), true).await?;
     let found = found.ok_or_else(|| ApiError::not_found(format!("checkpoint of task {id}")))?;
-    Ok(Json(view(&found, &tasks.parts.members)))
+
+    let archive = checkpoints.archive_of(found).await.map_err(internal)?;
+    let archive = archive.ok_or_else(|| Reason::new(ReasonCode::Busy, "preparing the checkpoint's archive"))?;
+    Ok(Json(view(&archive, &tasks.parts.members)))
 }
 
 /// Lists the checkpoints that are kept of a task, and reports if none is being saved.

@@ -1,10 +1,15 @@
-//! `/v1/storage` and `/v1/tasks/{id}/results`: what takes space in the artifact store, and deleting it.
+//! `/v1/storage` and `/v1/tasks/{id}/results`: what takes space in the artifact store, and keeping or deleting it.
 
 use super::tasks::task_id;
+use crate::records::copies::SCRUB;
 use crate::service::TaskService;
+use axum::http::StatusCode;
+use consensus_core::time::Timestamp;
+use cpi::units::DurationText;
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code};
-use node_api::storage::{DeletedResults, StorageView, StoredTaskView};
+use node_api::storage::{DeletedResults, ResultsView, StorageView, StoredTaskView};
+use node_api::time::rfc3339;
 use node_artifacts::Deletion;
 use node_artifacts::internal::Engine;
 use node_http::audited;
@@ -31,6 +36,9 @@ pub async fn storage(
         for row in service.read_model().records().records().damaged_rows() {
             *view.damaged_rows.entry(node_storage::tables::name(row.table).to_owned()).or_default() += 1;
         }
+
+        let scrub = SCRUB.get(service.read_model().records().records(), &()).ok().flatten();
+        view.verified_at = scrub.and_then(|scrub| scrub.ended_ms).map(|ms| rfc3339(Timestamp(ms)));
         Ok(view)
     };
     service?.0.read_blocking(view).await.map(Json)
@@ -58,6 +66,52 @@ pub async fn largest(
     let limit = PageRequest::new(query.limit, None, "storage")?.limit;
     let list = move |service: &TaskService| Ok(service.largest(caller.rights(), query.project.as_deref(), limit));
     Ok(Json(Page { items: service?.0.read_blocking(list).await?, next_page_token: None, total: None }))
+}
+
+/// Begins to read and verify all stored files, and repairs damaged ones from other regions. This also happens weekly.
+#[utoipa::path(post, path = "/v1/storage/verify", tag = "artifacts",
+    responses((status = 204, description = "Begun; the store's `verified_at` changes at the end")))]
+pub async fn verify(service: Tasks) -> Result<StatusCode, ApiError> {
+    service?.0.read_model().repairs().scrub().notify_one();
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Returns which regions store a task's outputs and checkpoint, what copying them has moved, and when they expire.
+#[utoipa::path(get, path = "/v1/tasks/{id}/results", tag = "tasks",
+    params(("id" = String, Path, description = "The task's id")),
+    responses((status = 200, description = "The copies", body = ResultsView)))]
+pub async fn results(service: Tasks, Path(id): Path<String>) -> Result<Json<ResultsView>, ApiError> {
+    let id = task_id(&id)?;
+    service?.0.results_view(id).await.map(Json)
+}
+
+/// Options for keeping results.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct KeepQuery {
+    /// For how long from now, such as `90d`. Default 30 days, at most 365.
+    #[serde(rename = "for")]
+    duration: Option<String>,
+}
+
+/// Keeps the inputs, outputs, logs and checkpoints of an ended task or array for longer. They still count towards the quota.
+#[utoipa::path(post, path = "/v1/tasks/{id}/results/keep", tag = "tasks",
+    params(("id" = String, Path, description = "The task's id"), KeepQuery),
+    responses((status = 200, description = "The copies, with the new expiry", body = ResultsView)))]
+pub async fn keep_results(
+    service: Tasks,
+    Path(id): Path<String>,
+    Query(query): Query<KeepQuery>,
+) -> Result<Json<ResultsView>, ApiError> {
+    let id = task_id(&id)?;
+    let duration = query.duration.as_deref().unwrap_or("30d").parse::<DurationText>();
+    let duration = duration.map_err(|_| ApiError::parameter("for", "expected a duration such as 30d"))?;
+
+    let Service(service) = service?;
+    audited::note_project(&service.get(id)?.project);
+    service.keep_results(id, duration.ms).await?;
+    service.results_view(id).await.map(Json)
 }
 
 /// Options for deleting results.

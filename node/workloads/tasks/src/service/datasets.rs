@@ -6,11 +6,11 @@ use super::deferred::driver::stored_document;
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
 use async_trait::async_trait;
-use cpi::ids::TaskId;
+use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::Reason;
 use cpi::residency::{admits, common_areas, narrowed};
 use cpi::task::job::{DATASET_SCHEME, DatasetRef, PinnedDataset, TaskDocument};
-use cpi::task::{FieldError, Placement};
+use cpi::task::{Durability, FieldError, Placement};
 use node_api::access::Owner;
 use std::sync::Arc;
 
@@ -22,6 +22,32 @@ pub trait DatasetCatalogue: Send + Sync {
 
     /// Records that `task` has outputs that become datasets. Durable on return.
     async fn expect_outputs(&self, task: TaskId) -> Result<(), Reason>;
+
+    /// Adds the results of a task as the next version of `dataset`.
+    #[doc(hidden)]
+    async fn add_result(&self, _project: &str, _dataset: &DatasetRef, _folder: ResultFolder) -> Result<(), Reason> {
+        Err(Reason::new(cpi::reason::ReasonCode::BackendUnsupported, "this catalogue takes no results of tasks"))
+    }
+}
+
+/// Outputs of a task as a stored folder, with the task's restrictions.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct ResultFolder {
+    pub task: TaskId,
+    pub user: String,
+    pub digest: ContentDigest,
+    /// Of the manifest and its parts.
+    pub size_bytes: u64,
+    pub residency: Vec<String>,
+    pub classifications: Vec<String>,
+    pub copies: u8,
+}
+
+/// The number of regions that are to store the outputs of a task.
+#[doc(hidden)]
+pub fn copies_of(spec: &TaskDocument) -> u8 {
+    spec.job.copies.unwrap_or(if spec.durability == Some(Durability::Local) { 1 } else { 2 })
 }
 
 fn invalid(path: &str, message: String) -> TaskError {
@@ -51,7 +77,7 @@ impl TaskService {
         let _ = self.datasets.set(catalogue);
     }
 
-    fn catalogue(&self) -> Result<&Arc<dyn DatasetCatalogue>, TaskError> {
+    pub(super) fn catalogue(&self) -> Result<&Arc<dyn DatasetCatalogue>, TaskError> {
         let starting =
             || TaskError::Refused(Reason::new(cpi::reason::ReasonCode::Busy, "datasets are not available yet"));
         self.datasets.get().ok_or_else(starting)

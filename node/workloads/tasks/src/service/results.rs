@@ -1,7 +1,7 @@
 //! Reads task logs, during and after a run, and fetches and pins outputs.
 
+use super::TaskService;
 use super::error::TaskError;
-use super::{TaskService, now_ms};
 use crate::negotiation::{ResultFetcher, TaskEntry, sources};
 use adapter_contract::contract::LogStream;
 use adapter_files::log::name;
@@ -61,19 +61,17 @@ impl TaskService {
 
     /// Fails if a task ended longer ago than its results are kept. They may be stored a while longer.
     pub(crate) fn check_retention(&self, id: TaskId) -> Result<(), TaskError> {
-        match &self.find(id)?.custody.end {
-            Some(end) if now_ms().saturating_sub(end.at.0) >= self.parts.results_ms => {
-                Err(TaskError::Expired { kept: cpi::units::DurationText { ms: self.parts.results_ms } })
-            }
-            _ => Ok(()),
+        if self.read_model().records().has_expired(&self.find(id)?.custody, self.parts.results_ms)? {
+            return Err(TaskError::Expired { kept: cpi::units::DurationText { ms: self.parts.results_ms } });
         }
+        Ok(())
     }
 
     /// Fetches results from the custodian that closed the task, falling back to the others. Does nothing if the results
     /// have expired.
     async fn ensure_fetched(&self, custody: &CustodyRecord, files: &[FileRef]) -> Result<(), TaskError> {
-        let Some(end) = custody.end.as_ref().filter(|_| custody.closed) else { return Ok(()) };
-        if now_ms().saturating_sub(end.at.0) >= self.parts.results_ms || self.parts.store.is_deleted(custody.task) {
+        let has_expired = self.read_model().records().has_expired(custody, self.parts.results_ms)?;
+        if !custody.closed || has_expired || self.parts.store.is_deleted(custody.task) {
             return Ok(());
         }
         let sources = sources(custody, self.parts.mesh.me());

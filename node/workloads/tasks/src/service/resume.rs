@@ -2,14 +2,16 @@
 
 use super::deferred::driver::stored_document;
 use super::{TaskError, TaskService};
-use crate::checkpoints::{ResumeSource, TaskCheckpoints, internal, view};
+use crate::checkpoints::{ResumeSource, TaskCheckpoints, internal, position, view};
 use consensus_core::internal::Shared;
 use consensus_core::negotiation::TaskState;
-use cpi::ids::TaskId;
+use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::{Placement, TaskDocument};
 use node_api::problem::{ApiError, Code, FieldError};
-use node_api::tasks::checkpoint::TaskCheckpointList;
+use node_api::tasks::checkpoint::{CheckpointTierView, TaskCheckpointList};
+use node_api::time::{now_ms, rfc3339};
+use node_runs::custodians::Checkpoint;
 
 impl TaskService {
     /// Lets new tasks start from the checkpoints of earlier ones.
@@ -18,7 +20,7 @@ impl TaskService {
         Self { checkpoints: Some(Shared::new(checkpoints)), ..self }
     }
 
-    pub(super) fn checkpoints(&self) -> Result<&TaskCheckpoints, TaskError> {
+    pub(crate) fn checkpoints(&self) -> Result<&TaskCheckpoints, TaskError> {
         let unsupported = || Reason::new(ReasonCode::BackendUnsupported, "this node stores no checkpoints");
         self.checkpoints.as_deref().ok_or_else(|| TaskError::Refused(unsupported()))
     }
@@ -28,7 +30,7 @@ impl TaskService {
         let (checkpoints, spec) = (self.checkpoints()?, stored_document(&self.document(id)?)?);
         let (history, mut kept) = (checkpoints.history(id).map_err(internal)?, checkpoints.kept(id).map_err(internal)?);
         let record = self.read_model().records().checkpoints(id).map_err(TaskError::from)?;
-        let is_elsewhere = record.latest > record.stored && self.check_retention(id).is_ok();
+        let is_elsewhere = position(record.latest) > position(record.stored) && self.check_retention(id).is_ok();
         kept.splice(..0, record.latest.filter(|_| is_elsewhere));
         // While its command runs, a backend reports nothing but trouble with checkpoints. Uploads follow the command.
         let is_running = self.find(id).is_ok_and(|task| task.summary.state == TaskState::Running);
@@ -38,7 +40,25 @@ impl TaskService {
         list.warning = self.latest_report(id).filter(|_| is_running && is_about_checkpoints).or(history.failure);
         list.resumed_from = ResumeSource::of(&spec).map(|source| source.task.to_string());
         list.retried_as = history.retried_as.map(|retry| retry.to_string());
+
+        if self.check_retention(id).is_ok() && self.check_not_deleted(id).is_ok() {
+            // What a lost run had not reported as saved is not restored.
+            let state = self.read_model().records().copy_state(id).map_err(TaskError::from)?;
+            let bound = self.find(id)?.custody.binding.as_ref().map(|binding| binding.fence);
+            let newest = state.newest.filter(|newest| is_running && Some(newest.fence) == bound).max(record.latest);
+            list.at_provider = newest.map(|newest| self.tier_view(newest, newest.provider));
+            list.in_other_region = state.copied.map(|(copied, region)| self.tier_view(copied, region));
+        }
         Ok(list)
+    }
+
+    fn tier_view(&self, checkpoint: Checkpoint, region: MemberId) -> CheckpointTierView {
+        let mut view = CheckpointTierView::default();
+        view.sequence = checkpoint.sequence;
+        view.region = self.parts.members.region(region);
+        view.saved_at = rfc3339(checkpoint.at);
+        view.age_s = now_ms().saturating_sub(checkpoint.at.0) / 1000;
+        view
     }
 
     /// Makes `spec` start from a checkpoint of the task of `project` that `name` stands for.
@@ -53,6 +73,7 @@ impl TaskService {
         let task = self.resolve(name, move |of| of == project).await?;
         let source = stored_document(&self.document(task)?)?;
         let missing = || ApiError::new(Code::NotFound, format!("task {task} has no checkpoint to resume from"));
+        spec.job.own_shards |= spec.job.checkpoint.is_none() && source.job.own_shards;
         spec.job.checkpoint.get_or_insert(source.job.checkpoint.clone().ok_or_else(missing)?);
         inherit_residency(&mut spec.placement, &source.placement)?;
         if source.job.array.is_none() {

@@ -2,6 +2,7 @@
 
 use super::now_ms;
 use crate::negotiation::TaskReadModel;
+use crate::negotiation::copies::has_large_results;
 use crate::records::TaskRecordsError;
 use consensus_core::negotiation::TaskState;
 use consensus_core::time::Timestamp;
@@ -84,7 +85,10 @@ pub fn sweep(
     let results_before = now_ms.saturating_sub(retention.results_ms);
     // The results of an array's elements are kept as long as if they had ended with it.
     let recent = read_model.deferred().needed(results_before);
-    for id in store.tasks_pinned_before(results_before).into_iter().filter(|id| !recent.contains(*id)) {
+    let kept = read_model.records().kept_by_owners(now_ms)?;
+    for id in
+        store.tasks_pinned_before(results_before).into_iter().filter(|id| !recent.contains(*id) && !kept.contains(id))
+    {
         let over = match read_model.task(id)? {
             // The task was refused after its inputs were pinned, or has been removed.
             None => true,
@@ -100,7 +104,7 @@ pub fn sweep(
     read_model.records().forget_keys(keys_before)?;
     read_model.records().forget_gone(now_ms)?;
     let tasks_before = now_ms.saturating_sub(retention.tasks_ms);
-    for id in read_model.deferred().forget(read_model.records(), tasks_before, retention.tasks_max) {
+    for id in read_model.deferred().forget(read_model.records(), tasks_before, retention.tasks_max, &kept) {
         read_model.records().forget_checkpoints(id);
         store.unpin(PinOwner::Task(id))?;
         swept.removed += 1;
@@ -113,7 +117,7 @@ pub fn sweep(
         let ids = read_model.oldest_ended(after, REMOVED_AT_ONCE);
         let Some(last) = ids.last().copied() else { return Ok(swept) };
         let mut over = Vec::new();
-        for id in ids.into_iter().filter(|id| !needed.contains(*id)) {
+        for id in ids.into_iter().filter(|id| !needed.contains(*id) && !kept.contains(id)) {
             let excess = if read_model.is_kept(id) { &mut excess_copies } else { &mut excess_own };
             if *excess == 0 && submitted_ms(id) > tasks_before {
                 continue;
@@ -122,6 +126,11 @@ pub fn sweep(
             let outcome = task.custody.end.as_ref().and_then(|end| end.outcome.as_ref());
             // Without this, a long or large array would lose the outputs of its first elements as soon as it ends.
             if recent.contains(id) && outcome.is_some_and(|run| !run.outputs.is_empty()) && !store.is_deleted(id) {
+                continue;
+            }
+            // A flood of small tasks must not take a long job's results before their owner is warned.
+            let is_unexpired = task.summary.ended.is_some_and(|at| at.0 > results_before.max(tasks_before));
+            if is_unexpired && has_large_results(&task.custody) && !store.is_deleted(id) {
                 continue;
             }
             // Expiry follows the end time, so a long-running task may stay while a later one is removed.

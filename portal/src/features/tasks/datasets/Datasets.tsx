@@ -52,6 +52,7 @@ const t = texts({
   remove: [(name: string) => `Delete ${name}`, (name: string) => `删除 ${name}`],
   removeEffect: ['This cannot be undone. Other versions stay.', '此操作无法撤销。其他版本不受影响。'],
   what: ['What to delete', '删除范围'],
+  lost: [(regions: string) => `Lost in ${regions}`, (regions: string) => `${regions} 中的副本已丢失`],
   everywhere: ['The version, in all regions', '所有区域中的该版本'],
   only: [(region: string) => `Only the copy in ${region}`, (region: string) => `仅 ${region} 中的副本`],
 });
@@ -60,6 +61,7 @@ function Places({ dataset }: { dataset: Dataset }): ReactNode {
   return (
     <>
       {dataset.stored_in.join(', ')}
+      {dataset.lost_in?.length ? <div className="muted">{t.lost(dataset.lost_in.join(', '))}</div> : null}
       {dataset.copying.map(({ region, failed, done_bytes, detail }) => (
         <div key={region} className="muted">
           {failed ? t.failed(region) : `${t.copying(region)}, ${bytes(done_bytes)}`}

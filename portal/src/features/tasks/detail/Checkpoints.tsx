@@ -20,6 +20,8 @@ const t = texts({
   of: [(path: string) => `Copies of the folder ${path}.`, (path: string) => `文件夹 ${path} 的副本。`],
   one: [(sequence: number) => `checkpoint ${sequence}`, (sequence: number) => `检查点 ${sequence}`],
   saved: ['Saved', '保存时间'],
+  atProvider: ['Newest', '最新检查点'],
+  inOtherRegion: ['Copy in another region', '异地副本'],
   size: ['Size', '大小'],
   noneYet: ['None has been saved yet.', '尚未保存检查点。'],
   none: ['None is stored.', '没有已保存的检查点。'],
@@ -52,8 +54,11 @@ export function Checkpoints({ task }: { task: Task }): ReactNode {
   const [query, folder] = [useCheckpoints(task), useSpec(task.id).data?.checkpoint?.path];
   if (!folder) return null;
   const path = { id: task.id };
+  const tier = (label: string, one?: { region: string; saved_at: string } | null): string =>
+    one ? ` ${label}: ${one.region}, ${dateTime(one.saved_at)}.` : '';
+  const tiers = tier(t.atProvider, query.data?.at_provider) + tier(t.inOtherRegion, query.data?.in_other_region);
   return (
-    <Panel flush title={t.title} description={t.of(folder)}>
+    <Panel flush title={t.title} description={t.of(folder) + tiers}>
       <Loaded query={query}>
         {({ items }) => (
           <Rows

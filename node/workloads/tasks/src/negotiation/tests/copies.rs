@@ -126,7 +126,7 @@ async fn a_copy_outlasts_a_long_outage_and_takes_another_source() {
     let (node, records) = (Node::start(CUSTODIAN, &[], &[]), [closed(1, 1, 0)]);
     node.stored_an_hour_later().await;
     node.write(&records);
-    Copies::new(CUSTODIAN, node.peers.clone()).reporting_to(node.tasks.failed_copies().clone()).start_needed(&records);
+    Copies::new(CUSTODIAN, node.peers.clone()).reporting_to(node.tasks.repairs().clone()).start_needed(&records);
     assert!(node.stored_an_hour_later().await.is_empty());
     node.peers.online.lock().unwrap().insert(THIRD);
     assert_eq!(node.stored_an_hour_later().await, [1]);

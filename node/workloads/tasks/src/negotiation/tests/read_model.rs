@@ -219,6 +219,11 @@ async fn retention_unpins_files_first_and_removes_the_task_later() {
     let retention = TaskRetention { results_ms: 1_000_000, tasks_ms: 2_000_000, tasks_max: 10, keys_ms: 1_000_000 };
     let at = |ms: u64| sweep(&read_model, &store, retention, ended_at + ms).unwrap();
     assert_eq!(at(999_000), Swept::default());
+    crate::records::copies::KEPT_UNTIL
+        .store(read_model.records().records(), &id, &(ended_at + 1_400_000))
+        .await
+        .unwrap();
+    assert_eq!(at(1_399_000), Swept::default(), "its owner keeps the results");
     assert_eq!(at(1_500_000), Swept { unpinned: 1, removed: 0 });
     assert!(!store.names(id, &content), "its files have expired");
     assert_eq!(read_model.count(|state| state.is_ended()), 2);

@@ -158,7 +158,12 @@ impl TaskService {
 
     /// The results of task `id` that make up an input, with paths relative to the input's. With `is_optional`, what does
     /// not exist is left out.
-    async fn parts_of(&self, id: TaskId, input: &TaskInput, is_optional: bool) -> Result<Vec<Part>, TaskError> {
+    pub(super) async fn parts_of(
+        &self,
+        id: TaskId,
+        input: &TaskInput,
+        is_optional: bool,
+    ) -> Result<Vec<Part>, TaskError> {
         let elements = self.deferred().read(id, |array| array.created());
         // One output of one task is placed at the input's path. Several keep their own paths below it.
         let is_single = elements.is_none() && !input.output.is_empty();
@@ -194,6 +199,7 @@ impl TaskService {
                     stored.ok_or_else(|| lost(format!("output {path:?} of task {task} is no longer kept")))?;
                 let kind = if unpack_into.is_some() { PartKind::Archive } else { PartKind::File { executable } };
                 let path = if is_single { ".".to_owned() } else { join(&folder, &unpack_into.unwrap_or(path)) };
+                node_artifacts::downloads::note(self.read_model().records().records(), &digest);
                 parts.push(Part { path, digest, size_bytes, kind });
             }
         }

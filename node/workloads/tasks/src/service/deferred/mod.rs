@@ -4,6 +4,7 @@
 pub(crate) mod driver;
 pub(crate) mod gather;
 pub(crate) mod inputs;
+mod promotion;
 mod view;
 
 use super::{TaskError, TaskService, document_of, new_id, now_ms};

@@ -1,0 +1,278 @@
+//! The home's part in the repair loop: asks each region which copies it really has, corrects the catalogue, and orders
+//! what is missing. Listings and rent follow the catalogue.
+
+use crate::Datasets;
+use crate::catalogue::{Entry, reference};
+use crate::protocol::{CHECK, CopyHealth, GRANT, Grant};
+use crate::rows::{DROPS, ORDERS, Order, VERSIONS, Version};
+use adapter_contract::sync::lock;
+use async_trait::async_trait;
+use cpi::ids::{MemberId, RegionName, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use node_alerts::Fault;
+use node_api::time::now_ms;
+use node_mesh::CallError;
+use node_tasks::copies::{DATASET_LOST, ONE_COPY, Outcome, RepairError, Repairer, Subject};
+use node_telemetry::internal::spawn_blocking;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+const CHECKED_AT_ONCE: usize = 100;
+/// A region that has been unreachable for this long stays listed, but another gets a copy.
+const AWAY_MS_MAX: u64 = 86_400_000;
+/// A region that has failed to make a copy is asked again after this time.
+const RETRY_MS: u64 = 3_600_000;
+
+struct DatasetRepair {
+    datasets: Arc<Datasets>,
+    /// The other regions that may get automatic copies; empty for all.
+    trusted: Vec<RegionName>,
+    /// Since when each region has been unreachable, in Unix ms.
+    away_since: Mutex<BTreeMap<MemberId, u64>>,
+    /// Held while copies are ordered, so that the checks of two regions do not both order one.
+    ordering: tokio::sync::Mutex<()>,
+}
+
+impl Datasets {
+    /// Its part in the repair loop. If `trusted` names regions, only those get automatic copies.
+    #[doc(hidden)]
+    pub fn repairer(self: &Arc<Self>, trusted: Vec<RegionName>) -> Arc<dyn Repairer> {
+        Arc::new(DatasetRepair {
+            datasets: Arc::clone(self),
+            trusted,
+            away_since: Mutex::default(),
+            ordering: Default::default(),
+        })
+    }
+
+    /// Has the loop check the versions that `member` stores, and order their missing copies.
+    pub(crate) fn check_copies_in(&self, member: MemberId) {
+        self.parts.negotiation.read_model().repairs().request(Subject::DatasetsIn(member));
+    }
+
+    /// The versions that `member` stores or has lost. Blocking.
+    fn versions_in(&self, member: MemberId) -> Result<Vec<Entry>, RepairError> {
+        let mut entries: Vec<Entry> = VERSIONS.rows(self.records()).collect::<Result<_, _>>()?;
+        entries
+            .retain(|(_, it)| it.content.is_some() && (it.stored_in.contains(&member) || it.lost_in.contains(&member)));
+        Ok(entries)
+    }
+
+    /// Empty if the region cannot be reached.
+    async fn ask_health(&self, member: MemberId, entries: &[Entry]) -> Result<Vec<CopyHealth>, RepairError> {
+        if self.has_left(member) {
+            return Ok(vec![CopyHealth::Absent; entries.len()]);
+        }
+        if !self.is_reachable(member) {
+            return Ok(Vec::new());
+        }
+
+        let unreachable = |error: CallError| Reason::new(ReasonCode::PeerUnreachable, error.to_string());
+        let ids: Vec<TaskId> = entries.iter().map(|(_, version)| version.id).collect();
+        match self.parts.mesh.call(CHECK, member, &ids).await {
+            Err(CallError::Unsupported { .. }) => {}
+            response => return Ok(response.map_err(unreachable)?),
+        }
+
+        // An older release grants access only to a whole copy, and charges for any other until it is deleted.
+        let mut found = Vec::new();
+        for (_, version) in entries {
+            let grant = Grant { id: version.id, reader: member };
+            let is_whole = self.parts.mesh.call(GRANT, member, &grant).await.map_err(unreachable)?;
+            if !is_whole
+                && version.stored_in.contains(&member)
+                && !ORDERS.contains(self.records(), &(version.id, member))?
+            {
+                DROPS.write(self.records(), &(member, version.id), version.content.as_ref()).await?;
+            }
+            found.push(if is_whole { CopyHealth::Whole } else { CopyHealth::Absent });
+        }
+        Ok(found)
+    }
+
+    /// Makes the catalogue agree with what `member` has.
+    async fn note_health(
+        &self,
+        (key, version): &Entry,
+        member: MemberId,
+        health: CopyHealth,
+    ) -> Result<(), RepairError> {
+        let is_whole = health == CopyHealth::Whole && !DROPS.contains(self.records(), &(member, version.id))?;
+        if is_whole == version.stored_in.contains(&member) {
+            return Ok(());
+        }
+
+        tracing::warn!(project = key.0, dataset = reference(key), %member, ?health, "the state of a dataset's copy has changed");
+        let updated = self.update(key, |version, batch| {
+            if is_whole && version.lost_in.contains(&member) {
+                version.note_stored(member);
+                self.buy(batch, key, version.id, member);
+            } else if !is_whole && version.stored_in.contains(&member) {
+                version.stored_in.retain(|stored| *stored != member);
+                version.lost_in.push(member);
+                // So that a deletion reaches what is left of it.
+                if !version.readers.contains(&member) {
+                    version.readers.push(member);
+                }
+            }
+        });
+        updated.await?;
+
+        // The response may be older than a repair that has just ended.
+        self.check_copies_in(member);
+        Ok(())
+    }
+}
+
+impl DatasetRepair {
+    /// Whether a copy in `member`, or an order for one, counts.
+    fn is_present(&self, member: MemberId) -> bool {
+        let mut away_since = lock(&self.away_since);
+        if self.datasets.is_reachable(member) {
+            away_since.remove(&member);
+            return true;
+        }
+        let since_ms = *away_since.entry(member).or_insert_with(now_ms);
+        !self.datasets.has_left(member) && now_ms().saturating_sub(since_ms) < AWAY_MS_MAX
+    }
+
+    fn present_copies(&self, version: &Version) -> usize {
+        version.stored_in.iter().filter(|member| self.is_present(**member)).count()
+    }
+
+    /// The regions that may get a new copy: first the home, where it is free. The others have one order for all versions
+    /// of a dataset, which then share their chunks.
+    fn candidates(&self, (key, version): &Entry) -> Vec<MemberId> {
+        let datasets = &self.datasets;
+        let mut candidates = Vec::new();
+        for (member, known) in datasets.parts.members.load().iter() {
+            let is_trusted = self.trusted.is_empty() || self.trusted.contains(&known.place.region);
+            let is_eligible =
+                *member == datasets.me || (known.active && is_trusted && !version.lost_in.contains(member));
+            if is_eligible && !version.stored_in.contains(member) && datasets.check_admits("", version, *member).is_ok()
+            {
+                candidates.push(*member);
+            }
+        }
+        candidates.sort_by_cached_key(|member| {
+            (*member != datasets.me, crate::id_of(&format!("{} {} {member}", key.0, key.1.0)))
+        });
+        candidates
+    }
+
+    /// Orders the repair of the copy in `damaged`, and new copies until the version has as many as its owner wants.
+    async fn order_missing(&self, entry: &Entry, damaged: Option<MemberId>) -> Result<(), RepairError> {
+        let datasets = &self.datasets;
+        let version = &entry.1;
+        let mut missing = usize::from(version.copies).saturating_sub(self.present_copies(version));
+        if damaged.is_none() && version.copies < 2 {
+            return Ok(());
+        }
+
+        // The regions that are making a copy, or have failed to a short time ago.
+        let mut asked = BTreeSet::new();
+        let orders: Vec<((TaskId, MemberId), Order)> =
+            ORDERS.rows(datasets.records()).within(&version.id).collect::<Result<_, _>>()?;
+        for ((id, member), order) in orders {
+            let is_active = order.failure.is_none() && self.is_present(member);
+            if is_active && !version.stored_in.contains(&member) {
+                missing = missing.saturating_sub(1);
+            }
+            if is_active || order.automatic_ms.is_some_and(|ms| now_ms().abs_diff(ms) < RETRY_MS) {
+                asked.insert(member);
+            } else if order.automatic_ms.is_some() && order.failure.is_some() {
+                ORDERS.remove(datasets.records(), &(id, member)).await?;
+            }
+        }
+        if !version.stored_in.iter().any(|member| datasets.is_reachable(*member)) {
+            return Ok(());
+        }
+
+        let mut members = Vec::from_iter(damaged);
+        if missing > 0 {
+            members.extend(self.candidates(entry));
+        }
+        for member in members {
+            if (missing > 0 || damaged == Some(member)) && datasets.is_reachable(member) && asked.insert(member) {
+                match datasets.place_order(entry, member, Some(now_ms())).await {
+                    Ok(()) => missing = missing.saturating_sub(1),
+                    Err(error) => tracing::debug!(%member, error = error.detail, "failed to order a copy of a dataset"),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn fault(&self, entry: &Entry) -> Option<(&'static str, Fault)> {
+        let (key, version) = entry;
+        let name = reference(key);
+        let (kind, summary, next_step) = if version.stored_in.is_empty() {
+            let next_step =
+                "Upload it again with `causeway data put`, restore a backup with its artifacts, or delete it.";
+            (DATASET_LOST, format!("no region has a whole copy of dataset {name} any more"), next_step)
+        } else if self.present_copies(version) < 2
+            && (!version.lost_in.is_empty() || (version.copies > 1 && !self.candidates(entry).is_empty()))
+        {
+            let next_step = "See `causeway data show`, and add a copy with `causeway data copy`.";
+            (ONE_COPY, format!("dataset {name} has only one copy"), next_step)
+        } else {
+            return None;
+        };
+
+        let fault = Fault::new(&format!("{}/{name}", key.0), summary, next_step, Vec::new());
+        Some((kind, fault.owned_by(&key.0, Some(&version.created_by))))
+    }
+}
+
+#[async_trait]
+impl Repairer for DatasetRepair {
+    fn owns(&self, subject: Subject) -> bool {
+        matches!(subject, Subject::DatasetsIn(_))
+    }
+
+    fn interval(&self) -> Duration {
+        INTERVAL
+    }
+
+    fn subjects(&self) -> Result<Vec<Subject>, RepairError> {
+        let mut members = BTreeSet::new();
+        for version in VERSIONS.rows(self.datasets.records()).values() {
+            let version = version?;
+            members.extend(version.stored_in.into_iter().chain(version.lost_in));
+        }
+        Ok(members.into_iter().map(Subject::DatasetsIn).collect())
+    }
+
+    async fn repair(&self, subject: Subject) -> Result<Outcome, RepairError> {
+        let mut outcome = Outcome::default();
+        let Subject::DatasetsIn(member) = subject else { return Ok(outcome) };
+        let datasets = &self.datasets;
+        datasets.tasks()?;
+
+        let reader = Arc::clone(datasets);
+        let entries = spawn_blocking(move || reader.versions_in(member)).await??;
+        for page in entries.chunks(CHECKED_AT_ONCE) {
+            let found = datasets.ask_health(member, page).await?;
+            // A region that has been away may come back without its disk.
+            outcome.is_pending |= found.is_empty();
+
+            for (at, entry) in page.iter().enumerate() {
+                let _ordering = self.ordering.lock().await;
+                let health = found.get(at).copied();
+                if let Some(health) = health {
+                    datasets.note_health(entry, member, health).await?;
+                }
+
+                let Some(version) = VERSIONS.get(datasets.records(), &entry.0)? else { continue };
+                let is_repairable = health == Some(CopyHealth::Damaged) || member == datasets.me;
+                let damaged = (is_repairable && version.lost_in.contains(&member)).then_some(member);
+                let entry = (entry.0.clone(), version);
+                self.order_missing(&entry, damaged).await?;
+                outcome.faults.extend(self.fault(&entry));
+            }
+        }
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,111 @@
+//! Tells owners about lost files, single copies, and runs whose work is not being saved.
+
+use super::{RepairError, expiry, wants_second_copy};
+use crate::negotiation::TaskEntry;
+use crate::service::TaskService;
+use consensus_core::negotiation::read_document;
+use node_alerts::{Alerts, Fault};
+use node_api::access::Owner;
+use node_api::alerts::AffectedTask;
+use node_api::time::now_ms;
+use node_telemetry::background;
+use node_telemetry::internal::spawn_blocking;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+pub const DATASET_LOST: &str = "dataset_lost";
+pub const ONE_COPY: &str = "one_copy";
+pub(super) const RESULTS_LOST: &str = "results_lost";
+const NOT_SAVING: &str = "task_not_saving";
+
+const INTERVAL: Duration = Duration::from_secs(15);
+/// Longer than the first checks after a restart take.
+const CLOSE_AFTER: Duration = Duration::from_secs(120);
+/// The time to copy a terabyte at 50 MB/s.
+const COPIED_WITHIN: Duration = Duration::from_secs(6 * 3600);
+/// A backend also warns about the empty folder of a program that has yet to save. That is a fault after this time.
+const UNSAVED_MS_MAX: u64 = 2 * 3_600_000;
+
+/// Starts raising the alerts.
+pub fn watch(service: Arc<TaskService>, alerts: Alerts, stop: &CancellationToken) {
+    let interval = expiry::check_interval(service.parts.results_ms);
+    let state = (service, alerts);
+    background::every("expiry_warnings", interval, stop, state.clone(), |(service, alerts)| async move {
+        if let Err(error) = expiry::warn(service, &alerts).await {
+            tracing::warn!(%error, "failed to warn of expiring results");
+        }
+    });
+
+    background::every("copy_alerts", INTERVAL, stop, state, |(service, alerts)| async move {
+        for (kind, open_after) in
+            [(DATASET_LOST, Duration::ZERO), (RESULTS_LOST, Duration::ZERO), (ONE_COPY, COPIED_WITHIN)]
+        {
+            alerts.observe(kind, (open_after, CLOSE_AFTER), INTERVAL, service.read_model().repairs().faults(kind));
+        }
+        match spawn_blocking(move || not_saving(&service)).await.unwrap_or_else(|error| Err(error.into())) {
+            Ok(faults) => alerts.observe(NOT_SAVING, (2 * INTERVAL, CLOSE_AFTER), INTERVAL, faults),
+            Err(error) => tracing::warn!(%error, "failed to check the checkpoints of running tasks"),
+        }
+    });
+}
+
+pub(super) fn affected(task: &TaskEntry) -> AffectedTask {
+    AffectedTask::new(task.record.task, read_document(&task.record.document).ok().map(|spec| spec.name.clone()))
+}
+
+/// A fault whose alert is shared by all tasks of one user in a project.
+pub(super) fn fault_of(task: &TaskEntry, summary: &str, next_step: &str) -> Fault {
+    let owner = Owner::parse(&task.record.principal);
+    let subject = format!("tasks of {} in {}", owner.user, owner.project);
+    Fault::new(&subject, summary.to_owned(), next_step, vec![affected(task)]).owned_by(owner.project, Some(owner.user))
+}
+
+/// One fault for each task or array of this origin. Blocking.
+fn not_saving(service: &TaskService) -> Result<Vec<Fault>, RepairError> {
+    let read_model = service.read_model();
+    let mut faults = BTreeMap::new();
+    for custody in read_model.running().iter().filter(|custody| custody.origin == service.parts.mesh.me()) {
+        let Some(task) = read_model.task(custody.task)? else { continue };
+        let Some(why) = why_not_saving(service, &task)? else { continue };
+
+        let id = read_model.deferred().read_parent(custody.task, |array, _| array.row.id).unwrap_or(custody.task);
+        let summary = format!("the work of task {} is not being saved: {why}", affected(&task));
+        let mut fault = fault_of(&task, &summary, &format!("See `causeway task status {}`.", custody.task));
+        fault.subject = id.to_string();
+        faults.entry(id).or_insert(fault);
+    }
+    Ok(faults.into_values().collect())
+}
+
+fn why_not_saving(service: &TaskService, task: &TaskEntry) -> Result<Option<String>, RepairError> {
+    let id = task.record.task;
+    let document = &task.record.document;
+    // This spares parsing the documents of all other tasks.
+    if !str::from_utf8(document).is_ok_and(|text| text.contains("\"checkpoint\"")) {
+        return Ok(None);
+    }
+
+    let records = service.read_model().records();
+    if let Some(failure) = records.checkpoint_history(id)?.failure {
+        return Ok(Some(failure));
+    }
+
+    let state = records.copy_state(id)?;
+    let bound_ms = task.custody.binding.as_ref().map_or(0, |binding| binding.at.0);
+    let newest_ms = state.newest.map_or(0, |newest| newest.at.0).max(bound_ms);
+    let saved = records.checkpoints(id)?.saved;
+
+    // A run that seldom saves is far ahead of its copy after each save.
+    let skipped = state.newest.map_or(0, |it| it.sequence).saturating_sub(saved.map_or(0, |it| it.sequence));
+    let lag = Duration::from_millis(newest_ms.saturating_sub(saved.map_or(0, |it| it.at.0).max(bound_ms)));
+    if skipped > 2 && lag > 2 * COPIED_WITHIN && wants_second_copy(document) {
+        return Ok(Some(format!("its last {} hours have not reached another region", lag.as_secs() / 3600)));
+    }
+
+    if now_ms().saturating_sub(newest_ms) < UNSAVED_MS_MAX {
+        return Ok(None);
+    }
+    Ok(service.list_checkpoints(id).ok().and_then(|list| list.warning))
+}

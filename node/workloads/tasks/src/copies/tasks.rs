@@ -1,0 +1,372 @@
+//! Keeps a task's large results and its latest checkpoint in two regions. Small files go to all custodians.
+//!
+//! Each custodian asks the others what they have, and all apply the same rule: the first ones that lack the files and
+//! have not failed to store them make the missing copies. So no region has to be up to give orders.
+
+use super::alerts::{ONE_COPY, RESULTS_LOST, fault_of};
+use super::{Outcome, RepairError, Repairer, Subject, wants_second_copy};
+use crate::checkpoints::{CopyStatus, TaskCheckpoints, position};
+use crate::negotiation::copies::{has_large_results, outputs_of};
+use crate::negotiation::{CopyRepair, ResultFetcher as _, TaskEntry};
+use crate::records::TaskRecords;
+use crate::records::copies::KEPT_UNTIL;
+use crate::run_peers::not_bound;
+use crate::service::TaskService;
+use adapter_contract::sync::lock;
+use async_trait::async_trait;
+use consensus_core::custody::CustodyRecord;
+use consensus_core::negotiation::{FileRef, TaskState};
+use cpi::ids::{MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use futures::future::join_all;
+use node_api::time::now_ms;
+use node_artifacts::PinOwner;
+use node_mesh::Endpoint;
+use node_runs::custodians::Checkpoint;
+use node_telemetry::internal::spawn_blocking;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Between the custodians of a task.
+const HOLDING: Endpoint<HoldingRequest, Holding> = Endpoint::new("tasks.holding").timeout(Duration::from_secs(5));
+const SCAN_INTERVAL: Duration = Duration::from_secs(3600);
+const COPIES: usize = 2;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct HoldingRequest {
+    task: TaskId,
+    /// From the origin: for how much longer the owner keeps the results.
+    kept_for_ms: Option<u64>,
+    /// From the origin: the positions of the outputs that a user gave up.
+    abandoned: Vec<usize>,
+}
+
+/// What one custodian has of a task.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Holding {
+    pub has_outputs: bool,
+    pub checkpoint: Option<Checkpoint>,
+    /// Whether its last attempt to make a copy failed.
+    has_failed: bool,
+    pub received_bytes: u64,
+}
+
+/// The custodians that responded, the origin first.
+pub(super) struct Survey(pub Vec<(MemberId, Holding)>);
+
+impl Survey {
+    fn holders(&self, has: impl Fn(&Holding) -> bool) -> Vec<MemberId> {
+        self.0.iter().filter(|(_, holding)| has(holding)).map(|(member, _)| *member).collect()
+    }
+
+    /// Whether `me` is to make a copy of what `holders` have. It keeps trying until another region has stood in for it.
+    fn is_turn_of(&self, me: MemberId, holders: &[MemberId]) -> bool {
+        let able = self.0.iter().filter(|(member, it)| !holders.contains(member) && (*member == me || !it.has_failed));
+        !holders.is_empty() && able.take(COPIES.saturating_sub(holders.len())).any(|(member, _)| *member == me)
+    }
+}
+
+impl TaskService {
+    /// Asks the reachable custodians, this one included, what they have.
+    pub(super) async fn survey(&self, custody: &CustodyRecord) -> Result<Survey, RepairError> {
+        let mesh = &self.parts.mesh;
+        let task = custody.task;
+        let kept_until_ms = self.read_model().records().kept_until_ms(task)?;
+        let outputs = outputs_of(custody);
+        let request = HoldingRequest {
+            task,
+            kept_for_ms: kept_until_ms.map(|until_ms| until_ms.saturating_sub(now_ms())),
+            abandoned: (0..outputs.len())
+                .filter(|at| self.parts.store.is_discarded(task, &outputs[*at].digest))
+                .collect(),
+        };
+
+        let mut members = vec![custody.origin];
+        members.extend(custody.seats().filter(|member| *member != custody.origin));
+        members.retain(|member| *member == mesh.me() || mesh.is_connected(*member));
+
+        let calls: Vec<_> = members.iter().map(|member| mesh.call(HOLDING, *member, &request)).collect();
+        let responses = join_all(calls).await;
+        Ok(Survey(members.into_iter().zip(responses).filter_map(|(member, it)| Some((member, it.ok()?))).collect()))
+    }
+
+    /// The regions with all outputs. The provider keeps them for a task that has no other custodian than its origin.
+    pub(super) async fn output_holders(
+        &self,
+        custody: &CustodyRecord,
+        survey: &Survey,
+    ) -> Result<Vec<MemberId>, RepairError> {
+        let mut holders = survey.holders(|holding| holding.has_outputs);
+        let digests: Vec<_> = outputs_of(custody).iter().map(|file| file.digest).collect();
+        if let Some(provider) = custody.binding.as_ref().map(|binding| binding.provider)
+            && !custody.is_seated(provider)
+            && !digests.is_empty()
+            && self.checkpoints()?.is_kept_at(provider, custody.task, digests, self.parts.mesh.me()).await
+        {
+            holders.push(provider);
+        }
+        Ok(holders)
+    }
+
+    /// The regions that store `latest`, which may include the one that saved it.
+    pub(super) async fn checkpoint_holders(
+        &self,
+        task: TaskId,
+        latest: Checkpoint,
+        survey: &Survey,
+    ) -> Result<Vec<MemberId>, RepairError> {
+        let mut holders = survey.holders(|holding| position(holding.checkpoint) >= position(latest));
+        if !holders.contains(&latest.provider)
+            && self.checkpoints()?.is_kept_at(latest.provider, task, vec![latest.digest], self.parts.mesh.me()).await
+        {
+            holders.push(latest.provider);
+        }
+        Ok(holders)
+    }
+}
+
+pub(super) struct TaskFiles {
+    me: MemberId,
+    service: Arc<TaskService>,
+    checkpoints: TaskCheckpoints,
+    /// Repairs what this node has in any case.
+    own: CopyRepair,
+    /// The tasks of which this node has failed to make a second copy.
+    failed: Mutex<BTreeSet<TaskId>>,
+}
+
+impl TaskFiles {
+    pub fn serve(service: &Arc<TaskService>, checkpoints: TaskCheckpoints) -> Arc<Self> {
+        let parts = &service.parts;
+        let me = parts.mesh.me();
+        let fetcher = Arc::new(checkpoints.fetcher().clone());
+        let own = CopyRepair::new(me, Arc::clone(parts.negotiation.read_model()), fetcher, parts.results_ms);
+
+        let files = Arc::new(Self { me, service: Arc::clone(service), checkpoints, own, failed: Mutex::default() });
+        parts.mesh.serve(HOLDING, Arc::clone(&files), |this, from, request| async move {
+            this.holding(from, request).await.map_err(|error| error.to_string())?.ok_or_else(not_bound)
+        });
+        files
+    }
+
+    fn records(&self) -> &TaskRecords {
+        self.service.read_model().records()
+    }
+
+    /// `None` unless `from` is a custodian of the task.
+    async fn holding(&self, from: MemberId, request: HoldingRequest) -> Result<Option<Holding>, RepairError> {
+        let task = request.task;
+        let custody = self.records().custody(task)?.filter(|custody| custody.origin == from || custody.is_seated(from));
+        let Some(custody) = custody else { return Ok(None) };
+
+        if from == custody.origin && from != self.me {
+            if let Some(ms) = request.kept_for_ms {
+                let until_ms = now_ms() + ms.min(super::expiry::KEPT_MS_MAX);
+                KEPT_UNTIL.store(self.records().records(), &task, &until_ms).await?;
+            }
+
+            let outputs = outputs_of(&custody);
+            let abandoned: Vec<_> = request.abandoned.iter().filter_map(|at| Some(outputs.get(*at)?.digest)).collect();
+            if !abandoned.is_empty() {
+                let store = self.service.parts.store.clone();
+                spawn_blocking(move || store.abandon(task, &abandoned)).await??;
+            }
+        }
+
+        let is_deleted = self.service.parts.store.is_deleted(task);
+        let checkpoint = self.checkpoints.record(task).map_err(io::Error::other)?.stored;
+        Ok(Some(Holding {
+            has_outputs: !is_deleted && !outputs_of(&custody).is_empty() && self.missing_outputs(&custody).is_empty(),
+            checkpoint: checkpoint.filter(|_| !is_deleted),
+            has_failed: lock(&self.failed).contains(&task),
+            received_bytes: self.records().copy_state(task)?.received_bytes,
+        }))
+    }
+
+    fn missing_outputs(&self, custody: &CustodyRecord) -> Vec<FileRef> {
+        let fetcher = self.checkpoints.fetcher();
+        let is_missing = |file: &&FileRef| {
+            !fetcher.keeps(custody.task, &file.digest) && !fetcher.store().is_discarded(custody.task, &file.digest)
+        };
+        outputs_of(custody).iter().filter(is_missing).cloned().collect()
+    }
+
+    /// Whether this node is responsible for the files of a task.
+    fn is_responsible(&self, custody: &CustodyRecord) -> Result<bool, RepairError> {
+        Ok((custody.origin == self.me || custody.is_seated(self.me))
+            && !self.records().has_expired(custody, self.service.parts.results_ms)?
+            && !self.service.parts.store.is_deleted(custody.task))
+    }
+
+    /// The latest checkpoint, unless a run is taking care of its copy.
+    fn resting_checkpoint(&self, custody: &CustodyRecord) -> Result<Option<Checkpoint>, RepairError> {
+        let Some(latest) = self.records().checkpoints(custody.task)?.latest else { return Ok(None) };
+        let handed_over = self.records().copy_state(custody.task)?.handed_over;
+        Ok((custody.state != TaskState::Running || position(handed_over) == position(latest)).then_some(latest))
+    }
+
+    fn needs_survey(&self, custody: &CustodyRecord) -> Result<bool, RepairError> {
+        Ok(has_large_results(custody)
+            || self.resting_checkpoint(custody)?.is_some()
+            || self.records().kept_until_ms(custody.task)?.is_some())
+    }
+
+    /// Makes the copies that are this node's turn. Returns the fewest copies that any of the task's files had before.
+    async fn make_copies(&self, task: &TaskEntry, survey: &Survey) -> Result<usize, RepairError> {
+        let custody = &task.custody;
+        let mut fewest = COPIES;
+        let mut result = Ok(());
+
+        if has_large_results(custody) {
+            let holders = self.service.output_holders(custody, survey).await?;
+            fewest = holders.len();
+            if custody.origin != self.me && survey.is_turn_of(self.me, &holders) {
+                result = self.copy_outputs(custody, holders[0]).await;
+            }
+        }
+
+        if let Some(latest) = self.resting_checkpoint(custody)? {
+            let holders = self.service.checkpoint_holders(custody.task, latest, survey).await?;
+            fewest = fewest.min(holders.len());
+            if let Some(other) = holders.iter().copied().find(|holder| *holder != latest.provider) {
+                self.checkpoints.change_copies(custody.task, |state| state.note_copy(latest, other)).await?;
+            }
+            if survey.is_turn_of(self.me, &holders) {
+                let theirs =
+                    survey.0.iter().find(|(member, _)| *member == holders[0]).and_then(|(_, it)| it.checkpoint);
+                let checkpoint = theirs.filter(|theirs| position(*theirs) >= position(latest)).unwrap_or(latest);
+                // A transfer continues in the background.
+                if let CopyStatus::Refused(why) =
+                    self.checkpoints.transfer(custody.task, holders[0], checkpoint, None).await
+                {
+                    result = Err(Reason::new(ReasonCode::StagingFull, why).into());
+                }
+            }
+        }
+
+        lock(&self.failed).remove(&custody.task);
+        if let Err(error) = result {
+            tracing::debug!(task_id = %custody.task, %error, "failed to make a second copy; another custodian will");
+            lock(&self.failed).insert(custody.task);
+        }
+        Ok(fewest)
+    }
+
+    /// Stores the large outputs of another region's task. They give way to this region's own files.
+    async fn copy_outputs(&self, custody: &CustodyRecord, from: MemberId) -> Result<(), RepairError> {
+        let task = custody.task;
+        let fetcher = self.checkpoints.fetcher();
+        let missing = self.missing_outputs(custody);
+
+        // Otherwise the copies in a full store would evict each other for ever.
+        let is_unpinned = missing.iter().any(|file| !fetcher.store().is_pinned_by(PinOwner::Task(task), &file.digest));
+        if is_unpinned && self.records().copy_state(task)?.has_made_spare {
+            return Err(Reason::new(ReasonCode::DiskFull, "its space was needed").into());
+        }
+
+        for FileRef { digest, size_bytes, .. } in missing {
+            let moved = fetcher.fetch(from, task, digest, size_bytes).await.map_err(io::Error::other)?;
+            let store = fetcher.store().clone();
+            let pin = move || {
+                store.pin(PinOwner::Task(task), [digest], [])?;
+                store.mark_expendable(PinOwner::Task(task), &digest)
+            };
+            spawn_blocking(pin).await??;
+            self.checkpoints.change_copies(task, |state| state.received_bytes += moved.bytes).await?;
+        }
+        self.checkpoints.change_copies(task, |state| state.has_made_spare = true).await?;
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Repairer for TaskFiles {
+    fn owns(&self, subject: Subject) -> bool {
+        matches!(subject, Subject::Task(_))
+    }
+
+    fn interval(&self) -> Duration {
+        SCAN_INTERVAL
+    }
+
+    fn subjects(&self) -> Result<Vec<Subject>, RepairError> {
+        let mut subjects = Vec::new();
+        for custody in self.records().custody_records() {
+            let custody = custody?;
+            if self.is_responsible(&custody)? && (self.needs_survey(&custody)? || self.own.may_lack_files(&custody)?) {
+                subjects.push(Subject::Task(custody.task));
+            }
+        }
+
+        self.checkpoints.tidy_ended_runs()?;
+        Ok(subjects)
+    }
+
+    async fn repair(&self, subject: Subject) -> Result<Outcome, RepairError> {
+        let mut outcome = Outcome::default();
+        let Subject::Task(id) = subject else { return Ok(outcome) };
+
+        // The read model may be a moment behind the write that requested this.
+        let task = match (self.service.read_model().task(id)?, self.records().custody(id)?) {
+            (Some(task), Some(custody)) if self.is_responsible(&custody)? => {
+                TaskEntry { custody: Arc::new(custody), ..task }
+            }
+            _ => {
+                lock(&self.failed).remove(&id);
+                return Ok(outcome);
+            }
+        };
+        let custody = &task.custody;
+        let is_origin = custody.origin == self.me;
+
+        if let Err(error) = self.own.fetch_missing(id).await {
+            tracing::debug!(task_id = %id, %error, "failed to repair a copy of task files; will retry");
+            outcome.is_pending = true;
+        } else if is_origin && !self.missing_outputs(custody).is_empty() && !self.service.is_fetched(&task)? {
+            let next_step = "Restore a backup with its artifacts, or run the tasks again.";
+            outcome
+                .faults
+                .push((RESULTS_LOST, fault_of(&task, "no region has a whole copy of some outputs", next_step)));
+        }
+
+        if self.needs_survey(custody)? && wants_second_copy(&task.record.document) {
+            let survey = self.service.survey(custody).await?;
+            let copies = self.make_copies(&task, &survey).await?;
+            let has_peers = custody.seats().count() > 1;
+            outcome.is_pending |= copies < COPIES && (has_peers || lock(&self.failed).contains(&id));
+            if is_origin && copies == 1 && has_peers {
+                let next_step = "Download them. `causeway result show TASK` lists the copies; the other custodians may be full or away.";
+                outcome
+                    .faults
+                    .push((ONE_COPY, fault_of(&task, "results or checkpoints have only one copy", next_step)));
+            }
+        }
+        Ok(outcome)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The members that make a copy, if 1 to 3 respond.
+    fn copiers(holders: &[u64], failed: &[u64]) -> Vec<u64> {
+        let holding =
+            |member| (MemberId(member), Holding { has_failed: failed.contains(&member), ..Holding::default() });
+        let survey = Survey((1..=3).map(holding).collect());
+        let holders: Vec<_> = holders.iter().copied().map(MemberId).collect();
+        (1..=3).filter(|member| survey.is_turn_of(MemberId(*member), &holders)).collect()
+    }
+
+    #[test]
+    fn one_custodian_makes_the_second_copy_and_the_next_stands_in_for_it() {
+        assert_eq!(copiers(&[1], &[]), [2]);
+        assert_eq!(copiers(&[4], &[]), [1]);
+        assert_eq!(copiers(&[1], &[2]), [2, 3]);
+        assert!(copiers(&[1, 3], &[2]).is_empty());
+        assert!(copiers(&[], &[]).is_empty());
+    }
+}

@@ -1,0 +1,113 @@
+//! What this node stores about the copies of tasks' files.
+
+use super::{TaskRecords, TaskRecordsError};
+use consensus_core::custody::CustodyRecord;
+use consensus_store::RecordBatch;
+use cpi::ids::{ContentDigest, Fence, MemberId, TaskId};
+use node_api::time::now_ms;
+use node_runs::custodians::Checkpoint;
+use node_storage::{Table, tables};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+pub(crate) const COPIES: Table<TaskId, CopyState> = Table::versioned::<1>(tables::TASK_COPIES).under(b"c");
+/// Until when an owner keeps the results of a task or array, in Unix ms.
+pub(crate) const KEPT_UNTIL: Table<TaskId, u64> = Table::versioned::<1>(tables::TASK_COPIES).under(b"k");
+pub(crate) const RUN_SAVES: Table<(TaskId, Fence), RunSaves> = Table::versioned::<1>(tables::TASK_COPIES).under(b"r");
+pub(crate) const SCRUB: Table<(), ScrubState> =
+    Table::versioned::<1>(tables::TASK_COPIES).under(b"s").skipping_damaged();
+
+/// What a custodian knows about the copies of one task.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CopyState {
+    /// The newest checkpoint in a provider's store.
+    pub newest: Option<Checkpoint>,
+    /// The newest that has left its provider's region, and the region that got it.
+    pub copied: Option<(Checkpoint, MemberId)>,
+    /// The last one of a run that ended before it was copied.
+    pub handed_over: Option<Checkpoint>,
+    /// The bytes of checkpoints and of second copies of results that this region has received.
+    pub received_bytes: u64,
+    /// At the origin: a run, and how many of those bytes it may charge as egress.
+    pub charged: Option<(Fence, u64)>,
+    /// Whether this region has made a second copy of the large results.
+    pub has_made_spare: bool,
+    /// At the origin: the time of expiry that the owner was warned of, in Unix ms.
+    pub warned_of_ms: Option<u64>,
+}
+
+/// The checkpoints that a provider stores for one run. Often all three are the same.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RunSaves {
+    pub newest: Option<Checkpoint>,
+    /// How often the run had saved files other than logs by then, if its backend reports that.
+    pub work_saves: Option<u64>,
+    /// The one that is being offered to the custodians.
+    pub offered: Option<Checkpoint>,
+    /// The latest that a majority of them has recorded.
+    pub saved: Option<Checkpoint>,
+    /// Whether they may have recorded one that no other region stores.
+    pub is_only_copy: bool,
+    /// The bytes that billing has been told to charge.
+    pub charged_bytes: u64,
+}
+
+impl RunSaves {
+    pub fn digests(&self) -> BTreeSet<ContentDigest> {
+        [self.newest, self.offered, self.saved].into_iter().flatten().map(|checkpoint| checkpoint.digest).collect()
+    }
+}
+
+/// The progress of the verification of all stored files.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ScrubState {
+    /// During a pass: the artifacts up to this one are verified.
+    pub verified_through: Option<ContentDigest>,
+    /// When the last complete pass ended, in Unix ms.
+    pub ended_ms: Option<u64>,
+}
+
+impl TaskRecords {
+    pub(crate) fn copy_state(&self, task: TaskId) -> Result<CopyState, TaskRecordsError> {
+        Ok(COPIES.get(&self.records, &task)?.unwrap_or_default())
+    }
+
+    pub(crate) fn kept_until_ms(&self, task: TaskId) -> Result<Option<u64>, TaskRecordsError> {
+        Ok(KEPT_UNTIL.get(&self.records, &task)?)
+    }
+
+    /// When a task's results expire, if they are normally kept for `results_ms`. `None` before its end.
+    pub(crate) fn expiry_ms(&self, custody: &CustodyRecord, results_ms: u64) -> Result<Option<u64>, TaskRecordsError> {
+        let Some(end) = &custody.end else { return Ok(None) };
+        Ok(self.kept_until_ms(custody.task)?.max(Some(end.at.0.saturating_add(results_ms))))
+    }
+
+    pub(crate) fn has_expired(&self, custody: &CustodyRecord, results_ms: u64) -> Result<bool, TaskRecordsError> {
+        Ok(self.expiry_ms(custody, results_ms)?.is_some_and(|expiry_ms| expiry_ms <= now_ms()))
+    }
+
+    /// The tasks and arrays whose owners keep their results beyond `now_ms`. Removes the others' rows. Blocking.
+    pub(crate) fn kept_by_owners(&self, now_ms: u64) -> Result<BTreeSet<TaskId>, TaskRecordsError> {
+        let mut kept = BTreeSet::new();
+        let mut batch = RecordBatch::default();
+        for row in KEPT_UNTIL.rows(&self.records) {
+            let (task, until_ms) = row?;
+            if until_ms > now_ms {
+                kept.insert(task);
+            } else {
+                KEPT_UNTIL.delete(&mut batch, &task);
+            }
+        }
+
+        if !batch.is_empty() {
+            self.records.write_blocking(batch)?;
+        }
+        Ok(kept)
+    }
+}
+
+#[cfg(test)]
+golden::tables!(json: COPIES, KEPT_UNTIL, RUN_SAVES, SCRUB);

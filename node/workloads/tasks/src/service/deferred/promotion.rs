@@ -1,0 +1,101 @@
+//! Describes the outputs of an ended task as a folder, so that they become a dataset without being copied.
+
+use super::driver::stored_document;
+use super::gather::{Part, PartKind};
+use super::invalid;
+use crate::service::datasets::{ResultFolder, restrictions_of};
+use crate::service::{TaskError, TaskService};
+use adapter_files::folder::{ArchivePart, FilePart, Manifest};
+use cpi::ids::{ContentDigest, TaskId};
+use cpi::task::TaskDocument;
+use cpi::task::job::{DATASET_SCHEME, DatasetRef, TaskInput};
+use node_api::access::Owner;
+
+impl TaskService {
+    async fn resolve_in(&self, project: &str, task: &str) -> Result<TaskId, TaskError> {
+        let project = project.to_owned();
+        self.resolve(task, move |of| of == project).await
+    }
+
+    /// Stores a manifest of one output of a task of `project`, or of all if `output` is empty. It is not pinned.
+    #[doc(hidden)]
+    pub async fn result_folder(&self, project: &str, task: &str, output: &str) -> Result<ResultFolder, TaskError> {
+        let id = self.resolve_in(project, task).await?;
+        let view = self.get(id)?;
+        if view.ended_at.is_none() {
+            return Err(invalid("from", format!("task {id} has not ended: it is {}", view.state)));
+        }
+
+        let input = TaskInput { path: "from".to_owned(), task: id.to_string(), output: output.to_owned() };
+        self.check_declared(&input, &[])?;
+        let mut parts = self.parts_of(id, &input, false).await?;
+        match parts.as_mut_slice() {
+            [] => return Err(invalid("from", format!("task {id} returned no outputs"))),
+            [Part { path, kind: PartKind::File { .. }, .. }] if *path == "." => {
+                output.rsplit('/').next().unwrap_or_default().clone_into(path);
+            }
+            _ => {}
+        }
+
+        let (digest, size_bytes) = match manifest_of(&parts) {
+            Some(manifest) => {
+                let stored = self.parts.store.put_bytes(manifest.to_bytes().into()).await?;
+                (stored.digest, stored.size_bytes + parts.iter().map(|part| part.size_bytes).sum::<u64>())
+            }
+            None => self.gather(parts).await?,
+        };
+
+        let spec = stored_document(&self.document(id)?)?;
+        let (residency, classifications) = restrictions_of(&spec).unwrap_or_default();
+        let copies = crate::service::datasets::copies_of(&spec);
+        Ok(ResultFolder {
+            task: id,
+            user: Owner::parse(&view.principal).user.to_owned(),
+            digest,
+            size_bytes,
+            residency,
+            classifications,
+            copies,
+        })
+    }
+
+    /// Replaces the inputs that a template takes from other tasks by datasets, which do not expire.
+    pub(crate) async fn promote_task_inputs(&self, project: &str, spec: &mut TaskDocument) -> Result<(), TaskError> {
+        for input in std::mem::take(&mut spec.job.task_inputs) {
+            // A full id still names the dataset once the task is forgotten.
+            let id = match input.task.parse() {
+                Ok(id) => id,
+                Err(_) => self.resolve_in(project, &input.task).await?,
+            };
+            let output = ContentDigest::of(input.output.trim_end_matches('/').as_bytes()).hex();
+            let name = format!("result-{id}-{}", &output[..6]).to_lowercase();
+            let dataset: DatasetRef = name.parse().map_err(|why: String| invalid("inputs", why))?;
+
+            let catalogue = self.catalogue()?;
+            if catalogue.resolve(project, &dataset).await.map_err(TaskError::Refused)?.is_none() {
+                let folder = self.result_folder(project, &id.to_string(), &input.output).await?;
+                catalogue.add_result(project, &dataset, folder).await.map_err(TaskError::Refused)?;
+            }
+
+            let entry = serde_json::json!({ "path": input.path, "from": format!("{DATASET_SCHEME}{name}") });
+            spec.job.datasets.push(serde_json::from_value(entry).map_err(std::io::Error::other)?);
+        }
+        Ok(())
+    }
+}
+
+/// `None` if an archive belongs in a subfolder, which a manifest cannot express.
+fn manifest_of(parts: &[Part]) -> Option<Manifest> {
+    let mut archives = Vec::new();
+    let mut files = Vec::new();
+    for &Part { ref path, digest, size_bytes, kind } in parts {
+        match kind {
+            PartKind::Archive if path == "." => archives.push(ArchivePart { digest, size_bytes }),
+            PartKind::Archive => return None,
+            PartKind::File { executable } => {
+                files.push(FilePart { path: path.clone(), digest, size_bytes, executable })
+            }
+        }
+    }
+    Some(Manifest::new(archives, files))
+}
