@@ -54,6 +54,20 @@ pub fn specialize(request: &mut RunRequest, rank: u32, first_address: String) {
     }
 }
 
+/// Specializes the uploads of a gang for one rank. A rank of an earlier release would overwrite those of rank 0.
+#[doc(hidden)]
+pub fn specialize_uploads(request: &RunRequest, options: &mut crate::job::RunOptions, rank: u32) {
+    if rank == 0 {
+        return;
+    }
+    if !request.env.contains_key(crate::chunks::CHUNKS_VARIABLE) {
+        options.uploads.clear();
+    }
+    for upload in &mut options.uploads {
+        upload.optional = true;
+    }
+}
+
 /// Whether a rank's end must stop the others. A cancelled rank's does not, so that each gets its full grace period.
 pub fn is_failure(end: &RunEnd) -> bool {
     end.reason.as_ref().is_some_and(|reason| reason.code != ReasonCode::Cancelled)

@@ -4,6 +4,8 @@
 pub mod attach;
 pub mod bootstrap;
 pub mod chips;
+#[doc(hidden)]
+pub mod chunks;
 pub mod contract;
 mod ending;
 mod fabric;

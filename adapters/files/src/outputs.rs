@@ -6,6 +6,7 @@ mod ending;
 pub mod gang;
 mod left_behind;
 mod names;
+mod packing;
 pub mod report;
 #[cfg(test)]
 mod tests;
@@ -15,18 +16,18 @@ pub use ending::{Ending, write_report};
 pub use names::{archive_folder, archive_name, archived_output, is_archive, is_result_of};
 
 use crate::archive::tree::{Folder, Resolved, kind};
-use crate::archive::{ArchiveError, ENTRIES_MAX, Limits, Packer, Skipped, to_file};
+use crate::archive::{ArchiveError, ENTRIES_MAX, Packer, Skipped};
 use crate::folder::{Pattern, Position, digest_of, is_pattern, split_pattern};
-use crate::ranks::Rank;
+use adapter_contract::chunks::PartName;
 use adapter_contract::contract::{OutputFound, RunOutput};
-use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
+use packing::Packing;
 use report::{NoteKind, Report};
 use rustix::fs::FileType;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::io::{self, Read as _, Write};
+use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -59,18 +60,13 @@ impl Collected {
 /// The total length of the files, including holes, is limited to `bytes_max`. An output that would exceed it is left
 /// out and fails the run, optional or not.
 pub fn collect(work: &Path, wanted: &[RunOutput], archives: &Path, bytes_max: u64) -> Collected {
-    collect_with_report(work, wanted, archives, (bytes_max, None), &mut Report::default())
+    let packing = Packing { work, archives, rank: None, in_chunks: false };
+    collect_with_report(packing, wanted, bytes_max, &mut Report::default())
 }
 
-fn collect_with_report(
-    work: &Path,
-    wanted: &[RunOutput],
-    archives: &Path,
-    (bytes_max, rank): (u64, Option<Rank>),
-    report: &mut Report,
-) -> Collected {
+fn collect_with_report(packing: Packing<'_>, wanted: &[RunOutput], bytes_max: u64, report: &mut Report) -> Collected {
     let disk_left = bytes_max.saturating_add(HEADER_BYTES_MAX);
-    let mut collector = Collector { work, archives, bytes_left: bytes_max, disk_left, rank, hashed: BTreeMap::new() };
+    let mut collector = Collector { packing, bytes_left: bytes_max, disk_left, hashed: BTreeMap::new() };
     let mut all = Collected::default();
     let (mut missing, mut escaping) = (Vec::new(), Vec::new());
     for (index, RunOutput { path, optional }) in wanted.iter().enumerate() {
@@ -110,95 +106,80 @@ fn collect_with_report(
 }
 
 struct Collector<'a> {
-    work: &'a Path,
-    archives: &'a Path,
+    packing: Packing<'a>,
     bytes_left: u64,
     /// Disk space left for further archives, including their headers.
     disk_left: u64,
-    rank: Option<Rank>,
     /// By inode: a file with several names is read and counted once.
-    hashed: BTreeMap<(u64, u64), (ContentDigest, u64)>,
+    hashed: BTreeMap<(u64, u64), OutputFound>,
 }
 
 impl Collector<'_> {
     fn output(&mut self, index: usize, declared: &str) -> Result<(Option<OutputFound>, Vec<Skipped>), ArchiveError> {
-        let root = Folder::root(self.work)?;
+        let root = Folder::root(self.packing.work)?;
         let literal = match root.resolve(Path::new(declared)) {
             Ok(Resolved::Leaf(..)) if declared.ends_with('/') => {
                 return Err(ArchiveError::io(Path::new(declared), Errno::NOTDIR));
             }
-            Ok(Resolved::Leaf(folder, name)) => return Ok((Some(self.file(declared, &folder, &name)?), Vec::new())),
+            Ok(Resolved::Leaf(folder, name)) => {
+                return Ok((Some(self.file(index, declared, &folder, &name)?), Vec::new()));
+            }
             Ok(Resolved::Folder(folder)) => Some(folder),
             Err(ArchiveError::Io { .. }) if is_pattern(declared) => None,
             Err(error) => return Err(error),
         };
         let base = root.folder(Path::new(archive_folder(declared)))?;
-        std::fs::create_dir_all(self.archives).map_err(ArchiveError::Write)?;
-        let source = self.archives.join(format!("{index}.tar"));
-        let limits = Limits::bytes(self.bytes_left);
-        let (packed, digest, size_bytes) = to_file(&source, |out| {
-            let mut packer = Packer::new(Bounded { out, bytes_left: self.disk_left }, limits);
-            (packer.skips_broken_links, packer.rank) = (true, self.rank);
-            let rest = split_pattern(declared).1;
-            match literal {
-                Some(folder) if !is_pattern(declared) => packer.add_contents(&folder)?,
-                Some(_) => packer.add_target(&base, OsStr::new(rest), Path::new(rest))?,
+        let rest = split_pattern(declared).1;
+        let name = PartName::Output(index);
+        let path = archive_name(declared);
+        let (packed, found) = self.packing.folder(name, &path, self.bytes_left, self.disk_left, &|packer| {
+            packer.skips_broken_links = true;
+            packer.rank = self.packing.rank;
+            match &literal {
+                Some(folder) if !is_pattern(declared) => packer.add_contents(folder),
+                Some(_) => packer.add_target(&base, OsStr::new(rest), Path::new(rest)),
                 None => {
                     let pattern = Pattern::new(rest);
-                    add_matches(&mut packer, &pattern, &pattern.start(), &base, Path::new(""))?;
+                    add_matches(packer, &pattern, &pattern.start(), &base, Path::new(""))
                 }
             }
-            packer.finish()
         })?;
+
         self.bytes_left -= packed.bytes;
-        self.disk_left = self.disk_left.saturating_sub(size_bytes);
-        let found = OutputFound { path: archive_name(declared), source, digest, size_bytes };
+        self.disk_left = self.disk_left.saturating_sub(found.size_bytes);
         Ok(((packed.entries > 0 || !is_pattern(declared)).then_some(found), packed.skipped))
     }
 
-    fn file(&mut self, declared: &str, folder: &Folder, name: &OsStr) -> Result<OutputFound, ArchiveError> {
+    fn file(
+        &mut self,
+        index: usize,
+        declared: &str,
+        folder: &Folder,
+        name: &OsStr,
+    ) -> Result<OutputFound, ArchiveError> {
         let failed = |error: io::Error| ArchiveError::io(Path::new(declared), error);
         let (file, meta) = folder.open(name).map_err(failed)?;
         let inode = (meta.dev(), meta.ino());
-        let (digest, size_bytes) = match self.hashed.get(&inode) {
-            Some(known) => *known,
-            None => {
-                let too_large = ArchiveError::TooLarge(self.bytes_left);
-                self.bytes_left = self.bytes_left.checked_sub(meta.len()).ok_or(too_large)?;
-                let content = digest_of(file.take(meta.len())).map_err(failed)?;
-                self.hashed.insert(inode, content);
-                content
-            }
-        };
-        let source = self.work.join(folder.path()).join(name);
-        Ok(OutputFound { path: declared.to_owned(), source, digest, size_bytes })
-    }
-}
-
-/// A writer that fails instead of exceeding a length.
-struct Bounded<W> {
-    out: W,
-    bytes_left: u64,
-}
-
-impl<W: Write> Write for Bounded<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if bytes.len() as u64 > self.bytes_left {
-            return Err(io::Error::other("the outputs have too many files, or their paths are too long"));
+        if let Some(known) = self.hashed.get(&inode) {
+            return Ok(OutputFound { path: declared.to_owned(), ..known.clone() });
         }
-        let count = self.out.write(bytes)?;
-        self.bytes_left -= count as u64;
-        Ok(count)
-    }
+        self.bytes_left = self.bytes_left.checked_sub(meta.len()).ok_or(ArchiveError::TooLarge(self.bytes_left))?;
 
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
+        let resolved = folder.path().join(name);
+        let found = if self.packing.cuts(&file, &meta) {
+            self.packing.file(PartName::Output(index), declared, &file, &meta, &resolved)?
+        } else {
+            let (digest, size_bytes) = digest_of(file.take(meta.len())).map_err(failed)?;
+            OutputFound { path: declared.to_owned(), source: self.packing.work.join(resolved), digest, size_bytes }
+        };
+        self.hashed.insert(inode, found.clone());
+        Ok(found)
     }
 }
 
 /// Adds the entries below `folder` that match. A folder that matches is added whole.
-fn add_matches<W: Write>(
-    packer: &mut Packer<W>,
+fn add_matches(
+    packer: &mut Packer<'_, '_>,
     pattern: &Pattern,
     position: &Position,
     folder: &Folder,

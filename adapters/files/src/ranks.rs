@@ -1,10 +1,11 @@
 //! One folder out of those of a gang's ranks, as if they had shared a file system.
 //!
-//! A rank's archive has the files that its command wrote. Rank 0's also has the *inherited* ones, which were inputs or
+//! A rank's part has the files that its command wrote. Rank 0's also has the *inherited* ones, which were inputs or
 //! were restored. [`combine`] puts them together, and a written file replaces an inherited one. If ranks wrote different
 //! files under one name, the lowest rank's keeps the name, and the others go to `.causeway-ranks/RANK/`.
 
 use crate::archive::{ArchiveError, ENTRIES_MAX, Packed, to_file};
+use crate::delivery::{Descriptor, merge};
 use cpi::ids::ContentDigest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Metadata};
@@ -39,16 +40,73 @@ impl Rank {
         Self { number, since }
     }
 
+    /// Whether the rank's command has written or changed an entry.
+    pub(crate) fn has_written(&self, meta: &Metadata) -> bool {
+        UNIX_EPOCH + Duration::new(meta.ctime().unsigned_abs(), meta.ctime_nsec() as u32) > self.since
+    }
+
     /// Returns whether an entry belongs in this rank's archive, and marks its header if it is inherited.
     pub(crate) fn includes(&self, meta: &Metadata, header: &mut Header) -> bool {
-        let changed = UNIX_EPOCH + Duration::new(meta.ctime().unsigned_abs(), meta.ctime_nsec() as u32);
-        changed > self.since || (self.number == 0 && header.set_groupname(INHERITED).is_ok())
+        self.has_written(meta) || (self.number == 0 && header.set_groupname(INHERITED).is_ok())
     }
 }
 
-/// What has a name in the result.
+/// A path with `#` for each of its numbers.
+pub(crate) fn series_of(path: &Path) -> String {
+    let mut name: Vec<char> = path.to_string_lossy().replace(|c: char| c.is_ascii_digit(), "#").chars().collect();
+    name.dedup_by(|a, b| (*a, *b) == ('#', '#'));
+    name.into_iter().collect()
+}
+
+/// Where a rank's entry goes in the result.
+pub(crate) enum Place {
+    At(PathBuf),
+    /// A lower rank has written the same.
+    Duplicate,
+    /// It was inherited, and its name is taken.
+    Replaced,
+}
+
+/// The names that are taken in the result. A folder has no content.
+pub(crate) struct Names<C>(BTreeMap<PathBuf, Option<C>>);
+
+impl<C> Names<C> {
+    pub fn new() -> Self {
+        Self(BTreeMap::new())
+    }
+
+    /// Gives an entry its name. Written entries must come before inherited ones, and lower ranks before higher ones.
+    pub fn place(
+        &mut self,
+        rank: usize,
+        path: &Path,
+        is_inherited: bool,
+        content: Option<C>,
+        equals: impl Fn(&C, &C) -> io::Result<bool>,
+    ) -> io::Result<Place> {
+        let is_blocked = path.ancestors().skip(1).any(|above| self.0.get(above).is_some_and(Option::is_some));
+        let path = match (self.0.get(path), &content) {
+            (None, _) if !is_blocked => path.to_owned(),
+            _ if is_inherited => return Ok(Place::Replaced),
+            (Some(None), None) => return Ok(Place::Duplicate),
+            (Some(Some(taken)), Some(content)) if equals(taken, content)? => return Ok(Place::Duplicate),
+            _ => Path::new(VARIANTS).join(rank.to_string()).join(path),
+        };
+
+        for above in path.ancestors().skip(1) {
+            self.0.entry(above.to_owned()).or_insert(None);
+        }
+        self.0.insert(path.clone(), content);
+        if self.0.len() as u64 > ENTRIES_MAX {
+            return Err(io::Error::other(format!("the ranks have more than {ENTRIES_MAX} files together")));
+        }
+        Ok(Place::At(path))
+    }
+}
+
+/// An entry of an archive, other than a folder.
+#[derive(Clone)]
 enum Content<'a> {
-    Folder,
     Link(PathBuf),
     /// An archive, and the offset and length in it.
     File(&'a File, u64, u64),
@@ -57,7 +115,6 @@ enum Content<'a> {
 impl Content<'_> {
     fn equals(&self, other: &Self) -> io::Result<bool> {
         match (self, other) {
-            (Self::Folder, Self::Folder) => Ok(true),
             (Self::Link(one), Self::Link(other)) => Ok(one == other),
             (Self::File(one, at, length), Self::File(other, other_at, other_length)) if length == other_length => {
                 for done in (0..*length).step_by(BUFFER_BYTES) {
@@ -78,7 +135,7 @@ impl Content<'_> {
 
 struct Union<'a, W: Write> {
     tar: tar::Builder<BufWriter<W>>,
-    names: BTreeMap<PathBuf, Content<'a>>,
+    names: Names<Content<'a>>,
     /// The ranks whose files are marked as theirs.
     writers: &'a [usize],
 }
@@ -94,24 +151,18 @@ impl<'a, W: Write> Union<'a, W> {
                 continue;
             }
             let content = match header.entry_type() {
-                EntryType::Directory => Content::Folder,
-                EntryType::Symlink => Content::Link(entry.link_name()?.unwrap_or_default().into_owned()),
-                EntryType::Regular => Content::File(file, entry.raw_file_position(), entry.size()),
+                EntryType::Directory => None,
+                EntryType::Symlink => Some(Content::Link(entry.link_name()?.unwrap_or_default().into_owned())),
+                EntryType::Regular => Some(Content::File(file, entry.raw_file_position(), entry.size())),
                 _ => return Err(io::Error::other("an entry is no file, folder or link")),
             };
-            let mut path = entry.path()?.into_owned();
-            let is_no_folder = |above: &Path| self.names.get(above).is_some_and(|it| !matches!(it, Content::Folder));
-            let is_blocked = path.ancestors().skip(1).any(is_no_folder);
-            match self.names.get(&path) {
-                None if !is_blocked => {}
-                _ if inherited => continue,
-                Some(taken) if taken.equals(&content)? => continue,
-                _ => path = Path::new(VARIANTS).join(rank.to_string()).join(&path),
-            }
+            let place = self.names.place(rank, &entry.path()?, inherited, content.clone(), Content::equals)?;
+            let Place::At(path) = place else { continue };
+
             match &content {
-                Content::Link(target) => self.tar.append_link(&mut header, &path, target)?,
-                Content::Folder => self.tar.append_data(&mut header, &path, io::empty())?,
-                Content::File(_, _, length) => {
+                Some(Content::Link(target)) => self.tar.append_link(&mut header, &path, target)?,
+                None => self.tar.append_data(&mut header, &path, io::empty())?,
+                Some(Content::File(_, _, length)) => {
                     if !inherited && self.writers.contains(&rank) {
                         header.set_username(&format!("{WRITER}{rank}"))?;
                     }
@@ -121,13 +172,6 @@ impl<'a, W: Write> Union<'a, W> {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
                 }
-            }
-            for above in path.ancestors().skip(1) {
-                self.names.entry(above.to_owned()).or_insert(Content::Folder);
-            }
-            self.names.insert(path, content);
-            if self.names.len() as u64 > ENTRIES_MAX {
-                return Err(io::Error::other(format!("the ranks have more than {ENTRIES_MAX} files together")));
             }
         }
         Ok(())
@@ -151,16 +195,20 @@ pub(crate) fn writers_of(archive: &Path) -> io::Result<BTreeSet<usize>> {
     Ok(writers)
 }
 
-/// Like [`combine`], and marks the files that come from the ranks `writers`.
+/// Like [`combine`], and marks the files that come from the ranks `writers`. Descriptors yield a descriptor.
 pub(crate) fn combine_marking(
     archives: &[(usize, PathBuf)],
     writers: &[usize],
     into: &Path,
 ) -> io::Result<(ContentDigest, u64)> {
+    if let Some(parts) = Descriptor::read_all(archives)? {
+        return merge(&parts, writers)?.write(into);
+    }
+
     let files = archives.iter().map(|(_, source)| File::open(source)).collect::<io::Result<Vec<File>>>()?;
     let write = |out: &mut dyn Write| -> io::Result<()> {
         let tar = tar::Builder::new(BufWriter::with_capacity(BUFFER_BYTES, out));
-        let mut union = Union { tar, names: BTreeMap::new(), writers };
+        let mut union = Union { tar, names: Names::new(), writers };
         for inherited in [false, true] {
             for ((rank, source), file) in archives.iter().zip(&files) {
                 union.add(*rank, (source.as_path(), file), inherited)?;

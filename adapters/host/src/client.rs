@@ -1,8 +1,10 @@
 //! The gRPC client for a plugin, and classification of its errors.
 
+use adapter_contract::chunks::STORE_MESSAGE_BYTES_MAX;
 use adapter_protocol::wire::MESSAGE_BYTES_MAX;
 use adapter_protocol::wire::proto::adapter_client::AdapterClient;
 use adapter_protocol::wire::proto::checks_client::ChecksClient;
+use adapter_protocol::wire::proto::chunks_client::ChunksClient;
 use adapter_protocol::wire::proto::exports_client::ExportsClient;
 use adapter_protocol::wire::proto::failover_client::FailoverClient;
 use adapter_protocol::wire::proto::folders_client::FoldersClient;
@@ -26,6 +28,7 @@ pub(super) struct Client {
     pub(super) host: HostClient<Channel>,
     pub(super) checks: ChecksClient<Channel>,
     pub(super) exports: ExportsClient<Channel>,
+    pub(super) chunks: ChunksClient<Channel>,
     pub(super) images: ImagesClient<Channel>,
     pub(super) jobs: JobsClient<Channel>,
     pub(super) volumes: VolumesClient<Channel>,
@@ -44,6 +47,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
         host: HostClient::new(channel.clone()),
         checks: ChecksClient::new(channel.clone()),
         exports: ExportsClient::new(channel.clone()),
+        chunks: ChunksClient::new(channel.clone()).max_decoding_message_size(STORE_MESSAGE_BYTES_MAX),
         images: ImagesClient::new(channel.clone()),
         volumes: VolumesClient::new(channel.clone()),
         jobs: JobsClient::new(channel)

@@ -91,7 +91,7 @@ impl PluginAdapter {
         if matches!(view.state, RunState::Ended(_)) || view.known_runner {
             return Ok(RunStatus { key, state: view.state });
         }
-        let lengths = request.inputs.iter().filter_map(|input| Some(input.source.metadata().ok()?.len()));
+        let lengths = request.inputs.iter().filter_map(crate::jobs::input_bytes);
         let input_gib = lengths.fold(0, u64::saturating_add) >> 30;
         request.env.remove(SAVES_CHECKPOINTS_VARIABLE);
         request.env.extend(saves_checkpoints.then(|| (SAVES_CHECKPOINTS_VARIABLE.to_owned(), "1".to_owned())));

@@ -3,9 +3,12 @@
 use crate::client::{Client, or_default, send, send_job, status_text};
 use crate::life::StartFailed;
 use crate::remote::PluginAdapter;
-use adapter_contract::contract::{AdapterError, LogChunk, RunKey, RunRequest, RunStatus};
+use adapter_contract::chunks::CHUNKS_FEATURE;
+use adapter_contract::contract::{AdapterError, LogChunk, RunInput, RunKey, RunRequest, RunStatus};
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
+use adapter_files::checkpoint::RESTORED_INPUT;
+use adapter_files::delivery::content_bytes;
 use adapter_protocol::wire::{LOG_CHUNK_BYTES_MAX, WireError, features_of, proto};
 use cpi::reason::Reason;
 use cpi::task::job::JobFeatures;
@@ -24,6 +27,7 @@ pub(super) struct JobSupport {
     pub(super) features: JobFeatures,
     /// Files travel over the connection, because the plugin does not share the node's disk.
     pub(super) transfers_files: bool,
+    pub(super) moves_chunks: bool,
 }
 
 impl JobSupport {
@@ -35,12 +39,20 @@ impl JobSupport {
         match response.map(Response::into_inner) {
             Ok(support) => {
                 let transfers_files = is_remote && support.transfers_files;
-                Ok(Some(Self { features: JobFeatures(support.features), transfers_files }))
+                let features = JobFeatures(support.features);
+                let moves_chunks = features.contains(CHUNKS_FEATURE);
+                Ok(Some(Self { features: features.without(CHUNKS_FEATURE), transfers_files, moves_chunks }))
             }
             Err(status) if status.code() == Code::Unimplemented => Ok(None),
             Err(status) => Err(StartFailed::passing(format!("describe_jobs: {}", status_text(&status)))),
         }
     }
+}
+
+/// The length of an input, or of the checkpoint that it stands for.
+pub(super) fn input_bytes(input: &RunInput) -> Option<u64> {
+    let restored = (input.path == RESTORED_INPUT).then(|| content_bytes(&input.source)).flatten();
+    restored.or_else(|| Some(input.source.metadata().ok()?.len()))
 }
 
 /// Refuses options that need more than the `supported` features.
@@ -68,8 +80,8 @@ impl PluginAdapter {
         let status = if options.is_empty() && !inputs_written || support.is_none() {
             self.call("submit", proto::SubmitRequest::from(request), send!(submit)).await?
         } else {
-            let sizes = request.inputs.iter().filter_map(|input| std::fs::metadata(&input.source).ok());
-            let placing_ms = sizes.map(|meta| meta.len()).sum::<u64>() / PLACING_BYTES_PER_MS;
+            let sizes = request.inputs.iter().filter_map(input_bytes);
+            let placing_ms = sizes.sum::<u64>() / PLACING_BYTES_PER_MS;
             let (run, options) = (Some(request.into()), Some(options.into()));
             let job = proto::SubmitJobRequest { run, options, inputs_written };
             self.call_slowly("submit_job", placing_ms, job, send_job!(submit_job)).await?

@@ -25,6 +25,7 @@ mod attach;
 mod authority;
 mod by_runner;
 mod call;
+mod chunks;
 mod client;
 mod config;
 pub mod conformance;

@@ -228,6 +228,10 @@ impl Adapter for PluginAdapter {
         self.submit_directly(request, options).await
     }
 
+    fn chunks(&self) -> Option<&dyn adapter_contract::chunks::ChunkBackend> {
+        Some(self)
+    }
+
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
         if let Some((gateway, _)) = self.gateway_view(&key) {
             return gateway.whole_checkpoint(key, after).await;

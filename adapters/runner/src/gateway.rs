@@ -17,6 +17,7 @@ use crate::record::{GatewayFolder, GatewayRecord};
 use crate::run::Run;
 use crate::tunnels::TunnelService;
 use crate::{MESSAGE_BYTES_MAX, proto, token};
+use adapter_contract::chunks::STORE_MESSAGE_BYTES_MAX;
 use adapter_contract::contract::{AdapterError, LogChunk, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState};
 use adapter_contract::internal::steady_ms;
 use adapter_contract::job::RunOptions;
@@ -108,6 +109,7 @@ impl RunnerGateway {
                 config,
                 secret,
                 runs: Mutex::new(runs),
+                stores: Mutex::default(),
                 tunnels: Mutex::default(),
                 events: broadcast::channel(EVENTS_KEPT).0,
                 moved: Notify::new(),
@@ -123,6 +125,9 @@ impl RunnerGateway {
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
             let ranks = crate::rank_checkpoints::RanksService(Arc::clone(&inner));
             let routes = routes.add_service(proto::run_ranks_server::RunRanksServer::new(ranks));
+            let chunks =
+                proto::run_chunks_server::RunChunksServer::new(crate::chunks::ChunksService(Arc::clone(&inner)));
+            let routes = routes.add_service(chunks.max_decoding_message_size(STORE_MESSAGE_BYTES_MAX));
             let phases = crate::attend::phases::PhaseService(Arc::clone(&inner));
             let routes = routes.add_service(proto::run_gang_server::RunGangServer::new(phases));
             let usage = crate::usage::UsageService(Arc::clone(&inner));

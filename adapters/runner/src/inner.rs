@@ -22,6 +22,7 @@ pub(super) struct Inner {
     pub config: GatewayConfig,
     pub secret: Vec<u8>,
     pub runs: Mutex<BTreeMap<RunKey, Run>>,
+    pub stores: Mutex<BTreeMap<RunKey, std::sync::Weak<dyn adapter_contract::chunks::StoreLink>>>,
     pub tunnels: crate::tunnels::Tunnels,
     pub events: broadcast::Sender<(String, RunEvent)>,
     /// Notified when a runner connects or disconnects, or a run ends.

@@ -16,6 +16,7 @@ mod announce;
 mod attend;
 mod certificate;
 mod checkpoints;
+mod chunks;
 mod config;
 mod coordination;
 mod files;

@@ -7,7 +7,7 @@
 //!   runner          the runner instance that owns the run
 //!   stdout stderr   the bytes received so far, with `log-index` and the tails of long logs (`adapter_files::log`)
 //!   output-N        the bytes received so far
-//!   checkpoint.json the latest complete checkpoint, which is `checkpoint-N.tar`
+//!   checkpoint.json the latest complete checkpoint, which is the descriptor or archive `checkpoint-N.tar`
 //!   end.json        the result; written after logs and outputs are synced; ignored if truncated
 //!   journal.json    what the run's coordinator has found and decided
 //!   begun           gangs only: all ranks have connected; holds rank 0's address
@@ -80,6 +80,12 @@ impl GatewayFolder {
     /// Writes and syncs the record. Call this before submitting the job.
     pub fn write_record(&self, record: &GatewayRecord) -> io::Result<()> {
         write_synced(&self.0.join(REQUEST), record)
+    }
+
+    pub fn replace_record(&self, record: &GatewayRecord) -> io::Result<()> {
+        let path = self.0.join(REQUEST);
+        adapter_contract::vault::replace_file(&path, &serde_json::to_vec(record)?)?;
+        mirror::flush(&path)
     }
 
     /// Loads the run; `None` if the folder's name is not a run name.

@@ -46,6 +46,10 @@ impl JsonSchema for TaskDocument {
             volume["required"] = json!(["name", "path"]);
             volume["properties"]["home"] = json!({ "type": "boolean", "description": "For a lasting volume: whether it is the command's `HOME`." });
         }
+        if let Some(checkpoint) = definitions.get_mut("Checkpoint") {
+            let description = "Each rank gets back only its own shards, and the files that are no shards.";
+            checkpoint["properties"]["own_shards"] = json!({ "type": "boolean", "description": description });
+        }
         if let Some(output) = definitions.get_mut("OutputFile") {
             output["description"] = json!("A file, folder or pattern that is collected after the run.");
             output["properties"]["to"] = json!({ "type": "string", "description": "An `s3://` URL or a dataset, `data:NAME`, that receives it instead of the origin." });

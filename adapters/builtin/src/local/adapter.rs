@@ -71,7 +71,7 @@ pub enum OpenLocalError {
 
 /// The `local` backend. Must be made inside a tokio runtime; its background tasks end when it is dropped.
 pub struct LocalAdapter {
-    inner: Arc<Runs>,
+    pub(super) inner: Arc<Runs>,
     /// Stops the background task on drop. Runs and their supervisors continue.
     _tasks: tokio_util::sync::DropGuard,
 }
@@ -131,6 +131,7 @@ impl LocalAdapter {
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(disk.clone().run(config.runs_dir.clone())));
             let cache = mounts::OwnCache::open(&config.runs_dir, &options).map_err(folder_error(&given))?;
             let inner = Arc::new(Runs {
+                resume: super::chunks::ResumeFolders::open(&config.runs_dir),
                 exports: Default::default(),
                 space: space::Space::open(&config.runs_dir),
                 cache,
@@ -157,6 +158,7 @@ impl LocalAdapter {
             let granting = adapter_files::space::serve(claims, inner.space.runs.clone());
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(granting));
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(space::keep_headroom(Arc::clone(&inner))));
+            tokio::spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&inner.resume).keep_swept()));
             inner.start_due_check();
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&inner).keep_checked()));
             if inner.cache.is_some() {
@@ -372,6 +374,10 @@ impl Adapter for LocalAdapter {
         let has_host_network = self.inner.launcher.options.networks.values().all(|network| *network == Network::Host);
         let files = if has_host_network { files.with(JobFeatures::RANKS) } else { files };
         files.with(JobFeatures::SECRETS).with(JobFeatures::GRACE_PERIOD).with(images)
+    }
+
+    fn chunks(&self) -> Option<&dyn adapter_contract::chunks::ChunkBackend> {
+        Some(self)
     }
 
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
@@ -592,6 +598,7 @@ impl Adapter for LocalAdapter {
     }
 
     async fn remove(&self, key: RunKey) -> Result<(), AdapterError> {
+        self.inner.unstage(key).await;
         let name = folder::name_of(&key);
         if let (Some(cache), None | Some(RunState::Ended(_))) = (&self.inner.cache, self.inner.state_of(&name)) {
             cache.folders.release(key);
@@ -608,7 +615,9 @@ impl Adapter for LocalAdapter {
         };
         let from = self.inner.folder(&name).0;
         let to = self.inner.config.runs_dir.join(format!(".{name}.gone"));
+        let inner = Arc::clone(&self.inner);
         let removed = tokio::task::spawn_blocking(move || {
+            let _ = inner.set_aside(key);
             // The rename removes the run atomically; deleting the tree may take a while.
             std::fs::rename(&from, &to)?;
             remove_tree(&to)

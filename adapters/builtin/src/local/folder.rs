@@ -14,7 +14,7 @@
 //!   usage.json         the latest sample of its cores, memory and disk
 //!   barrier released   a rank of a gang is ready for its command; all ranks are
 //!   checkpoint*        saved checkpoints
-//!   outputs/           archives of folders and patterns
+//!   outputs/           archives and spools of outputs
 //!   image.json overlay/  the id of the run's image, and its changes to it
 //!   layers/            what it has written beside its datasets and models
 //!   exit.json          the result; written once, by rename
@@ -90,6 +90,11 @@ impl RunRecord {
     /// Whether it is one rank of a gang.
     pub fn is_rank(&self) -> bool {
         self.request.env.contains_key(adapter_contract::gang::RANKS_VARIABLE)
+    }
+
+    /// Whether its checkpoints and outputs leave as chunks.
+    pub fn moves_chunks(&self) -> bool {
+        self.request.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE)
     }
 
     /// Its number in its gang.

@@ -43,6 +43,7 @@ pub(super) struct Known {
 }
 
 pub(super) struct Runs {
+    pub(super) resume: Arc<super::chunks::ResumeFolders>,
     pub(super) exports: super::exports::Exports,
     pub(super) space: super::space::Space,
     pub(super) config: LocalConfig,
@@ -78,7 +79,7 @@ impl Runs {
             if !entry.file_type()?.is_dir() || name == folder::ETC || name == IMAGES || name == super::mounts::CACHE {
                 continue;
             }
-            if name == super::volumes::VOLUMES {
+            if name == super::volumes::VOLUMES || name == super::chunks::RESUME {
                 continue;
             }
             // Partly created or partly removed when the node died, or not yet on the disk at a power cut.
@@ -279,7 +280,8 @@ impl Runs {
     ) -> Result<(), AdapterError> {
         let draft = self.config.runs_dir.join(format!(".{name}.draft"));
         let _claim = self.space.admit(&draft, &request, &options)?;
-        let made = fill(&draft, request, options, uid, grant).and_then(|()| {
+        let staged = self.resume.staged(&request.key);
+        let made = fill(&draft, &staged, request, options, uid, grant).and_then(|()| {
             std::fs::rename(&draft, self.folder(name).0).map_err(|error| disk_error("the run's folder", &error))
         });
         if made.is_err() {

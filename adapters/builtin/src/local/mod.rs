@@ -17,6 +17,7 @@ mod adapter;
 mod attach;
 mod backend;
 mod check;
+mod chunks;
 mod clock;
 mod container;
 mod disk;

@@ -15,8 +15,10 @@ pub(super) fn disk_error(what: &str, error: &io::Error) -> AdapterError {
     AdapterError::passing(ReasonCode::DiskFull, format!("{what}: {error}"))
 }
 
+/// `staged` has the run's checkpoint, if that is restored from chunks.
 pub(super) fn fill(
     draft: &Path,
+    staged: &Path,
     request: RunRequest,
     options: RunOptions,
     uid: Option<u32>,
@@ -41,7 +43,12 @@ pub(super) fn fill(
     for archive in &options.archives {
         if let Some(input) = request.inputs.iter().find(|input| input.path == archive.input) {
             adapter_files::checkpoint::clear_for_restore(&work, archive).map_err(inputs::archive_failure)?;
-            unpacked_bytes += inputs::unpack(&work, input, &archive.into, uid)?;
+            unpacked_bytes += if adapter_files::checkpoint::restored_in_chunks(archive, &input.source).is_some() {
+                let adopted = adapter_files::delivery::restore::adopt(staged, &work, &archive.into, draft, uid);
+                adopted.map_err(disk("the restored checkpoint"))?
+            } else {
+                inputs::unpack(&work, input, &archive.into, uid)?
+            };
         }
     }
     let outputs =

@@ -1,4 +1,4 @@
-//! Writes a folder as a tar archive whose links all stay inside the archive.
+//! Writes a folder as a tar archive or a snapshot whose links all stay inside it.
 //!
 //! | a link to | becomes |
 //! |---|---|
@@ -8,8 +8,10 @@
 
 use super::tree::{Folder, Resolved, kind};
 use super::{ArchiveError, Limits, is_safe_link};
+use crate::delivery::snapshot::Snapshot;
 use crate::folder::Hashing;
 use crate::ranks::Rank;
+use crate::store::{Content, Entry};
 use cpi::ids::ContentDigest;
 use rustix::fs::FileType;
 use std::ffi::OsStr;
@@ -52,7 +54,8 @@ pub struct Skipped {
 /// [`Packed::skipped`], so that one of them does not cost the rest.
 pub fn pack(root: &Path, folder: &str, out: impl Write, limits: Limits) -> Result<Packed, ArchiveError> {
     let folder = Folder::root(root)?.folder(Path::new(folder))?;
-    let mut packer = Packer::new(out, limits);
+    let mut out = out;
+    let mut packer = Packer::new(&mut out, limits);
     packer.add_contents(&folder)?;
     packer.finish()
 }
@@ -102,8 +105,18 @@ fn mtime(meta: &Metadata) -> u64 {
     u64::try_from(meta.mtime()).unwrap_or(0)
 }
 
-pub(crate) struct Packer<W: Write> {
-    tar: tar::Builder<BufWriter<W>>,
+fn entry_of(path: &Path, meta: &Metadata) -> Entry {
+    Entry::new(path.to_owned(), meta.mode() & 0o777, mtime(meta), Content::Folder)
+}
+
+enum Target<'a, 's> {
+    Archive(tar::Builder<BufWriter<&'a mut dyn Write>>),
+    /// Its files must no longer change.
+    Snapshot(&'a mut Snapshot<'s>),
+}
+
+pub(crate) struct Packer<'a, 's> {
+    target: Target<'a, 's>,
     limits: Limits,
     packed: Packed,
     /// The folders that are being packed whole, innermost last. Links into the last one are kept as links.
@@ -114,14 +127,23 @@ pub(crate) struct Packer<W: Write> {
     pub rank: Option<Rank>,
 }
 
-impl<W: Write> Packer<W> {
-    pub fn new(out: W, limits: Limits) -> Self {
-        let tar = tar::Builder::new(BufWriter::with_capacity(256 << 10, out));
-        Self { tar, limits, packed: Packed::default(), scopes: Vec::new(), skips_broken_links: false, rank: None }
+impl<'a, 's> Packer<'a, 's> {
+    pub fn new(out: &'a mut dyn Write, limits: Limits) -> Self {
+        Self::with_target(Target::Archive(tar::Builder::new(BufWriter::with_capacity(256 << 10, out))), limits)
+    }
+
+    pub fn of_snapshot(snapshot: &'a mut Snapshot<'s>, limits: Limits) -> Self {
+        Self::with_target(Target::Snapshot(snapshot), limits)
+    }
+
+    fn with_target(target: Target<'a, 's>, limits: Limits) -> Self {
+        Self { target, limits, packed: Packed::default(), scopes: Vec::new(), skips_broken_links: false, rank: None }
     }
 
     pub fn finish(self) -> Result<Packed, ArchiveError> {
-        self.tar.into_inner().and_then(|mut out| out.flush()).map_err(ArchiveError::Write)?;
+        if let Target::Archive(tar) = self.target {
+            tar.into_inner().and_then(|mut out| out.flush()).map_err(ArchiveError::Write)?;
+        }
         Ok(self.packed)
     }
 
@@ -181,7 +203,11 @@ impl<W: Write> Packer<W> {
         let meta = folder.file().metadata().map_err(|error| ArchiveError::io(folder.path(), error))?;
         self.admit(0)?;
         let mut header = header(EntryType::Directory, meta.mode(), 0, mtime(&meta));
-        self.tar.append_data(&mut header, path, io::empty()).map_err(ArchiveError::Write)?;
+        let added = match &mut self.target {
+            Target::Archive(tar) => tar.append_data(&mut header, path, io::empty()),
+            Target::Snapshot(snapshot) => snapshot.add(entry_of(path, &meta)),
+        };
+        added.map_err(ArchiveError::Write)?;
         self.children(folder, path)
     }
 
@@ -192,10 +218,22 @@ impl<W: Write> Packer<W> {
             return Ok(());
         }
         self.admit(meta.len())?;
-        // The header promises this length, so a file that shrinks is padded.
-        let content = (&file).chain(io::repeat(0)).take(meta.len());
-        let content = io::BufReader::with_capacity(meta.len().clamp(1, 256 << 10) as usize, content);
-        self.tar.append_data(&mut header, path, content).map_err(ArchiveError::Write)?;
+
+        let added = match &mut self.target {
+            Target::Archive(tar) => {
+                // The header promises this length, so a file that shrinks is padded.
+                let content = (&file).chain(io::repeat(0)).take(meta.len());
+                let content = io::BufReader::with_capacity(meta.len().clamp(1, 256 << 10) as usize, content);
+                tar.append_data(&mut header, path, content)
+            }
+            Target::Snapshot(snapshot) => {
+                let is_inherited = self.rank.is_some_and(|rank| !rank.has_written(&meta));
+                let entry = Entry { is_inherited, ..entry_of(path, &meta) };
+                snapshot.add_final(entry, &file, meta.len(), &folder.path().join(name))
+            }
+        };
+        added.map_err(ArchiveError::Write)?;
+
         let version = |meta: &Metadata| (meta.len(), meta.mtime(), meta.mtime_nsec());
         self.packed.has_changed |= !file.metadata().is_ok_and(|now| version(&now) == version(&meta));
         Ok(())
@@ -217,7 +255,11 @@ impl<W: Write> Packer<W> {
             },
         };
         self.admit(0)?;
-        self.tar.append_link(&mut header(EntryType::Symlink, 0o777, 0, 0), path, target).map_err(ArchiveError::Write)
+        let added = match &mut self.target {
+            Target::Archive(tar) => tar.append_link(&mut header(EntryType::Symlink, 0o777, 0, 0), path, target),
+            Target::Snapshot(snapshot) => snapshot.add(Entry::new(path.to_owned(), 0o777, 0, Content::Link(target))),
+        };
+        added.map_err(ArchiveError::Write)
     }
 
     fn copy(&mut self, target: Resolved, path: &Path) -> Result<(), ArchiveError> {

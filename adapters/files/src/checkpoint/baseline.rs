@@ -2,7 +2,7 @@
 //! `step-#/model.pt`, and are expected to be of similar size.
 
 use super::tree::{Entry, Listing};
-use crate::ranks::Rank;
+use crate::ranks::{Rank, series_of};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,12 +21,6 @@ pub(super) struct Baseline {
     /// The number of entries in each series, and the size of the smallest. Empty if there is no checkpoint.
     pub series: BTreeMap<String, (usize, u64)>,
     bytes: u64,
-}
-
-pub(super) fn series_of(path: &Path) -> String {
-    let mut name: Vec<char> = path.to_string_lossy().replace(|c: char| c.is_ascii_digit(), "#").chars().collect();
-    name.dedup_by(|a, b| (*a, *b) == ('#', '#'));
-    name.into_iter().collect()
 }
 
 fn has_word(path: &Path, words: &[&str]) -> bool {

@@ -2,9 +2,10 @@
 //!
 //! A *torn* file is never saved. A *suspect* one is saved once the command has outlived it by [`SUSPECT_WINDOW`].
 
-use super::baseline::{Baseline, series_of};
+use super::baseline::Baseline;
 use super::formats::Content;
 use super::tree::{Entry, Listing};
+use crate::ranks::series_of;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};

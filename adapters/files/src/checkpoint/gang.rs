@@ -6,6 +6,7 @@
 use super::alignment::{Alignment, writes};
 use super::steps::{find_mismatch, have_common_name};
 use super::{RESTORED_INPUT, interval_ms};
+use crate::delivery::{Header, Kind, content_bytes};
 use crate::ranks::{combine_marking, writers_of};
 use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::gang::RankCheckpoint;
@@ -27,8 +28,18 @@ pub struct GangProgress {
     file: Option<PathBuf>,
     stored: Vec<u8>,
     began: Option<Instant>,
-    /// The last checkpoint, and when it was made.
-    last: Option<(CheckpointFound, Instant)>,
+    last: Option<LastCheckpoint>,
+}
+
+#[derive(Debug)]
+struct LastCheckpoint {
+    sequence: u64,
+    size_bytes: u64,
+    /// The sum of the ranks' saves.
+    saves: u64,
+    made_at: Instant,
+    /// When the first checkpoint with these saves was made. Later ones added only logs.
+    saved_at: Instant,
 }
 
 /// The ranks that have a share in each save.
@@ -59,17 +70,22 @@ pub fn note_restored(request: &RunRequest, folder: &Path) -> io::Result<()> {
     let file = folder.join(STATE);
     let restored = request.inputs.iter().find(|input| input.path == RESTORED_INPUT);
     let Some(restored) = restored.filter(|_| !file.exists()) else { return Ok(()) };
-    let alignment = Alignment::resumed(request.ranks as usize, &writers_of(&restored.source)?);
+    let writers = match Header::read(&restored.source)? {
+        Some(Header { kind: Kind::Restored { writers, .. }, .. }) => writers,
+        _ => writers_of(&restored.source)?,
+    };
+
+    let alignment = Alignment::resumed(request.ranks as usize, &writers);
     store(&file, &serde_json::to_vec(&alignment)?)
 }
 
 impl GangProgress {
     /// Records the ranks' reports, and returns the number of the checkpoint to make from their latest ones now, if any.
     /// `after` is the caller's last, and `has_failed` is known once the run has a result. Without one, the last
-    /// checkpoint waits, since a success needs none, unless the run `is_abandoned`.
+    /// checkpoint waits, unless the run `is_abandoned`.
     ///
     /// # Errors
-    /// `output_missing`, if a run has failed and its ranks' last checkpoints do not belong together.
+    /// `output_missing`, if a run has ended and its ranks' last checkpoints do not belong together.
     pub fn due(
         &mut self,
         ranks: &[RankCheckpoint],
@@ -79,22 +95,32 @@ impl GangProgress {
     ) -> Result<Option<u64>, AdapterError> {
         let (is_together, is_due) = (self.observe(ranks), self.is_due(after, every_ms));
         let sequence = ranks.iter().map(|rank| rank.sequence).fold(0, u64::saturating_add);
-        // Rank 0's first archive may have only what was restored.
-        let is_new = sequence > after && (sequence > 1 || after > 0 || ranks.iter().any(|rank| rank.saves > 0));
-        if has_failed == Some(true) && is_new && !is_together {
-            // `combine_saves` may find in their paths what their counts leave open.
-            let may_be_whole = self.file.is_some() && self.alignment.is_in_doubt;
+        // A rank's first part may have only what was restored.
+        let is_new = sequence > after && (after > 0 || ranks.iter().any(|rank| rank.sequence > 1 || rank.saves > 0));
+        if has_failed.is_some() && is_new && !is_together {
+            // Ranks that succeeded have completed their saves. Otherwise `combine_saves` may find in their paths what
+            // their counts leave open.
+            let has_succeeded = has_failed == Some(false) && ranks.iter().all(|rank| !rank.is_stale);
+            let may_be_whole = has_succeeded || (self.file.is_some() && self.alignment.is_in_doubt);
             let is_packed = ranks.iter().all(|rank| !rank.is_behind);
             return if may_be_whole && is_packed { Ok(Some(sequence)) } else { Err(incomplete()) };
         }
         let is_last = ranks.iter().all(|rank| rank.has_ended);
-        let is_wanted = has_failed.unwrap_or(if is_last { is_abandoned } else { is_due });
+        let is_wanted = has_failed.is_some() || if is_last { is_abandoned } else { is_due };
         Ok((is_new && is_together && is_wanted).then_some(sequence))
     }
 
     /// Records the checkpoint that was made.
     pub fn made(&mut self, found: &CheckpointFound) {
-        self.last = Some((found.clone(), Instant::now()));
+        let saves = self.saves();
+        let made_at = Instant::now();
+        let saved_at = self.last.as_ref().filter(|last| last.saves == saves).map_or(made_at, |last| last.saved_at);
+        let size_bytes = content_bytes(&found.source).unwrap_or(found.size_bytes);
+        self.last = Some(LastCheckpoint { sequence: found.sequence, size_bytes, saves, made_at, saved_at });
+    }
+
+    fn saves(&self) -> u64 {
+        self.ranks.iter().map(|rank| rank.saves).fold(0, u64::saturating_add)
     }
 
     /// The last report of a rank other than the first, if it shows that the rank writes nothing.
@@ -138,9 +164,12 @@ impl GangProgress {
     /// Whether the interval has passed since the last checkpoint, or the caller does not have that.
     fn is_due(&mut self, after: u64, every_ms: u64) -> bool {
         let age_ms = self.began.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
-        self.last.as_ref().is_none_or(|(last, at)| {
-            last.sequence > after || at.elapsed().as_millis() as u64 >= interval_ms(every_ms, age_ms, last.size_bytes)
-        })
+        let Some(last) = self.last.as_ref().filter(|last| last.sequence <= after) else { return true };
+
+        if last.saves == self.saves() {
+            return last.made_at.elapsed().as_millis() as u64 >= every_ms;
+        }
+        last.saved_at.elapsed().as_millis() as u64 >= interval_ms(every_ms, age_ms, last.size_bytes)
     }
 }
 
@@ -165,6 +194,11 @@ pub fn combine_saves(
     sequence: u64,
     source: PathBuf,
 ) -> Result<CheckpointFound, AdapterError> {
+    let header = parts.first().and_then(|(_, found)| Header::read(&found.source).ok()?).unwrap_or_default();
+    if !header.shard_holders.iter().all(|holder| parts.iter().any(|(rank, _)| *rank == *holder as usize)) {
+        return Err(incomplete());
+    }
+
     if let [(_, only)] = parts.as_slice() {
         return Ok(CheckpointFound { sequence, ..only.clone() });
     }

@@ -1,4 +1,5 @@
-//! Saves a run's checkpoint folder as a tar archive, without files that are half written.
+//! Saves a run's checkpoint folder without files that are half written: as chunks (`cut`) or, for a node of an
+//! earlier release, as a tar archive.
 //!
 //! The folder is packed into a *draft* if no process has one of its files open for writing, and nothing changes
 //! meanwhile. Logs (see `tree`) are exempt. The draft is published once the command has outlived the last write, so that
@@ -8,6 +9,7 @@
 
 mod alignment;
 mod baseline;
+mod cut;
 mod damage;
 mod formats;
 pub mod gang;
@@ -22,12 +24,15 @@ mod tree;
 pub use damage::Ending;
 pub use monitor::Monitor;
 pub use restore::{RESTORED_INPUT, clear_for_restore, restored_folder};
+#[doc(hidden)]
+pub use restore::{restored_in_chunks, reusable_bytes};
 pub use schedule::{Attempt, Schedule, interval_ms};
 
-use crate::ranks::Rank;
+use crate::delivery::spool::Spool;
+use crate::ranks::{Rank, series_of};
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::job::{CheckpointFound, RunCheckpoint};
-use baseline::{Baseline, series_of};
+use baseline::Baseline;
 use cpi::ids::ContentDigest;
 use damage::{CRASH_WINDOW, Damage, Observations};
 use serde::{Deserialize, Serialize};
@@ -65,9 +70,20 @@ struct State {
     contents: Option<ContentDigest>,
     #[serde(default)]
     saves: u64,
+    /// When the command started.
+    began: Option<SystemTime>,
 }
 
 impl State {
+    fn next_sequence(&self) -> u64 {
+        self.latest.as_ref().map_or(1, |latest| latest.sequence + 1)
+    }
+
+    /// Whether a checkpoint has all the folder's files, apart from logs.
+    fn lacks_only_logs(&self, listing: &Listing) -> bool {
+        self.baseline.exists() && self.fingerprint.is_some() && self.contents == Some(listing.contents())
+    }
+
     /// Whether the folder has anything new. Folders alone never replace a checkpoint, nor do logs replace other files.
     fn lacks(&self, listing: &Listing) -> bool {
         let counts = |entry: &Entry| if self.baseline.exists() { entry.is_state() } else { !entry.is_folder() };
@@ -75,7 +91,7 @@ impl State {
     }
 }
 
-/// An archive that is not published yet.
+/// A checkpoint that is not published yet.
 #[derive(Serialize, Deserialize)]
 struct Draft {
     digest: ContentDigest,
@@ -119,6 +135,7 @@ pub struct Checkpoints {
     every_ms: u64,
     observed: Observations,
     rank: Option<Rank>,
+    in_chunks: bool,
 }
 
 impl Checkpoints {
@@ -135,6 +152,7 @@ impl Checkpoints {
             every_ms: checkpoint.every_ms,
             observed: Observations::default(),
             rank: None,
+            in_chunks: false,
         }
     }
 
@@ -152,6 +170,14 @@ impl Checkpoints {
         self
     }
 
+    /// Saves chunks and a descriptor, for [`crate::delivery`], in place of an archive.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_chunks(mut self, in_chunks: bool) -> Self {
+        self.in_chunks = in_chunks;
+        self
+    }
+
     /// Treats the folder's present contents as saved. Call this before the command starts, so that a restored
     /// checkpoint is not copied again.
     pub fn skip_current(&self) -> io::Result<()> {
@@ -160,9 +186,10 @@ impl Checkpoints {
 
     fn begin(&self, is_restored: bool) -> io::Result<()> {
         let mut listing = self.list(&Writers::new())?;
-        // Rank 0 packs what it inherits at once, because the other ranks' archives lack it.
-        let fingerprint = self.rank.is_none_or(|rank| rank.number > 0).then(|| listing.fingerprint(true));
-        let contents = Some(listing.fingerprint(false));
+        // A rank packs what it inherits at once if the other ranks' parts lack it.
+        let inherits = self.rank.is_some_and(|rank| rank.number == 0 || self.shard_holders().contains(&rank.number));
+        let fingerprint = (!inherits).then(|| listing.fingerprint(true));
+        let contents = Some(listing.contents());
         if let Some(rank) = self.rank {
             restore::take_variants(&self.root, &self.path, rank.number)?;
             listing = self.list(&Writers::new())?;
@@ -171,7 +198,8 @@ impl Checkpoints {
         if !is_restored {
             baseline.series.clear();
         }
-        self.write_state(&State { fingerprint, contents, baseline, ..read_state(&self.store)? })
+        let began = Some(SystemTime::now());
+        self.write_state(&State { fingerprint, contents, baseline, began, ..read_state(&self.store)? })
     }
 
     /// On a rank, records for [`of_rank`] whether the folder has changes that are not saved, and returns that.
@@ -180,7 +208,7 @@ impl Checkpoints {
             return Ok(false);
         }
         let (state, marker) = (read_state(&self.store)?, self.store.join(BEHIND));
-        let is_new = state.fingerprint.is_none() || state.contents != Some(listing.fingerprint(false));
+        let is_new = state.fingerprint.is_none() || state.contents != Some(listing.contents());
         let is_behind = is_new && state.lacks(listing);
         match (is_behind, marker.exists()) {
             (true, false) => std::fs::write(marker, "")?,
@@ -222,7 +250,7 @@ impl Checkpoints {
         let (packed, after) = (self.pack(&before, &state), list()?);
         // Packing fails if a file is removed or truncated meanwhile, so check for changes first.
         if after.fingerprint(false) != before.fingerprint(false) {
-            let _ = std::fs::remove_file(self.store.join(DRAFT));
+            self.remove_draft(&state);
             return Ok(Some(after.changed_within(Duration::MAX).map(|entry| entry.path.clone()).unwrap_or_default()));
         }
         self.write_state(&State { draft: Some(Draft { hold, ..packed? }), ..state }).map(|()| None)
@@ -255,6 +283,7 @@ impl Checkpoints {
                     && later.any(|entry| entry.changed < hold.until && series_of(&entry.path) != hold.series)
             };
             if was_partial {
+                self.remove_draft(&state);
                 self.write_state(&State { draft: None, ..state })?;
                 return Ok(Review::Discarded);
             }
@@ -312,26 +341,37 @@ impl Checkpoints {
             let text = format!("its files are {bytes} bytes long, and storage allows {}", self.bytes_max);
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
         }
-        // The previous archive was kept until now, because a reader may just have been given its path.
-        if let Some(latest) = &state.latest {
-            let _ = std::fs::remove_file(self.archive(latest.sequence - 1));
-        }
-        let path = self.store.join(DRAFT);
-        let (digest, size_bytes) =
-            listing.pack(&path, &self.inside, self.rank).inspect_err(|_| drop(std::fs::remove_file(&path)))?;
+
+        // The previous checkpoint was kept until now, because a reader may just have been given its path.
+        let latest = state.next_sequence() - 1;
+        let packed = if self.in_chunks {
+            Spool::remove_before(&self.store, latest);
+            self.cut(listing, state)
+        } else {
+            let _ = std::fs::remove_file(self.archive(latest.saturating_sub(1)));
+            listing.pack(&self.store.join(DRAFT), &self.inside, self.rank)
+        };
+        let (digest, size_bytes) = packed.inspect_err(|_| self.remove_draft(state))?;
+
         let baseline = Baseline::of_rank(listing.entries.iter(), self.rank);
-        let (fingerprint, contents) = (listing.fingerprint(true), Some(listing.fingerprint(false)));
+        let (fingerprint, contents) = (listing.fingerprint(true), Some(listing.contents()));
         Ok(Draft { digest, size_bytes, fingerprint, contents, baseline, hold: None })
+    }
+
+    fn remove_draft(&self, state: &State) {
+        let _ = std::fs::remove_file(self.store.join(DRAFT));
+        self.spool(state.next_sequence()).remove();
     }
 
     /// Makes the draft, if there is one, the latest checkpoint.
     fn publish(&self) -> io::Result<Outcome> {
-        let State { latest, draft, contents: before, saves, .. } = read_state(&self.store)?;
+        let State { latest, draft, contents: before, saves, began, .. } = read_state(&self.store)?;
         let Some(Draft { digest, size_bytes, fingerprint, contents, baseline, .. }) = draft else {
             return Ok(Outcome::Unchanged);
         };
         let sequence = latest.map_or(1, |latest| latest.sequence + 1);
-        let found = CheckpointFound { sequence, source: self.archive(sequence), digest, size_bytes };
+        let source = if self.in_chunks { self.spool(sequence).descriptor_path() } else { self.archive(sequence) };
+        let found = CheckpointFound { sequence, source, digest, size_bytes };
         // An earlier call may have failed after the rename.
         if self.store.join(DRAFT).exists() {
             std::fs::rename(self.store.join(DRAFT), &found.source)?;
@@ -343,6 +383,7 @@ impl Checkpoints {
             draft: None,
             contents,
             saves: saves + u64::from(contents != before),
+            began,
         })?;
         Ok(Outcome::Saved(found))
     }

@@ -34,6 +34,9 @@ pub struct Monitor {
     warning: Option<String>,
     /// The attempt for the present changes has been brought forward.
     is_hastened: bool,
+    /// The latest attempt was made for logs alone, and so does not delay the next.
+    is_for_logs: bool,
+    has_succeeded: bool,
 }
 
 impl Monitor {
@@ -53,6 +56,8 @@ impl Monitor {
             error: None,
             warning: None,
             is_hastened: false,
+            is_for_logs: false,
+            has_succeeded: false,
         }
     }
 
@@ -98,6 +103,7 @@ impl Monitor {
         self.is_hastened &= is_behind && !matches!(review, Review::Published);
         match review {
             Review::Waiting => return Ok(None),
+            Review::Published if self.is_for_logs => self.schedule.found_idle(),
             Review::Published => self.schedule.finished(false, self.staged_ms),
             Review::Discarded => self.schedule.found_busy(self.staged_ms),
             Review::NoDraft => {}
@@ -107,7 +113,9 @@ impl Monitor {
             self.schedule.hasten(self.staged_ms);
         }
         let state = read_state(&self.checkpoints.store)?;
-        if !state.lacks(&listing) {
+        self.is_for_logs = state.lacks_only_logs(&listing);
+        let can_wait = self.is_for_logs && now_ms < self.staged_ms.saturating_add(self.every_ms);
+        if can_wait || !state.lacks(&listing) {
             let is_late = age_ms >= self.every_ms.saturating_mul(2).clamp(3000, 60_000);
             let why = self.why_empty(&listing).or_else(|| {
                 (state.latest.is_none() && !state.baseline.exists()).then(|| self.about("holds only the task's inputs"))
@@ -178,13 +186,14 @@ impl Monitor {
     pub fn exited(&mut self, ago: Duration, has_succeeded: bool) {
         let observed = &mut self.checkpoints.observed;
         observed.exited = SystemTime::now().checked_sub(ago);
-        if has_succeeded && observed.terminated.is_none() {
-            // The task is done, so it can do without this checkpoint.
+        self.has_succeeded = has_succeeded && observed.terminated.is_none();
+        if self.has_succeeded {
+            // The command has outlived its draft.
             let _ = self.checkpoints.publish();
         }
     }
 
-    /// Saves the folder of a run that did not succeed, after all its processes have ended. Blocks. Returns a line for
+    /// Saves the folder after all the run's processes have ended. Blocks. Returns a line for
     /// the run's log if something was not saved.
     pub fn finish(&mut self, ending: Ending) -> Option<String> {
         let saved = self.checkpoints.list(&tree::Writers::new()).and_then(|listing| {
@@ -192,7 +201,7 @@ impl Monitor {
             self.checkpoints.note_behind(&listing)?;
             let finished = self.checkpoints.finish(ending)?;
             self.checkpoints.note_behind(&listing)?;
-            Ok((self.why_empty(&listing).filter(|_| !self.is_other_rank()), finished))
+            Ok((self.why_empty(&listing).filter(|_| !self.is_other_rank() && !self.has_succeeded), finished))
         });
         match saved {
             Ok((Some(why), _)) => Some(format!("no checkpoint was saved at the end: {why}")),

@@ -3,8 +3,11 @@
 use super::tree::{Listing, Writers, open};
 use crate::archive::tree::{Folder, kind};
 use crate::archive::{ArchiveError, is_safe_link};
+use crate::chunks::CHUNK_BYTES_MIN;
+use crate::delivery::{Header, Kind};
 use crate::ranks::VARIANTS;
-use adapter_contract::job::{RunArchive, RunOptions};
+use adapter_contract::chunks::Restore;
+use adapter_contract::job::{RunArchive, RunCheckpoint, RunOptions};
 use rustix::fs::{AtFlags, FileType};
 use rustix::io::Errno;
 use std::fs::File;
@@ -28,6 +31,26 @@ pub fn clear_for_restore(root: &Path, archive: &RunArchive) -> Result<(), Archiv
         Ok(folder) => clear(&folder, 0),
         Err(error) if error.is_not_found() => Ok(()),
         Err(error) => Err(error),
+    }
+}
+
+/// The length of a checkpoint folder's files, if a restore could reuse one of them, and otherwise 0.
+#[doc(hidden)]
+pub fn reusable_bytes(root: &Path, checkpoint: &RunCheckpoint) -> io::Result<u64> {
+    let listing = Listing::of(root, Path::new(&checkpoint.path), &Writers::new())?;
+    let has_large_file = listing.entries.iter().any(|entry| entry.is_state() && entry.size >= CHUNK_BYTES_MIN as u64);
+    Ok(if has_large_file { listing.bytes() } else { 0 })
+}
+
+/// The checkpoint that one of a run's archives stands for, if its `file` is a descriptor.
+#[doc(hidden)]
+pub fn restored_in_chunks(archive: &RunArchive, file: &Path) -> Option<Restore> {
+    if archive.input != RESTORED_INPUT {
+        return None;
+    }
+    match Header::read(file).ok()??.kind {
+        Kind::Restored { restore, .. } => Some(restore),
+        Kind::Folder | Kind::File => None,
     }
 }
 

@@ -2,7 +2,9 @@
 //!
 //! Counting saves cannot align ranks that save faster than they pack, but their names can show a mismatch.
 
+use crate::delivery::Descriptor;
 use crate::ranks::INHERITED;
+use crate::store::Content;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -26,17 +28,34 @@ fn step_of(path: &str, rank: usize) -> Option<(&str, u64)> {
 /// The highest step under each name, among the files that a rank has written itself.
 fn latest_steps(rank: usize, archive: &Path) -> io::Result<BTreeMap<String, u64>> {
     let mut latest = BTreeMap::new();
-    let mut archive = tar::Archive::new(File::open(archive)?);
-    for entry in archive.entries_with_seek()? {
-        let entry = entry?;
-        let is_own = entry.header().groupname_bytes() != Some(INHERITED.as_bytes());
-        let path = entry.path()?.to_string_lossy().into_owned();
-        if let Some((name, step)) = step_of(&path, rank).filter(|_| is_own && entry.header().entry_type().is_file()) {
+    visit_written(archive, &mut |path| {
+        if let Some((name, step)) = step_of(&path.to_string_lossy(), rank) {
             let known: &mut u64 = latest.entry(name.to_owned()).or_default();
             *known = step.max(*known);
         }
-    }
+    })?;
     Ok(latest)
+}
+
+/// Visits the files of a descriptor or an archive that are not inherited.
+fn visit_written(part: &Path, visit: &mut dyn FnMut(&Path)) -> io::Result<()> {
+    if let Some(descriptor) = Descriptor::read(part)? {
+        for entry in descriptor.manifest.entries() {
+            if !entry.is_inherited && matches!(entry.content, Content::File(_) | Content::Packed { .. }) {
+                visit(&entry.path);
+            }
+        }
+        return Ok(());
+    }
+
+    let mut archive = tar::Archive::new(File::open(part)?);
+    for entry in archive.entries_with_seek()? {
+        let entry = entry?;
+        if entry.header().groupname_bytes() != Some(INHERITED.as_bytes()) && entry.header().entry_type().is_file() {
+            visit(&entry.path()?);
+        }
+    }
+    Ok(())
 }
 
 /// A name under which two of the `writers` have different latest steps. Reads only the archives' headers. Blocking.

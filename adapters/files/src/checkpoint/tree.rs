@@ -2,6 +2,7 @@
 //! opened one name at a time, relative to its parent's descriptor.
 
 use super::formats::{self, Content};
+use crate::delivery::snapshot::read_whole;
 use crate::ranks::Rank;
 use cpi::ids::ContentDigest;
 use nix::fcntl::{OFlag, openat, readlinkat};
@@ -9,7 +10,7 @@ use nix::sys::stat::Mode;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
-use std::io::{self, BufWriter, Read as _, Write};
+use std::io::{self, BufWriter, Write};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
@@ -52,7 +53,7 @@ pub(super) struct Entry {
     pub inode: u64,
     /// The last change of its content or attributes, which a program cannot set.
     pub changed: SystemTime,
-    meta: Metadata,
+    pub meta: Metadata,
     /// A file's length, or the number of a folder's entries.
     pub size: u64,
     /// A process that has it open for writing.
@@ -81,6 +82,11 @@ impl Entry {
     /// Whether it is a regular file other than a log.
     pub fn is_state(&self) -> bool {
         self.meta.is_file() && !self.is_log
+    }
+
+    /// A text that changes when the entry does.
+    pub fn version(&self) -> String {
+        format!("{:?}", (&self.path, self.inode, self.meta.len(), self.changed))
     }
 
     fn changed_within(&self, period: Duration) -> bool {
@@ -154,17 +160,28 @@ impl Listing {
 
     /// A digest that changes when an entry does.
     pub fn fingerprint(&self, with_logs: bool) -> ContentDigest {
-        let mut hash = Sha256::new();
-        for entry in self.entries.iter().filter(|entry| with_logs || !entry.is_log) {
-            hash.update(format!("{:?}", (&entry.path, entry.inode, entry.meta.len(), entry.changed)));
-        }
-        ContentDigest(hash.finalize().into())
+        fingerprint(self.entries.iter().filter(|entry| with_logs || !entry.is_log))
+    }
+
+    /// A digest that logs do not change, not even through the folders that are made for them.
+    pub fn contents(&self) -> ContentDigest {
+        fingerprint(self.entries.iter().filter(|entry| !entry.is_log && !entry.is_folder()))
+    }
+
+    pub fn open(&self, path: &Path) -> io::Result<File> {
+        open(self.folder.as_ref().ok_or(io::ErrorKind::NotFound)?, path)
+    }
+
+    /// The target of a link as a relative path, unless it leaves the folder, whose absolute path for the run is `inside`.
+    pub fn link_target(&self, path: &Path, inside: &Path) -> io::Result<Option<PathBuf>> {
+        let parent = path.parent().unwrap_or(Path::new(""));
+        let target = readlinkat(self.open(parent)?, path.file_name().unwrap_or_default())?;
+        Ok(relative_target(parent, Path::new(&target), inside))
     }
 
     /// Writes the entries to a tar archive, and returns its digest and size. Links that leave the folder, whose
     /// absolute path for the run is `inside`, are left out: they could not be restored.
     pub fn pack(&self, archive: &Path, inside: &Path, rank: Option<Rank>) -> io::Result<(ContentDigest, u64)> {
-        let folder = self.folder.as_ref().ok_or(io::ErrorKind::NotFound)?;
         let file = Hashing { file: File::create(archive)?, hash: Sha256::new(), bytes: 0 };
         let mut tar = tar::Builder::new(BufWriter::with_capacity(1 << 20, file));
         for Entry { path, meta, .. } in &self.entries {
@@ -181,23 +198,21 @@ impl Listing {
             } else if meta.is_file() {
                 header.set_entry_type(tar::EntryType::Regular);
                 header.set_size(meta.len());
-                let mut content = open(folder, path)?.take(meta.len());
-                tar.append_data(&mut header, path, &mut content)?;
-                if content.limit() > 0 {
-                    return Err(io::Error::other(format!("{} was truncated while it was read", path.display())));
-                }
-            } else {
-                let parent = path.parent().unwrap_or(Path::new(""));
-                let target = readlinkat(open(folder, parent)?, path.file_name().unwrap_or_default())?;
-                if let Some(target) = relative_target(parent, Path::new(&target), inside) {
-                    header.set_entry_type(tar::EntryType::Symlink);
-                    tar.append_link(&mut header, path, target)?;
-                }
+                read_whole(path, &self.open(path)?, meta.len(), |content| tar.append_data(&mut header, path, content))?;
+            } else if let Some(target) = self.link_target(path, inside)? {
+                header.set_entry_type(tar::EntryType::Symlink);
+                tar.append_link(&mut header, path, target)?;
             }
         }
         let file = tar.into_inner()?.into_inner().map_err(io::IntoInnerError::into_error)?;
         Ok((ContentDigest(file.hash.finalize().into()), file.bytes))
     }
+}
+
+fn fingerprint<'a>(entries: impl Iterator<Item = &'a Entry>) -> ContentDigest {
+    let mut hash = Sha256::new();
+    entries.for_each(|entry| hash.update(entry.version()));
+    ContentDigest(hash.finalize().into())
 }
 
 pub(super) fn open(folder: &File, path: &Path) -> io::Result<File> {

@@ -2,8 +2,10 @@
 //! and its report. The supervisor and the runner share this.
 
 use super::left_behind::{self, Covered};
+use super::packing::Packing;
 use super::report::{LEFT_BEHIND_OUTPUT, NoteKind, REPORT_OUTPUT, Report};
 use super::{Collected, collect_with_report, is_result_of};
+use crate::delivery::content_bytes;
 use crate::limits::LimitHit;
 use crate::ranks::Rank;
 use crate::remote::{UploadEvent, UploadOutcome};
@@ -44,6 +46,9 @@ pub struct Ending {
     pub sent_bytes_max: u64,
     /// Set if its folders will be combined with those of other ranks.
     pub rank: Option<Rank>,
+    /// Whether large outputs are returned as descriptors, for [`crate::delivery`].
+    #[doc(hidden)]
+    pub in_chunks: bool,
 }
 
 impl Ending {
@@ -64,6 +69,7 @@ impl Ending {
             file_bytes_max: u64::MAX,
             sent_bytes_max: u64::MAX,
             rank: None,
+            in_chunks: false,
         }
     }
 
@@ -87,15 +93,16 @@ impl Ending {
                 wanted.push(RunOutput { path: upload.path.clone(), optional: true });
             }
         }
-        let mut all =
-            collect_with_report(&self.work, &wanted, &self.archives, (self.file_bytes_max, self.rank), &mut report);
+        let packing =
+            Packing { work: &self.work, archives: &self.archives, rank: self.rank, in_chunks: self.in_chunks };
+        let mut all = collect_with_report(packing, &wanted, self.file_bytes_max, &mut report);
         let bytes_left = self.fit(&mut all, &mut report);
         let is_returned = self.note_uploads(&unsent, &mut all, &mut report);
         let upload_failure = self.upload_failure.clone().map(|reason| final_reason(reason, is_returned));
         all.failure = self.failure.clone().or(upload_failure).or(all.failure);
         if self.wants(LEFT_BEHIND_OUTPUT) {
             let (covered, bytes_max) = (self.covered(&wanted, &all), bytes_left.min(self.file_bytes_max));
-            if let Some((summary, archive)) = left_behind::collect(&self.work, &self.archives, &covered, bytes_max) {
+            if let Some((summary, archive)) = left_behind::collect(packing, &covered, bytes_max) {
                 report.left_behind = Some(summary);
                 all.found.extend(archive);
             }
@@ -130,7 +137,8 @@ impl Ending {
     fn fit(&self, all: &mut Collected, report: &mut Report) -> u64 {
         let (limit, mut bytes_left) = (self.sent_bytes_max, self.sent_bytes_max.saturating_sub(REPORT_RESERVE_BYTES));
         for found in std::mem::take(&mut all.found) {
-            if let Some(left) = bytes_left.checked_sub(found.size_bytes) {
+            let content_bytes = self.in_chunks.then(|| content_bytes(&found.source)).flatten().unwrap_or(0);
+            if let Some(left) = bytes_left.checked_sub(found.size_bytes.max(content_bytes)) {
                 bytes_left = left;
                 all.found.push(found);
                 continue;
@@ -169,10 +177,11 @@ impl Ending {
     fn covered(&self, wanted: &[RunOutput], all: &Collected) -> Covered {
         let is_returned = |path: &&String| all.found.iter().any(|found| is_result_of(path, &found.path));
         let returned = wanted.iter().map(|output| &output.path).filter(is_returned);
-        let sent =
-            self.upload_events.iter().filter(|event| !self.keeps_uploads && event.outcome == UploadOutcome::Sent);
+        // Rank 0 may replace what another rank has uploaded.
+        let keeps_uploads = self.keeps_uploads || self.rank.is_some_and(|rank| rank.number > 0);
+        let sent = self.upload_events.iter().filter(|event| !keeps_uploads && event.outcome == UploadOutcome::Sent);
         let sent = sent.filter_map(|event| Some(&self.uploads.get(event.index)?.path));
-        // No checkpoint is saved after a success, when its folder often holds the final model.
+        // After a success, the checkpoint folder often holds the final model.
         let saved = self.checkpoint.iter().filter(|_| all.failure.is_some());
         let mut covered = Covered::default();
         returned.chain(sent).chain(saved).chain(&self.volumes).for_each(|path| covered.add(&self.work, path));

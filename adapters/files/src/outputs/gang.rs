@@ -2,6 +2,7 @@
 
 use super::report::{LEFT_BEHIND_OUTPUT, NoteKind, REPORT_BYTES_MAX, REPORT_OUTPUT, Report};
 use super::{is_archive, write_report};
+use crate::delivery::Descriptor;
 use adapter_contract::contract::{OutputFound, RunEnd};
 use cpi::reason::{Reason, ReasonCode};
 use std::collections::BTreeMap;
@@ -11,6 +12,12 @@ use std::path::{Path, PathBuf};
 fn read_report(found: &OutputFound) -> Option<Report> {
     let json = (found.size_bytes <= REPORT_BYTES_MAX).then(|| std::fs::read(&found.source))?.ok()?;
     serde_json::from_slice(&json).ok()
+}
+
+/// Descriptors of the same content still name different ranks.
+fn is_same(one: &OutputFound, other: &OutputFound) -> bool {
+    let manifest = |found: &OutputFound| Some(Descriptor::read(&found.source).ok()??.manifest);
+    one.digest == other.digest || manifest(one).is_some_and(|one| Some(one) == manifest(other))
 }
 
 /// Sets the outputs of `end` from those of all `ranks`, with new files in `folder`. Fails only for lack of space. Blocking.
@@ -29,7 +36,7 @@ pub fn combine(mut end: RunEnd, ranks: &[Option<RunEnd>], folder: &Path) -> io::
     end.outputs.clear();
     for (index, (path, versions)) in all.into_iter().enumerate() {
         let Some((lowest, mut found)) = versions.first().cloned() else { continue };
-        let differing = versions.iter().find(|(_, other)| other.digest != found.digest).map(|(rank, _)| *rank);
+        let differing = versions.iter().find(|(_, other)| !is_same(other, &found)).map(|(rank, _)| *rank);
         if differing.is_some() && (is_archive(&path) || path == LEFT_BEHIND_OUTPUT) {
             let source = folder.join(format!("combined-{index}"));
             let archives: Vec<(usize, PathBuf)> = versions.into_iter().map(|(rank, it)| (rank, it.source)).collect();

@@ -3,10 +3,12 @@
 //! The files are compared with a list made before the command, not with a time: inputs keep their modification times,
 //! and a shared file system has its own clock.
 
+use super::packing::Packing;
 use super::report::{LEFT_BEHIND_OUTPUT, LeftBehind, LeftFile};
 use crate::archive::tree::{Folder, kind};
-use crate::archive::{ArchiveError, ENTRIES_MAX, Limits, Packer, to_file};
+use crate::archive::{ArchiveError, ENTRIES_MAX};
 use crate::folder::{Pattern, is_pattern};
+use adapter_contract::chunks::PartName;
 use adapter_contract::contract::OutputFound;
 use rustix::fs::{FileType, Stat};
 use std::cmp::Reverse;
@@ -123,11 +125,11 @@ struct NewFile {
 
 /// Packs as many new files as fit in `bytes_max`, the latest first. Returns `None` if there is no new file.
 pub(super) fn collect(
-    work: &Path,
-    archives: &Path,
+    packing: Packing<'_>,
     covered: &Covered,
     bytes_max: u64,
 ) -> Option<(LeftBehind, Option<OutputFound>)> {
+    let Packing { work, archives, .. } = packing;
     let (mut summary, mut files) = find(work, archives, covered);
     if files.is_empty() {
         return None;
@@ -152,7 +154,7 @@ pub(super) fn collect(
     summary.largest = files.iter().take(NAMED_MAX).map(named).collect();
     files.retain(|file| file.is_kept);
     files.sort_by(|a, b| a.path.cmp(&b.path));
-    let archive = pack(work, archives, &files, &mut summary).map_err(|error| summary.lose(error.to_string()));
+    let archive = pack(packing, &files, &mut summary).map_err(|error| summary.lose(error.to_string()));
     let archive = archive.ok().filter(|_| summary.kept_files > 0);
     Some((summary, archive))
 }
@@ -185,21 +187,15 @@ fn keep_largest(files: &mut Vec<NewFile>) {
     files.truncate(FILES_MAX);
 }
 
-fn pack(
-    work: &Path,
-    archives: &Path,
-    files: &[NewFile],
-    summary: &mut LeftBehind,
-) -> Result<OutputFound, ArchiveError> {
-    let (root, source) = (Folder::root(work)?, archives.join(LEFT_BEHIND_OUTPUT));
-    let (packed, digest, size_bytes) = to_file(&source, |out| {
-        let mut packer = Packer::new(out, Limits::bytes(summary.bytes_max));
-        files.iter().try_for_each(|file| packer.add_target(&root, file.path.as_os_str(), &file.path))?;
-        packer.finish()
-    })?;
+fn pack(packing: Packing<'_>, files: &[NewFile], summary: &mut LeftBehind) -> Result<OutputFound, ArchiveError> {
+    let root = Folder::root(packing.work)?;
+    let (packed, found) =
+        packing.folder(PartName::LeftBehind, LEFT_BEHIND_OUTPUT, summary.bytes_max, u64::MAX, &|packer| {
+            files.iter().try_for_each(|file| packer.add_target(&root, file.path.as_os_str(), &file.path))
+        })?;
     (summary.kept_files, summary.kept_bytes) = (packed.entries, packed.bytes);
     if let Some(skipped) = packed.skipped.into_iter().next() {
         summary.problem.get_or_insert(skipped.message);
     }
-    Ok(OutputFound { path: LEFT_BEHIND_OUTPUT.to_owned(), source, digest, size_bytes })
+    Ok(found)
 }

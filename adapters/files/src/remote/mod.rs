@@ -6,6 +6,7 @@
 mod checksum;
 mod download;
 mod fetch;
+mod guard;
 pub(crate) mod http;
 mod retry;
 pub(crate) mod s3;
@@ -137,8 +138,21 @@ pub fn upload_each(
     progress: &mut dyn FnMut(&str),
     report: &dyn Fn(UploadEvent),
 ) -> Result<(), Reason> {
+    upload_of_rank(root, uploads, None, settings, progress, report)
+}
+
+/// Like [`upload_each`]. A rank other than the first sends only what it has written, and replaces no other rank's object.
+#[doc(hidden)]
+pub fn upload_of_rank(
+    root: &Path,
+    uploads: &[Upload],
+    rank: Option<crate::ranks::Rank>,
+    settings: &Settings,
+    progress: &mut dyn FnMut(&str),
+    report: &dyn Fn(UploadEvent),
+) -> Result<(), Reason> {
     with_uploader(root, uploads, settings, progress, UPLOAD_RETRY_FOR, async |uploader| {
-        uploader.all(uploads, report).await
+        uploader.all(uploads, rank, report).await
     })
 }
 

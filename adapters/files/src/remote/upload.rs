@@ -1,15 +1,17 @@
 //! Sends a run's outputs to S3. Every request carries the MD5 of its body, which the server verifies.
 
+use super::guard::{Guard, HeaderField};
 use super::http::{self, Failure, disk_failure, error_code, header};
 use super::s3::{SIGNED_FOR, Store, not_s3, with_namespace};
 use super::walk::{self, Output};
 use super::{FILES_AT_ONCE, Session, UploadEvent, UploadOutcome, about};
 use crate::archive::ArchiveError;
+use crate::ranks::Rank;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::Upload;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use md5::{Digest as _, Md5};
-use reqwest::{Body, Response, StatusCode, Url};
+use reqwest::{Body, RequestBuilder, Response, StatusCode, Url};
 use rusty_s3::actions::CreateMultipartUpload;
 use rusty_s3::{Bucket, Credentials, S3Action};
 use std::cell::RefCell;
@@ -36,6 +38,8 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Uploader<'a> {
     session: &'a Session<'a>,
     unfinished: RefCell<Vec<Multipart>>,
+    /// Notes on the files of the current output whose keys other ranks have taken.
+    taken: RefCell<Vec<String>>,
 }
 
 /// A multipart upload that has begun. The store keeps its parts, and charges for them, until it is aborted.
@@ -48,16 +52,22 @@ struct Multipart {
 
 impl<'a> Uploader<'a> {
     pub fn new(session: &'a Session<'a>) -> Self {
-        Self { session, unfinished: RefCell::default() }
+        Self { session, unfinished: RefCell::default(), taken: RefCell::default() }
     }
 
     /// Sends as many of the outputs as possible, and returns the first failure.
-    pub async fn all(&self, uploads: &[Upload], report: &dyn Fn(UploadEvent)) -> Result<(), Reason> {
+    pub async fn all(
+        &self,
+        uploads: &[Upload],
+        rank: Option<Rank>,
+        report: &dyn Fn(UploadEvent),
+    ) -> Result<(), Reason> {
         let mut result = Ok(());
         for (index, upload) in uploads.iter().enumerate() {
             self.session.activity.replace(format!("uploading {}", upload.path));
             let (began, mut skipped) = (Instant::now(), Vec::new());
-            let sent = self.output(upload, &mut skipped).await;
+            let sent = self.output(upload, rank, &mut skipped).await;
+            skipped.extend(self.taken.take());
             if sent.is_err() {
                 // Do not wait out the same outage once for each output.
                 self.session.http.retry_for.update(|time| time.saturating_sub(began.elapsed()));
@@ -98,7 +108,7 @@ impl<'a> Uploader<'a> {
         let credentials = store.credentials.as_ref();
         let create = async || {
             let url = store.bucket().create_multipart_upload(credentials, &key).sign(SIGNED_FOR);
-            let response = self.send_post(url, String::new()).await?;
+            let response = self.send_post(url, &[], String::new()).await?;
             // A server without multipart uploads still takes small files.
             if matches!(response.status(), StatusCode::METHOD_NOT_ALLOWED | StatusCode::NOT_IMPLEMENTED) {
                 return Ok(String::new());
@@ -127,7 +137,7 @@ impl<'a> Uploader<'a> {
         let _ = tokio::time::timeout(ABORT_TIMEOUT, futures::future::join_all(aborts)).await;
     }
 
-    async fn output(&self, upload: &Upload, skipped: &mut Vec<String>) -> Result<(), Reason> {
+    async fn output(&self, upload: &Upload, rank: Option<Rank>, skipped: &mut Vec<String>) -> Result<(), Reason> {
         let (store, to) = Store::open(&upload.to, self.session.settings).map_err(|why| about(&upload.to, why))?;
         let prefix = if to.is_empty() || to.ends_with('/') { to.to_owned() } else { format!("{to}/") };
         let missing = || match upload.optional {
@@ -139,9 +149,9 @@ impl<'a> Uploader<'a> {
             Err(error) => return Err(not_sent(&error)),
             Ok(Output::File(file)) if prefix == to => {
                 let name = upload.path.rsplit('/').next().unwrap_or_default();
-                return self.file(&store, format!("{prefix}{name}"), file).await;
+                return self.file(&store, format!("{prefix}{name}"), file, rank).await;
             }
-            Ok(Output::File(file)) => return self.file(&store, to.to_owned(), file).await,
+            Ok(Output::File(file)) => return self.file(&store, to.to_owned(), file, rank).await,
             Ok(Output::Files(walk)) => walk,
         };
         let keyed = |(path, file): (PathBuf, File)| match path.to_str() {
@@ -159,7 +169,7 @@ impl<'a> Uploader<'a> {
                 found.map_err(|reason| _ = failure.get_or_insert(reason)).ok()
             }
         });
-        let sent = stream::iter(files).map(|(key, file)| self.file(&store, key, file));
+        let sent = stream::iter(files).map(|(key, file)| self.file(&store, key, file, rank));
         sent.buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
         match failure {
             Some(reason) => Err(reason),
@@ -168,23 +178,43 @@ impl<'a> Uploader<'a> {
         }
     }
 
-    async fn file(&self, store: &Store<'_>, key: String, file: File) -> Result<(), Reason> {
+    async fn file(&self, store: &Store<'_>, key: String, file: File, rank: Option<Rank>) -> Result<(), Reason> {
+        let url = format!("s3://{}/{key}", store.bucket().name());
+        let meta = file.metadata().map_err(|error| about(&url, disk_failure(&error)))?;
+        if rank.is_some_and(|rank| rank.number > 0 && !rank.has_written(&meta)) {
+            return Ok(());
+        }
+
         let file = Arc::new(file);
-        let sent = match file.metadata().map(|metadata| metadata.len()) {
-            Ok(size) if size > PART_BYTES => self.multipart(store, &key, &file, size).await,
-            Ok(size) => self.put(store, &key, None, &file, 0..size).await.map(drop),
-            Err(error) => Err(disk_failure(&error)),
+        let guard = Guard::of(self.session, rank, store, &key).await.map_err(|reason| about(&url, reason))?;
+        let sent = match meta.len() {
+            _ if guard.is_taken.get() => Ok(()),
+            size if size > PART_BYTES => self.multipart(store, &key, &file, size, &guard).await,
+            size => self.put(store, &key, None, &file, 0..size, &guard).await.map(drop),
         };
-        sent.map_err(|reason| about(&format!("s3://{}/{key}", store.bucket().name()), reason))?;
+        sent.map_err(|reason| about(&url, reason))?;
+
+        if guard.is_taken.get() && self.taken.borrow().len() < SKIPPED_MAX {
+            self.taken.borrow_mut().push(format!("{url} exists; give each rank's files names of their own"));
+        }
         self.session.files.update(|files| files + 1);
         Ok(())
     }
 
-    async fn multipart(&self, store: &Store<'_>, key: &str, file: &Arc<File>, size: u64) -> Result<(), Reason> {
+    async fn multipart(
+        &self,
+        store: &Store<'_>,
+        key: &str,
+        file: &Arc<File>,
+        size: u64,
+        guard: &Guard,
+    ) -> Result<(), Reason> {
         let (http, credentials) = (&self.session.http, store.credentials.as_ref());
         let create = async || {
-            let url = store.bucket().create_multipart_upload(credentials, key).sign(SIGNED_FOR);
-            let text = with_namespace(&self.post(store, url, String::new()).await?, "InitiateMultipartUploadResult");
+            let url = sign(store.bucket().create_multipart_upload(credentials, key), guard.mark.as_slice());
+            let response = self.send_post(url, guard.mark.as_slice(), String::new()).await?;
+            let text = http::text(store.successful(response).await?).await?;
+            let text = with_namespace(&text, "InitiateMultipartUploadResult");
             Ok(CreateMultipartUpload::parse_response(&text).map_err(|_| not_s3())?.upload_id().to_owned())
         };
         let id: String = http.retry(create).await?;
@@ -193,16 +223,24 @@ impl<'a> Uploader<'a> {
             Multipart { bucket: bucket.clone(), credentials: credentials.cloned(), key: key.into(), id: id.clone() };
         self.unfinished.borrow_mut().push(begun);
 
+        let unguarded = Guard::default();
         let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX));
         let parts = (1..=size.div_ceil(part_bytes)).map(|number| {
             let range = (number - 1) * part_bytes..size.min(number * part_bytes);
-            self.put(store, key, Some((number as u16, id.as_str())), file, range)
+            self.put(store, key, Some((number as u16, id.as_str())), file, range, &unguarded)
         });
         let etags: Vec<String> = stream::iter(parts).buffered(PARTS_AT_ONCE).try_collect().await?;
 
         let complete = async || {
+            let condition = guard.condition();
             let action = bucket.complete_multipart_upload(credentials, key, &id, etags.iter().map(String::as_str));
-            let text = self.post(store, action.sign(SIGNED_FOR), action.body()).await?;
+            let url = sign(action.clone(), condition.as_slice());
+            let response = self.send_post(url, condition.as_slice(), action.body()).await?;
+            if guard.has_lost(&response)? {
+                return Ok(());
+            }
+
+            let text = http::text(store.successful(response).await?).await?;
             // The server sends the status before it joins the parts, and may still fail.
             if text.contains("<CompleteMultipartUploadResult") {
                 return Ok(());
@@ -215,7 +253,7 @@ impl<'a> Uploader<'a> {
         {
             return Err(reason);
         }
-        self.unfinished.borrow_mut().retain(|upload| upload.id != id);
+        self.unfinished.borrow_mut().retain(|upload| upload.id != id || guard.is_taken.get());
         Ok(())
     }
 
@@ -230,13 +268,10 @@ impl<'a> Uploader<'a> {
             .is_ok_and(|response| header(&response, "etag").is_some_and(|etag| etag.eq_ignore_ascii_case(&expected)))
     }
 
-    async fn post(&self, store: &Store<'_>, url: Url, body: String) -> Result<String, Failure> {
-        http::text(store.successful(self.send_post(url, body).await?).await?).await
-    }
-
-    async fn send_post(&self, url: Url, body: String) -> Result<Response, Failure> {
+    async fn send_post(&self, url: Url, fields: &[HeaderField], body: String) -> Result<Response, Failure> {
         let http = &self.session.http;
-        http.send(http.client.post(url).header("content-length", body.len()).body(body), &AtomicU64::new(0)).await
+        let request = with_fields(http.client.post(url), fields).header("content-length", body.len());
+        http.send(request.body(body), &AtomicU64::new(0)).await
     }
 
     /// Sends a range of a file as an object or, with a part's number and an upload's id, as a part. Returns its ETag.
@@ -247,6 +282,7 @@ impl<'a> Uploader<'a> {
         part: Option<(u16, &str)>,
         file: &Arc<File>,
         range: Range<u64>,
+        guard: &Guard,
     ) -> Result<String, Reason> {
         let (http, credentials) = (&self.session.http, store.credentials.as_ref());
         let attempt = async || {
@@ -254,18 +290,22 @@ impl<'a> Uploader<'a> {
             for piece in pieces(file, range.clone()) {
                 md5.update(piece?);
             }
-            let md5 = data_encoding::BASE64.encode(&md5.finalize());
+            let mut fields = vec![("content-md5", data_encoding::BASE64.encode(&md5.finalize()))];
+            fields.extend(guard.mark.clone().into_iter().chain(guard.condition()));
             let bucket = store.bucket();
             let url = match part {
-                Some((number, id)) => sign_with_md5(bucket.upload_part(credentials, key, number, id), &md5),
-                None => sign_with_md5(bucket.put_object(credentials, key), &md5),
+                Some((number, id)) => sign(bucket.upload_part(credentials, key, number, id), &fields),
+                None => sign(bucket.put_object(credentials, key), &fields),
             };
             let sent = Arc::new(AtomicU64::new(0));
             let counter = Arc::clone(&sent);
             let body = pieces(file, range.clone()).inspect(move |_| _ = counter.fetch_add(1, Ordering::Relaxed));
-            let request = http.client.put(url).header("content-md5", md5);
+            let request = with_fields(http.client.put(url), &fields);
             let request = request.header("content-length", range.end - range.start);
             let response = http.send(request.body(Body::wrap_stream(stream::iter(body))), &sent).await?;
+            if guard.has_lost(&response)? {
+                return Ok(String::new());
+            }
             header(&store.successful(response).await?, "etag").map(str::to_owned).ok_or_else(not_s3)
         };
         let etag = http.retry(attempt).await?;
@@ -274,10 +314,16 @@ impl<'a> Uploader<'a> {
     }
 }
 
-/// Signs a request together with its `Content-MD5`. Amazon S3 refuses that header if it is not signed.
-fn sign_with_md5<'a>(mut action: impl S3Action<'a>, md5: &'a str) -> Url {
-    action.headers_mut().insert("content-md5", md5);
+/// Signs a request together with its header fields. Amazon S3 refuses `Content-MD5` and metadata that are not signed.
+fn sign<'a>(mut action: impl S3Action<'a>, fields: &[HeaderField]) -> Url {
+    for (name, value) in fields {
+        action.headers_mut().insert(*name, value.clone());
+    }
     action.sign(SIGNED_FOR)
+}
+
+fn with_fields(request: RequestBuilder, fields: &[HeaderField]) -> RequestBuilder {
+    fields.iter().fold(request, |request, (name, value)| request.header(*name, value))
 }
 
 fn pieces(file: &Arc<File>, range: Range<u64>) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {

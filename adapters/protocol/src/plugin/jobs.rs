@@ -4,6 +4,7 @@ use super::credentials;
 use super::service::{Answer, Service, key, wrong};
 use crate::wire::proto::jobs_server;
 use crate::wire::{LOG_CHUNK_BYTES_MAX, MOUNTS_VARIABLE, WireError, digest, proto, read_mounts, status_of};
+use adapter_contract::chunks::CHUNKS_FEATURE;
 use adapter_contract::contract::{RunRequest, RunState};
 use adapter_contract::job::RunOptions;
 use cpi::reason::ReasonCode;
@@ -12,7 +13,10 @@ use tonic::{Request, Response};
 #[tonic::async_trait]
 impl jobs_server::Jobs for Service {
     async fn describe_jobs(&self, _: Request<proto::DescribeRequest>) -> Answer<proto::JobSupport> {
-        Ok(Response::new(proto::JobSupport { features: self.adapter()?.job_features().0, transfers_files: true }))
+        let adapter = self.adapter()?;
+        let own = adapter.job_features().without(CHUNKS_FEATURE);
+        let features = if adapter.chunks().is_some() { own.with(CHUNKS_FEATURE) } else { own };
+        Ok(Response::new(proto::JobSupport { features: features.0, transfers_files: true }))
     }
 
     async fn get_limits(&self, request: Request<proto::GetLimitsRequest>) -> Answer<proto::GetLimitsReply> {

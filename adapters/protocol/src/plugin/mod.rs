@@ -3,6 +3,7 @@
 //! A plugin in Rust is a [`Backend`] and one line, `plugin::main(MyBackend)`. Plugins in other languages need the proto file
 //! only.
 
+mod chunks;
 mod credentials;
 mod dial;
 mod files;

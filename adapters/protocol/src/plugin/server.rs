@@ -64,6 +64,8 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
     let jobs = JobsServer::from_arc(Arc::clone(&service))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let chunks = crate::wire::proto::chunks_server::ChunksServer::from_arc(Arc::clone(&service))
+        .max_decoding_message_size(adapter_contract::chunks::STORE_MESSAGE_BYTES_MAX);
     let folders = FoldersServer::from_arc(Arc::clone(&service));
     let host = HostServer::from_arc(Arc::clone(&service));
     let checks = crate::wire::proto::checks_server::ChecksServer::from_arc(Arc::clone(&service));
@@ -74,6 +76,7 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
     builder
         .add_service(bounded(service))
         .add_service(folders)
+        .add_service(chunks)
         .add_service(usage)
         .add_service(jobs)
         .add_service(volumes)

@@ -84,6 +84,12 @@ impl Connection {
             let why = "the run ended before all its ranks connected".to_owned();
             return self.send(ToRunner::NotWanted(proto::NotWanted { why })).await;
         };
+        let needs_archives =
+            self.gateway.with_live_gang(&self.key, |gang| gang.ranks.iter().any(|it| it.needs_archives));
+        if needs_archives == Some(true) && record.request.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE) {
+            record = self.use_archives().await?;
+        }
+
         if ranks > 1 {
             adapter_contract::gang::specialize(&mut record.request, self.hello.rank, addresses[0].clone());
             // No run has this name, so the key is no run's token.
@@ -91,7 +97,7 @@ impl Connection {
             adapter_contract::gang::connect(&mut record.request, &addresses, &key);
         }
         if self.hello.rank > 0 {
-            record.options.uploads.clear();
+            adapter_contract::gang::specialize_uploads(&record.request, &mut record.options, self.hello.rank);
             // A runner of an earlier release would also save the files that other ranks have since replaced.
             record.options.checkpoint.take_if(|_| !JobFeatures(self.hello.job_features).contains(JobFeatures::RANKS));
         }
@@ -160,6 +166,25 @@ impl Connection {
                 },
             }
         }
+    }
+
+    /// Returns the converted record. The runner waits while a checkpoint is written as an archive.
+    async fn use_archives(&self) -> Result<GatewayRecord, Status> {
+        let gateway = Arc::clone(&self.gateway);
+        let key = self.key;
+        let mut converting = std::pin::pin!(blocking(move || gateway.use_archives(&key)));
+        let converted = loop {
+            match tokio::time::timeout(WAIT_INTERVAL, &mut converting).await {
+                Ok(converted) => break converted?,
+                Err(_) => self.send(ToRunner::Wait(proto::Wait {})).await?,
+            }
+        };
+
+        if let Some(error) = converted.as_ref().err().filter(|error| adapter_files::delivery::is_lasting(error)) {
+            self.settle(Reason::new(ReasonCode::StagingFull, format!("failed to stage the checkpoint: {error}")))
+                .await?;
+        }
+        converted.and_then(|()| self.gateway.folder(&key).record()).map_err(|error| disk_failure(&key, &error))
     }
 
     fn report(&self, report: RankReport) {

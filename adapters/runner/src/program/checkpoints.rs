@@ -41,8 +41,10 @@ pub(super) struct SaverReport {
 
 impl Saver {
     /// Call this just before the command starts in the subfolder `work` of `folder`.
-    pub fn new(folder: &Path, options: &RunOptions, bytes_max: u64, rank: Option<Rank>) -> Option<Self> {
-        let checkpoints = Checkpoints::new(&folder.join("work"), options.checkpoint.as_ref()?, folder, bytes_max);
+    pub fn new(folder: &Path, order: &proto::Order, options: &RunOptions, rank: Option<Rank>) -> Option<Self> {
+        let checkpoints =
+            Checkpoints::new(&folder.join("work"), options.checkpoint.as_ref()?, folder, order.output_bytes_max)
+                .in_chunks(order.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE));
         let (checkpoints, is_rank) = (checkpoints.of_rank(rank), rank.is_some());
         let monitor = Monitor::new(checkpoints, checkpoint::restored_folder(options).is_some(), 0);
         let (folder, monitor) = (folder.to_owned(), Arc::new(Mutex::new(monitor)));

@@ -23,7 +23,6 @@ use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tonic::transport::{Channel, Uri};
@@ -128,6 +127,7 @@ async fn open(
     receiver: mpsc::Receiver<proto::RunnerSays>,
 ) -> Result<Streaming<proto::DeskSays>, String> {
     setting.channel.replace(Some(channel.clone()));
+    setting.store.connected(channel.clone());
     let address = match setting.rank {
         Some(_) => own_address(setting, url).await.unwrap_or_default(),
         None => String::new(),
@@ -141,7 +141,7 @@ async fn open(
         ranks: true,
         rank: setting.rank.unwrap_or(0),
         address,
-        job_features: RUNNER_FEATURES.with(JobFeatures::RANKS).0,
+        job_features: RUNNER_FEATURES.with(JobFeatures::RANKS).with(adapter_contract::chunks::CHUNKS_FEATURE).0,
         has_order,
     };
     let first = proto::RunnerSays { says: Some(ToGateway::Hello(hello)) };
@@ -314,7 +314,7 @@ impl Session<'_> {
         mut lease: Option<Duration>,
         preparation: &mut Option<Preparation>,
     ) -> Result<Result<Job, String>, String> {
-        let (folder, reports) = (&self.setting.folder, self.progress);
+        let reports = self.progress;
         if preparation.is_none() {
             let order = order.ok_or("received Welcome without an order")?;
             let options = RunOptions::try_from(order.options.clone().unwrap_or_default()).map_err(|e| e.to_string())?;
@@ -323,7 +323,7 @@ impl Session<'_> {
                 Fetched::Never(reason) => return Ok(Ok(Job::never(order, reason))),
                 Fetched::NotWanted(why) => return Ok(Err(why)),
             }
-            let transfer = Transfer::prepare(folder, &order, &options, Arc::clone(reports));
+            let transfer = Transfer::prepare(self.setting, &order, &options);
             *preparation = Some(Preparation { order, options, transfer: Some(transfer), began: Instant::now() });
         }
         let transfer = &mut preparation.as_mut().ok_or("the run is not being prepared")?.transfer;

@@ -14,6 +14,7 @@ mod processes;
 mod proxy;
 mod rank_report;
 mod spool;
+mod store;
 mod transfers;
 mod tunnel;
 mod volumes;
@@ -71,6 +72,7 @@ struct Setting {
     has_chips: Cell<bool>,
     /// The latest connection to the gateway.
     channel: RefCell<Option<tonic::transport::Channel>>,
+    store: std::sync::Arc<store::GatewayStore>,
     /// Serves streams into the run, once the command has started.
     entry: std::sync::Arc<std::sync::OnceLock<std::sync::Arc<adapter_entry::Entry>>>,
 }
@@ -134,10 +136,12 @@ fn setting() -> Result<Setting, String> {
     let url = need(URL_VARIABLE)?;
     let others = std::env::var(OTHER_URLS_VARIABLE).unwrap_or_default();
     let urls = std::iter::once(url.as_str()).chain(others.split_whitespace()).map(str::to_owned).collect();
+    let token = need(TOKEN_VARIABLE)?;
     Ok(Setting {
+        store: store::GatewayStore::new(run.clone(), rank.unwrap_or(0), token.clone()),
         url,
         nodes: RefCell::new(KnownNodes::new(urls)),
-        token: need(TOKEN_VARIABLE)?,
+        token,
         ca_pem: std::env::var(CA_VARIABLE).ok(),
         proxy: proxy.as_deref().map(proxy::Proxy::parse).transpose()?,
         volumes: std::env::var_os(VOLUMES_VARIABLE).map(PathBuf::from),

@@ -18,6 +18,7 @@ pub(super) fn ending(folder: &Path, order: &proto::Order, options: &RunOptions) 
     let wanted = order.outputs.iter().map(output).collect();
     let mut ending = Ending::new(folder.join("work"), folder.join("outputs"), wanted, options);
     ending.keeps_uploads = order.env.contains_key(KEEP_UPLOADS_VARIABLE);
+    ending.in_chunks = order.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE);
     ending.volumes = order.volumes.iter().map(|volume| volume.path.clone()).collect();
     // A gateway that asks for no report may state no limit, and is left to enforce its own.
     if order.outputs.iter().any(|output| output.path == REPORT_OUTPUT) {

@@ -2,7 +2,9 @@
 //!
 //! Each runs on a thread of its own, so that the runner keeps serving its connection.
 
+use super::Setting;
 use super::proxy::Proxy;
+use super::store::GatewayStore;
 use crate::proto;
 use adapter_contract::job::RunOptions;
 use adapter_contract::ticket::PROXY_VARIABLE;
@@ -44,12 +46,14 @@ pub(super) type Progress = Arc<watch::Sender<String>>;
 
 impl Transfer {
     /// Fills the command's folder. The inputs must have been fetched.
-    pub fn prepare(folder: &Path, order: &proto::Order, options: &RunOptions, progress: Progress) -> Self {
-        let (folder, wanted, needed) = (folder.to_owned(), order.clone(), options.clone());
+    pub fn prepare(setting: &Setting, order: &proto::Order, options: &RunOptions) -> Self {
+        let store = Arc::clone(&setting.store);
+        let progress = Arc::clone(&setting.progress);
+        let (folder, wanted, needed) = (setting.folder.clone(), order.clone(), options.clone());
         let has_urls = !options.downloads.is_empty() || !options.uploads.is_empty();
         let limit = has_urls.then(|| Duration::from_millis(order.max_runtime_ms));
         Self::start(order, options, limit, progress, move |settings, progress| {
-            unpack(&folder, &wanted, &needed)?;
+            unpack(&folder, &wanted, &needed, &store, &settings.cancel)?;
             link_mounts(&folder.join("work"), &wanted)?;
             remote::check_uploads(&folder.join("work"), &needed.uploads, settings, progress)?;
             let restored = adapter_files::checkpoint::restored_folder(&needed);
@@ -64,13 +68,14 @@ impl Transfer {
         work: &Path,
         order: &proto::Order,
         options: &RunOptions,
+        rank: Option<adapter_files::ranks::Rank>,
         limit: Duration,
         progress: Progress,
         events: std::sync::mpsc::Sender<UploadEvent>,
     ) -> Self {
         let (work, uploads) = (work.to_owned(), options.uploads.clone());
         Self::start(order, options, Some(limit), progress, move |settings, progress| {
-            remote::upload_each(&work, &uploads, settings, progress, &|event| drop(events.send(event)))
+            remote::upload_of_rank(&work, &uploads, rank, settings, progress, &|event| drop(events.send(event)))
         })
     }
 
@@ -141,7 +146,13 @@ fn link_mounts(work: &Path, order: &proto::Order) -> Result<(), Reason> {
 }
 
 /// Unpacks and deletes the archives, then creates the folders that hold outputs.
-fn unpack(folder: &Path, order: &proto::Order, options: &RunOptions) -> Result<(), Reason> {
+fn unpack(
+    folder: &Path,
+    order: &proto::Order,
+    options: &RunOptions,
+    store: &Arc<GatewayStore>,
+    is_cancelled: &Arc<AtomicBool>,
+) -> Result<(), Reason> {
     let work = folder.join("work");
     for wanted in &options.archives {
         let lost = |error: io::Error| Reason::new(ReasonCode::InputLost, format!("input {}: {error}", wanted.input));
@@ -152,7 +163,14 @@ fn unpack(folder: &Path, order: &proto::Order, options: &RunOptions) -> Result<(
         let limits = Limits::bytes(file.metadata().map_err(lost)?.len());
         let settings = UnpackOptions { limits, ..UnpackOptions::default() };
         adapter_files::checkpoint::clear_for_restore(&work, wanted).map_err(|error| error.reason())?;
-        archive::unpack(BufReader::new(file), &work, &wanted.into, &settings).map_err(|error| error.reason())?;
+        if let Some(checkpoint) = adapter_files::checkpoint::restored_in_chunks(wanted, &path) {
+            store.restore(folder, &wanted.into, &checkpoint, is_cancelled).map_err(|error| {
+                let reason = adapter_files::delivery::adapter_error(error).reason;
+                Reason::new(reason.code, format!("failed to restore the checkpoint: {}", reason.detail))
+            })?;
+        } else {
+            archive::unpack(BufReader::new(file), &work, &wanted.into, &settings).map_err(|error| error.reason())?;
+        }
         let _ = std::fs::remove_file(path);
     }
     let outputs = order.outputs.iter().map(|output| &output.path);

@@ -187,8 +187,11 @@ pub(super) const VOLUME: &[Field] = &[
     optional("home", Shape::Flag, "true"),
 ];
 
-pub(super) const CHECKPOINT: &[Field] =
-    &[required("path", Shape::Folder, "checkpoints"), optional("every", DURATION, "30m"), optional("own_shards", Shape::Flag, "true")];
+pub(super) const CHECKPOINT: &[Field] = &[
+    required("path", Shape::Folder, "checkpoints"),
+    optional("every", DURATION, "30m"),
+    optional("own_shards", Shape::Flag, "true"),
+];
 
 pub(super) const ARRAY: &[Field] =
     &[required("indices", Shape::Indices, r#""0-999""#), optional("concurrency", U32, "10")];

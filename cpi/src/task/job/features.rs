@@ -48,7 +48,7 @@ impl JobFeatures {
     pub const STALL_TIMEOUT: Self = Self(1 << 14);
     /// `checkpoint.own_shards`. The node accepts it on every backend.
     #[doc(hidden)]
-    pub const OWN_SHARDS: Self = Self(1 << 17);
+    pub const OWN_SHARDS: Self = Self(1 << 23);
     /// A number of copies of the task's choice. The node provides this on every backend.
     #[doc(hidden)]
     pub const COPIES: Self = Self(1 << 16);

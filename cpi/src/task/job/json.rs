@@ -122,7 +122,8 @@ fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
 }
 
 fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
-    let own_shards = fields.get_mut("checkpoint").and_then(|checkpoint| checkpoint.as_object_mut()?.remove("own_shards"));
+    let own_shards =
+        fields.get_mut("checkpoint").and_then(|checkpoint| checkpoint.as_object_mut()?.remove("own_shards"));
     let options = OPTION_FIELDS.iter().filter_map(|name| fields.remove_entry(*name)).collect();
     let mut job: JobOptions = from_value(Value::Object(options))?;
     job.own_shards = own_shards.map_or(Ok(false), from_value)?;

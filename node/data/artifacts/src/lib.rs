@@ -40,6 +40,7 @@ mod layout;
 mod limits;
 pub mod metrics;
 mod objects;
+mod parts;
 mod pins;
 mod plain;
 pub mod port;

@@ -2,7 +2,6 @@
 //! artifacts that were shared with it.
 
 use crate::draft::Stored;
-use crate::error::PutError;
 use crate::layout::{Folder, Form, Layout};
 use crate::objects::{Hold, ObjectId, Objects, Salt};
 use crate::pins::PinOwner;
@@ -130,6 +129,7 @@ impl ArtifactStore {
 
     /// Frees what a run has not committed. Blocking.
     pub(crate) fn end_session(&self, key: RunKey) {
+        self.drop_parts(key);
         let session = lock(&self.inner.runs.0).remove(&key);
         if let Some(session) = session {
             drop(session);
@@ -183,14 +183,8 @@ impl RunChunks {
         self.with_session(|session| session.known.get(chunk).copied())
     }
 
-    /// Checks the limits for an artifact, and adds the objects of its chunks to `hold`.
-    fn prepare(&self, chunks: &[Chunk], size_bytes: u64, hold: &Hold) -> io::Result<Vec<(Chunk, ObjectId)>> {
-        let bytes_max = self.store.object_bytes_max();
-        if size_bytes > bytes_max {
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, PutError::TooLarge { bytes_max }));
-        }
-        self.store.check_limit(size_bytes).map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))?;
-
+    /// Adds the objects of an artifact's chunks to `hold`. The store's limits were checked before they were sent.
+    fn prepare(&self, chunks: &[Chunk], hold: &Hold) -> io::Result<Vec<(Chunk, ObjectId)>> {
         self.with_session(|session| {
             let mut rows = Vec::with_capacity(chunks.len());
             for chunk in chunks {
@@ -295,7 +289,7 @@ impl RunStore for RunChunks {
 
     fn commit_folder(&self, manifest: &FolderManifest, naming: Naming) -> io::Result<(ContentDigest, u64)> {
         let hold = self.store.objects().hold();
-        let rows = self.prepare(&manifest.chunks(), manifest.archive_bytes(), &hold)?;
+        let rows = self.prepare(&manifest.chunks(), &hold)?;
         let folder = Folder { salt: self.salt, manifest: Arc::new(manifest.clone()) };
 
         // A small artifact travels whole, and is verified by its SHA-256.
@@ -310,7 +304,7 @@ impl RunStore for RunChunks {
     fn commit_file(&self, chunks: &[Chunk]) -> io::Result<(ContentDigest, u64)> {
         validate(chunks)?;
         let hold = self.store.objects().hold();
-        let rows = self.prepare(chunks, chunks.iter().map(|chunk| chunk.size_bytes).sum(), &hold)?;
+        let rows = self.prepare(chunks, &hold)?;
         Ok(self.committed(self.store.add_by_content(&Layout::file(rows))?))
     }
 

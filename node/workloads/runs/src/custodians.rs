@@ -3,7 +3,11 @@
 //! `node-tasks`, which depends on this crate, implements the two protocols.
 
 use crate::channel::RunLease;
-use adapter_contract::contract::{Adapter, RunInput, RunRequest};
+use crate::executor::RunExecutor;
+use crate::images::TaggedImage;
+use crate::job::{Done, Phase};
+use crate::judging::Judging;
+use adapter_contract::contract::{Adapter, RunInput, RunKey, RunRequest};
 use adapter_contract::job::{RunArchive, RunOptions, RunSecrets};
 use adapter_files::checkpoint::RESTORED_INPUT;
 use async_trait::async_trait;
@@ -12,7 +16,7 @@ use cpi::ids::{ContentDigest, Fence, MemberId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
 use node_artifacts::ArtifactStore;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::internal::{spawn_blocking, spawn_task};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -90,6 +94,7 @@ pub(super) struct BoundInputs {
     secrets: RunSecrets,
     pub image: Option<String>,
     pub restored: Option<Checkpoint>,
+    restored_input: Option<RunInput>,
 }
 
 pub(super) fn needs_secrets(spec: &TaskDocument) -> bool {
@@ -98,19 +103,50 @@ pub(super) fn needs_secrets(spec: &TaskDocument) -> bool {
     !job.secrets.is_empty() || job.image_pull_secret.is_some() || urls.any(|url| url.starts_with("s3://"))
 }
 
+impl RunExecutor {
+    /// Stages what the custodians give only to a bound run.
+    pub(super) fn stage_bound(&mut self, key: RunKey) {
+        let Some(job) = self.jobs.get_mut(&key) else { return };
+        job.phase = Phase::Staging;
+        let (lease, spec, stop) = (job.lease.clone(), Arc::clone(&job.spec), job.stop.clone());
+        let image = TaggedImage::of(job, self.backends.image_pins());
+        let (custodians, store, done) = (self.custodians.clone(), self.fetcher.store().clone(), self.done.clone());
+        let adapter = Arc::clone(&job.adapter);
+        let judging = Judging::of(job, &self.backends);
+        spawn_task(async move {
+            if spec.job.checkpoint.is_some() {
+                let (store, run) = (store.clone(), node_artifacts::PinOwner::Run(key));
+                // Without the mark, a restart only places the task again.
+                let mark = move || store.pin(run, [], []).and_then(|()| store.mark_unsubmitted(key));
+                let _ = spawn_blocking(mark).await;
+            }
+            let fetching =
+                lease.trace.scope(BoundInputs::fetch(custodians, &lease, &spec, image, store, adapter.as_ref()));
+            if let Some(inputs) = stop.run_until_cancelled(fetching).await {
+                // A worker may have refused the checkpoint.
+                if let Some(reason) = inputs.as_ref().err().filter(|_| adapter.verdict(key).is_some()) {
+                    judging.conclude_staging(reason.clone()).await;
+                }
+                let _ = done.send(Done::StagedBound(key, inputs.map(Box::new)));
+            }
+        });
+    }
+}
+
 impl BoundInputs {
     /// Whether a task has any.
     pub fn are_needed(spec: &TaskDocument) -> bool {
         needs_secrets(spec) || spec.job.checkpoint.is_some()
     }
 
-    /// Fetches them, and writes the checkpoint as a plain file for the backend.
+    /// Fetches them, and stages the checkpoint for the backend.
     pub async fn fetch(
         custodians: Option<Custodians>,
         lease: &RunLease,
         spec: &TaskDocument,
-        image: Option<crate::images::TaggedImage>,
+        image: Option<TaggedImage>,
         store: ArtifactStore,
+        adapter: &dyn Adapter,
     ) -> Result<Self, Reason> {
         let unsupported =
             || Reason::new(ReasonCode::BackendUnsupported, "this region handles no secrets or checkpoints");
@@ -125,26 +161,19 @@ impl BoundInputs {
             inputs.restored = custodians.checkpoints.restore(lease).await?;
         }
         if let Some(Checkpoint { digest, .. }) = inputs.restored {
-            let key = lease.key;
-            spawn_blocking(move || store.lay_out(key, &[digest]))
-                .await
-                .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
-                .map_err(|error| {
-                    Reason::new(ReasonCode::StagingFull, format!("failed to stage the checkpoint: {error}"))
-                })?;
+            inputs.restored_input = Some(crate::restore::stage(&store, adapter, lease.key, spec, digest).await?);
         }
         Ok(inputs)
     }
 
     /// Adds them to a submission. The secrets are moved, so that the executor keeps no copy.
-    pub fn add_to(&mut self, request: &mut RunRequest, options: &mut RunOptions, store: &ArtifactStore) {
+    pub fn add_to(&mut self, request: &mut RunRequest, options: &mut RunOptions) {
         options.secrets = std::mem::take(&mut self.secrets);
         request.image = self.image.clone().or(request.image.take());
         // A backend may give a resumed run priority, so the document must not claim to be one.
         request.env.remove("CAUSEWAY_CHECKPOINT_RESTORED");
-        let (Some(Checkpoint { digest, .. }), Some(folder)) = (self.restored, &options.checkpoint) else { return };
-        let source = store.input_path(request.key, &digest);
-        request.inputs.push(RunInput { path: RESTORED_INPUT.to_owned(), source, digest, executable: false });
+        let (Some(input), Some(folder)) = (&self.restored_input, &options.checkpoint) else { return };
+        request.inputs.push(input.clone());
         request.env.insert("CAUSEWAY_CHECKPOINT_RESTORED".to_owned(), "1".to_owned());
         // Backends of earlier releases would fetch these over the checkpoint.
         options.downloads.retain(|download| !std::path::Path::new(&download.path).starts_with(&folder.path));

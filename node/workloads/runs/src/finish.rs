@@ -58,15 +58,9 @@ impl Finisher {
             // A run that has stored one output must not wait for the space that this takes up.
             let may_wait = outcome.outputs.is_empty();
             let stored = match self.deliver(&store, output, end.reason.is_none()).await {
-                Ok(Some(stored)) => self.retry(|| self.pin_output(&store, stored)).await,
-                Ok(None) => self.retry(|| self.put_output(&store, output, may_wait)).await,
-                Err(error) => {
-                    // The output went with its machine, so the task must run again.
-                    if error.reason.code == ReasonCode::RunLost {
-                        outcome.reason.get_or_insert(error.reason.clone());
-                    }
-                    Err(PutError::Source(io::Error::other(error)))
-                }
+                Ok(Some(stored)) => self.retry(|| self.pin_output(&store, stored)).await.map_err(failure),
+                Ok(None) => self.retry(|| self.put_output(&store, output, may_wait)).await.map_err(failure),
+                Err(error) => Err(error.reason),
             };
             match stored {
                 Ok(Stored { digest, size_bytes }) => {
@@ -75,12 +69,12 @@ impl Finisher {
                         executable.push(output.path.clone());
                     }
                 }
-                Err(error) => {
-                    let why = format!("the provider failed to store it: {error}");
+                Err(reason) => {
+                    // If the output went with its machine, the task must run again.
+                    let code = if reason.code == ReasonCode::RunLost { reason.code } else { ReasonCode::OutputMissing };
+                    let why = format!("the provider failed to store it: {}", reason.detail);
                     report.note(&output.path, NoteKind::NotReturned, &why);
-                    outcome
-                        .reason
-                        .get_or_insert(Reason::new(ReasonCode::OutputMissing, format!("{}: {why}", output.path)));
+                    outcome.reason.get_or_insert(Reason::new(code, format!("{}: {why}", output.path)));
                 }
             }
         }
@@ -258,6 +252,10 @@ impl Finisher {
         })
         .await
     }
+}
+
+fn failure(error: PutError) -> Reason {
+    Reason::new(ReasonCode::OutputMissing, error.to_string())
 }
 
 /// Stores an output as a stream, which only the disk bounds.

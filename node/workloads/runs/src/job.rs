@@ -38,6 +38,8 @@ pub(super) struct Job {
     pub lease: RunLease,
     pub spec: Arc<TaskDocument>,
     pub adapter: Arc<dyn Adapter>,
+    /// Its runners can call the store while this exists.
+    pub _link: Arc<dyn adapter_contract::chunks::StoreLink>,
     pub phase: Phase,
     pub admitted: std::time::Instant,
     /// When the lease expires.

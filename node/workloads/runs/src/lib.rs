@@ -19,6 +19,7 @@ pub mod backends;
 pub mod cache;
 pub mod channel;
 pub mod custodians;
+mod delivery;
 mod events;
 mod executor;
 mod fetch_first;
@@ -31,6 +32,7 @@ mod judging;
 pub mod logs;
 mod outage;
 mod report;
+mod restore;
 mod resupply;
 pub mod review;
 pub mod shared;
@@ -45,6 +47,12 @@ pub use executor::{ExecutorParts, ExecutorSettings, PendingLimit, RunExecutor};
 pub use images::ImagePins;
 pub use outage::wait_for_backend;
 pub use table::{RunSnapshot, RunTable};
+
+/// Plumbing between Causeway's crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::delivery::{StoredCheckpoint, store_checkpoint};
+}
 
 #[cfg(test)]
 mod tests;

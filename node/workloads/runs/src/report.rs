@@ -1,12 +1,12 @@
 //! The provider's part in a run's report: asks the backend for it, keeps the files that the run left behind, and stores
 //! the report for the origin.
 
-use adapter_contract::contract::{OutputFound, RunEnd, RunOutput, RunRequest};
+use adapter_contract::contract::{Adapter, OutputFound, RunEnd, RunKey, RunOutput, RunRequest};
 use adapter_files::outputs::report::{
     KEEP_UPLOADS_VARIABLE, LEFT_BEHIND_OUTPUT, REPORT_BYTES_MAX, REPORT_LOG, REPORT_OUTPUT, Report,
 };
 use consensus_core::negotiation::FileRef;
-use cpi::ids::{MemberId, TaskId};
+use cpi::ids::MemberId;
 use cpi::task::job::{JobFeatures, TaskDocument};
 use node_artifacts::{ArtifactStore, PutError};
 use node_telemetry::internal::spawn_blocking;
@@ -44,17 +44,23 @@ async fn read(found: Option<OutputFound>) -> Option<Report> {
 pub(super) async fn keep_left_behind(
     report: &mut Report,
     archive: Option<OutputFound>,
-    task: TaskId,
+    key: RunKey,
+    adapter: &dyn Adapter,
     readers: &[MemberId],
     store: &ArtifactStore,
 ) {
     let Some(summary) = report.left_behind.as_mut().filter(|summary| summary.kept_files > 0) else { return };
     let Some(archive) = archive else { return summary.lose("the backend did not return them".to_owned()) };
+    let delivered = match crate::delivery::store_output(store, adapter, key, &archive).await {
+        Ok(delivered) => delivered,
+        Err(error) => return summary.lose(format!("the provider failed to store them: {}", error.reason.detail)),
+    };
+
     let (here, readers) = (store.clone(), readers.to_vec());
     let stored = spawn_blocking(move || {
-        here.put_file(&archive.source, archive.digest)?;
-        here.keep_for(&readers, task, archive.digest).map_err(PutError::disk)?;
-        Ok(archive)
+        let stored = delivered.map_or_else(|| here.put_file(&archive.source, archive.digest), Ok)?;
+        here.keep_for(&readers, key.task, stored.digest).map_err(PutError::disk)?;
+        Ok(OutputFound { digest: stored.digest, size_bytes: stored.size_bytes, ..archive })
     });
     match stored.await.unwrap_or_else(|error| Err(PutError::Disk(error.into()))) {
         Ok(archive) => report.keep(&archive, store.results_ms()),

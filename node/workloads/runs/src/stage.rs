@@ -226,6 +226,7 @@ pub(super) fn request(
     let mut env = spec.env.clone();
     env.insert(ORIGIN_VARIABLE.to_owned(), origin);
     env.remove(GRACE_VARIABLE);
+    env.remove(adapter_contract::chunks::CHUNKS_VARIABLE);
     env.remove(adapter_contract::gang::RANKS_VARIABLE);
     env.extend(spec.job.grace_period.map(|grace| (GRACE_VARIABLE.to_owned(), grace.ms.to_string())));
     env.remove(ARGS_VARIABLE);

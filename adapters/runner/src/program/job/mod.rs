@@ -1,5 +1,6 @@
 //! The command of a run: the handle that connections use, and the channels to the task that supervises it.
 
+mod delivery;
 mod lasting;
 mod launch;
 mod npus;
@@ -72,7 +73,7 @@ impl Job {
         let (order, folder) = (&job.order, &setting.folder);
         let rank = setting.rank.filter(|_| order.env.get(RANKS_VARIABLE).is_some_and(|ranks| ranks != "1"));
         let rank = rank.map(Rank::begin);
-        let saver = Saver::new(folder, &options, order.output_bytes_max, rank);
+        let saver = Saver::new(folder, order, &options, rank);
         match launch(setting, order, &options, &channels.changes) {
             Ok(launched) => {
                 setting.has_started.set(true);

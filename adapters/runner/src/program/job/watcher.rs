@@ -1,5 +1,6 @@
 //! Supervises the running command: time and memory limits, lease, checkpoints, termination and uploads.
 
+use super::delivery::Delivery;
 use super::launch::Launched;
 use super::oom_guard::OomGuard;
 use super::result::{Ended, end_of, reason_of};
@@ -54,12 +55,14 @@ pub(super) struct Watcher {
     folder: PathBuf,
     logs: Spool,
     saver: Option<Saver>,
+    delivery: Delivery,
     /// Set if its files will be combined with those of other ranks.
     pub rank: Option<Rank>,
     checkpoint_warning: Option<String>,
     progress: Progress,
     /// The run was cancelled, or rejected by the gateway.
     is_unwanted: bool,
+    is_rejected: bool,
     started: Instant,
     channels: Channels,
     /// `None` for never.
@@ -102,10 +105,12 @@ impl Watcher {
             folder: setting.folder.clone(),
             logs,
             saver,
+            delivery: Delivery::start(setting, &channels),
             rank: None,
             checkpoint_warning: None,
             progress: Arc::clone(&setting.progress),
             is_unwanted: false,
+            is_rejected: false,
             started,
             channels,
             lease_until: started.checked_add(lease),
@@ -186,18 +191,26 @@ impl Watcher {
 
         // The checkpoint goes first, because the platform may kill the job at any moment.
         let failure = self.failure(status);
-        // A rank saves even after a success, since another may fail.
-        if failure.is_some() || self.rank.is_some() {
-            self.save_final(status).await;
-        }
+        self.save_final(status).await;
         let (outputs, reason) = self.deliver(failure, limit).await;
-        if reason.is_some() {
-            self.save_final(status).await;
-        }
 
-        let (found, sources) = outputs.into_iter().unzip();
+        let (found, sources): (Vec<_>, Vec<_>) = outputs.into_iter().unzip();
         let end = end_of(status, reason, self.started, found);
+        if !self.is_rejected {
+            let in_chunks = self.order.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE);
+            let files = if in_chunks { sources.as_slice() } else { &[] };
+            let linger = self.linger();
+            for failure in self.delivery.finish(files, linger, &mut self.channels.control_rx).await {
+                self.logs.note(&failure);
+            }
+        }
         self.channels.finish(Ended { end, at: Instant::now(), notice: self.notice, sources });
+    }
+
+    /// How long files wait for a silent gateway: through its planned stop, and for as long as they took to compute.
+    fn linger(&self) -> Duration {
+        let lease = self.lease_until.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()));
+        self.started.elapsed().max(Duration::from_millis(self.order.linger_ms)).saturating_add(lease)
     }
 
     /// A platform may signal every process of a job, so the command can end before this process gets its own SIGTERM.
@@ -224,7 +237,6 @@ impl Watcher {
         self.cause.clone().or(oom).or_else(|| reason_of(status)).map(|reason| self.limits.explain(reason))
     }
 
-    /// Saves the last checkpoint, unless that has been done.
     async fn save_final(&mut self, status: Option<ExitStatus>) {
         let Some(saver) = self.saver.take() else { return };
         let status = status.filter(|_| !self.was_oom_killed(status));
@@ -255,11 +267,13 @@ impl Watcher {
         let needed = tokio::task::spawn_blocking(move || remote::upload_time(&work, &uploads, u64::MAX)).await;
         let (work, limit) = (self.folder.join("work"), left.max(needed.unwrap_or_default()));
         let (sender, events) = std::sync::mpsc::channel();
-        let mut upload = Transfer::upload(&work, &self.order, &self.options, limit, Arc::clone(&self.progress), sender);
+        let mut upload =
+            Transfer::upload(&work, &self.order, &self.options, self.rank, limit, Arc::clone(&self.progress), sender);
         loop {
             tokio::select! {
                 done = upload.finished() => return (events.try_iter().collect(), done),
                 Some(control) = self.channels.control_rx.recv() => if !matches!(control, JobControl::Renew(_)) {
+                    self.is_rejected |= matches!(control, JobControl::Abandon);
                     upload.stop(Reason::new(ReasonCode::Cancelled, "by its owner"));
                 },
             }
@@ -270,10 +284,7 @@ impl Watcher {
         if rank.is_some() && self.channels.rank_tx.send_replace(rank) != rank {
             self.channels.changes.send_modify(|count| *count += 1);
         }
-        if latest.is_some() && latest != *self.channels.checkpoint_tx.borrow() {
-            self.channels.checkpoint_tx.send_replace(latest);
-            self.channels.changes.send_modify(|count| *count += 1);
-        }
+        self.delivery.note_saved(latest);
         if warning != self.checkpoint_warning {
             self.progress.send_replace(warning.clone().unwrap_or_default());
             warning.iter().for_each(|warning| self.logs.note(warning));
@@ -348,6 +359,7 @@ impl Watcher {
             }
             JobControl::Cancel(grace) => self.stop(Reason::new(ReasonCode::Cancelled, "by its owner"), grace),
             JobControl::Abandon => {
+                self.is_rejected = true;
                 self.stop(Reason::new(ReasonCode::Fenced, "rejected by the gateway"), Duration::ZERO)
             }
         }

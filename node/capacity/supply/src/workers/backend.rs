@@ -388,6 +388,10 @@ impl Adapter for Workers {
         Ok(is_complete)
     }
 
+    fn chunks(&self) -> Option<&dyn adapter_contract::chunks::ChunkBackend> {
+        Some(self)
+    }
+
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
         let names = self.names_of(key).await?;
         if names.len() > 1 {

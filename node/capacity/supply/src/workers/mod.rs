@@ -12,6 +12,7 @@
 
 mod admin;
 mod backend;
+mod chunks;
 mod enrolment;
 mod gang;
 mod monitor;

@@ -32,6 +32,7 @@ impl Supervision<'_> {
         let inside = if self.launch.sandbox.has_namespaces() { Path::new(view::WORK) } else { &work };
         let checkpoints = Checkpoints::new(&work, checkpoint, &self.folder.0, self.scratch.bytes_max())
             .mounted_at(inside)
+            .in_chunks(self.record.moves_chunks())
             .of_rank(self.rank);
         let monitor = Monitor::new(checkpoints, restored_folder(&self.record.options).is_some(), clock::boot_ms());
         self.saver = Some(Saver { monitor, packer: None, warning: None });
@@ -135,18 +136,15 @@ impl Supervision<'_> {
         self.set_progress(None);
     }
 
-    /// Call this after all the run's processes have ended. A rank saves even after a success, since another may fail.
-    pub(super) fn save_final_checkpoint(&mut self, has_failed: bool) {
-        if !has_failed && self.rank.is_none() {
-            return;
-        }
+    /// Call this after all the run's processes have ended.
+    pub(super) fn save_final_checkpoint(&mut self) {
         let ending = match self.status {
             Some(_) if self.cause.is_none() && self.limits.interrupted_a_process() => Ending::Crashed,
             Some(WaitStatus::Exited(_, code)) => Ending::of(Some(code), None, &self.logs.tails()),
             Some(WaitStatus::Signaled(_, signal, _)) => Ending::of(None, Some(signal as i32), ""),
             _ => return,
         };
-        if let Some(note) = self.saver.as_mut().and_then(|saver| saver.monitor.finish(ending)).filter(|_| has_failed) {
+        if let Some(note) = self.saver.as_mut().and_then(|saver| saver.monitor.finish(ending)) {
             self.logs.note(&note);
         }
     }

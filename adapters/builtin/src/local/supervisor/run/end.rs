@@ -30,7 +30,7 @@ impl Supervision<'_> {
             sys::drop_capabilities()?;
         }
         let end = self.end(upload_failure);
-        self.save_final_checkpoint(end.reason.is_some());
+        self.save_final_checkpoint();
         self.logs.drain();
         let written = self.folder.write_end(&end);
         // Delete the cgroup before notifying the node, since a new run may then reuse the name.
@@ -46,6 +46,7 @@ impl Supervision<'_> {
             (&self.record.request, [folder::WORK, folder::OUTPUTS].map(|name| self.folder.path(name)));
         let mut ending = Ending::new(work, archives, request.outputs.clone(), &self.record.options);
         ending.rank = self.rank;
+        ending.in_chunks = self.record.moves_chunks();
         ending.keeps_uploads = request.env.contains_key(KEEP_UPLOADS_VARIABLE);
         ending.volumes = request.volumes.iter().map(|volume| volume.path.clone()).collect();
         // A run may have overrun its storage before it was stopped, and links and overlapping outputs count twice.

@@ -119,7 +119,7 @@ impl Supervision<'_> {
             remote::download_except(&inside.work, &options.downloads, restored, &settings, &mut progress)
         } else {
             let report = |event| send(reports, &Report::Upload(event));
-            remote::upload_each(&inside.work, &options.uploads, &settings, &mut progress, &report)
+            remote::upload_of_rank(&inside.work, &options.uploads, self.rank, &settings, &mut progress, &report)
         }
     }
 

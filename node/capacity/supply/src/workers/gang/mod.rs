@@ -145,10 +145,7 @@ impl Workers {
             request.pool = WORKER_POOL.to_owned();
             request.class = WORKER_POOL.to_owned();
             request.ranks = 1;
-            if rank > 0 {
-                // Its part of an upload returns with the files that it leaves behind.
-                options.uploads.clear();
-            }
+            adapter_contract::gang::specialize_uploads(&request, &mut options, rank);
             worker.adapter.submit_job(request, options)
         });
         let results = join_all(submissions.collect::<Vec<_>>()).await;

@@ -1,0 +1,115 @@
+//! Cuts a checkpoint folder into a spool. What the last delivered checkpoint has is not copied, and its unchanged large
+//! files are not even read.
+
+use super::tree::{Entry, Listing};
+use super::{Checkpoints, State};
+use crate::chunks::CHUNK_BYTES_MIN;
+use crate::delivery::Header;
+use crate::delivery::snapshot::Snapshot;
+use crate::delivery::spool::{Origin, Spool, SpoolWriter};
+use crate::space::Ledger;
+use crate::store::{self, Chunk, Content};
+use adapter_contract::chunks::{Part, PartName};
+use cpi::ids::ContentDigest;
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// The large files of the last checkpoint that the store has.
+#[derive(Default)]
+struct Base {
+    files: HashMap<PathBuf, Vec<Chunk>>,
+    versions: HashSet<ContentDigest>,
+}
+
+impl Base {
+    fn read(store: &Path) -> Option<Self> {
+        let spool = Spool::base(store)?;
+        let mut files = HashMap::new();
+        for entry in spool.descriptor().ok()?.manifest.entries() {
+            if let Content::File(chunks) = entry.content {
+                files.insert(entry.path, chunks);
+            }
+        }
+        Some(Self { files, versions: spool.origin().map(|origin| origin.versions).unwrap_or_default() })
+    }
+}
+
+/// Identifies a large file that is at rest. Writes through a memory map may not show in the time of a recent one.
+fn version_of(entry: &Entry) -> Option<ContentDigest> {
+    let is_at_rest = entry.size >= CHUNK_BYTES_MIN as u64 && entry.writer.is_none() && entry.is_idle();
+    is_at_rest.then(|| ContentDigest::of(entry.version().as_bytes()))
+}
+
+impl Checkpoints {
+    pub(super) fn spool(&self, sequence: u64) -> Spool {
+        Spool::of(&self.store, PartName::Checkpoint(sequence))
+    }
+
+    /// The ranks that alone were given some of the restored files.
+    pub(super) fn shard_holders(&self) -> BTreeSet<u32> {
+        Header::read(&self.spool(0).descriptor_path()).ok().flatten().unwrap_or_default().shard_holders
+    }
+
+    /// Writes the spool of the next checkpoint. Returns the digest and the length of its descriptor.
+    pub(super) fn cut(&self, listing: &Listing, state: &State) -> io::Result<(ContentDigest, u64)> {
+        let sequence = state.next_sequence();
+        let rank = self.rank.map_or(0, |rank| rank.number);
+        let header = Header {
+            parts: vec![Part { rank, name: PartName::Checkpoint(sequence) }],
+            saves: state.saves + u64::from(state.contents != Some(listing.contents())),
+            shard_holders: self.shard_holders(),
+            ..Header::default()
+        };
+
+        let mut own_shards = HashSet::new();
+        if header.shard_holders.contains(&rank) {
+            let restored = self.spool(0).descriptor()?.manifest;
+            own_shards.extend(restored.entries().filter(|entry| entry.writer.is_some()).map(|entry| entry.path));
+        }
+
+        let mut base = Base::read(&self.store).unwrap_or_default();
+        let stored = base.files.values().flatten().copied().collect();
+        let spool = SpoolWriter::create(&self.spool(sequence), stored, Some(Ledger::of(&self.store).reserve(0)?))?;
+        let mut snapshot = Snapshot::new(&spool, self.origin(listing, state));
+        for listed in &listing.entries {
+            let Entry { path, meta, .. } = listed;
+            let mtime = meta.mtime().try_into().unwrap_or(0);
+            let mut entry = store::Entry::new(path.clone(), meta.mode() & 0o777, mtime, Content::Folder);
+            entry.is_inherited = self.rank.is_some_and(|rank| !rank.has_written(meta));
+            entry.writer = (entry.is_inherited && own_shards.contains(path)).then_some(rank);
+            if entry.is_inherited && rank > 0 && entry.writer.is_none() {
+                continue;
+            }
+
+            if meta.is_dir() {
+                snapshot.add(entry)?;
+            } else if meta.is_file() {
+                let version = version_of(listed);
+                snapshot.origin.versions.extend(version);
+                let is_unchanged = version.is_some_and(|version| base.versions.contains(&version));
+                match base.files.remove(path).filter(|_| is_unchanged) {
+                    Some(chunks) => snapshot.add(store::Entry { content: Content::File(chunks), ..entry })?,
+                    None => snapshot.add_changing(entry, &listing.open(path)?, meta.len())?,
+                }
+            } else if let Some(target) = listing.link_target(path, &self.inside)? {
+                snapshot.add(store::Entry { content: Content::Link(target), ..entry })?;
+            }
+        }
+        snapshot.finish(header)
+    }
+
+    /// A checkpoint dates from its last file other than a log, or else from the start of the command.
+    fn origin(&self, listing: &Listing, state: &State) -> Origin {
+        let newest = listing.entries.iter().filter(|entry| entry.is_state()).map(|entry| entry.changed).max();
+        let now = SystemTime::now();
+        Origin {
+            root: self.root.clone(),
+            folder: self.path.clone(),
+            written: newest.max(state.began).unwrap_or(now).min(now),
+            versions: HashSet::new(),
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The protocol between a rank and its node's store, and the rank's client. Every request may be repeated.
+
+use super::invalid;
+use crate::engine::{get_direct, put_direct};
+use crate::store::{Chunk, ChunkKey, ChunkSource, Direct, FolderManifest, encode_chunks};
+use adapter_contract::chunks::{Part, StoreLink, StoreMessage};
+use cpi::ids::ContentDigest;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Only the last piece of a manifest is shorter.
+pub const MANIFEST_PIECE_BYTES: usize = 4 << 20;
+
+/// The head of a request. Its body is a list of chunks, unless stated otherwise.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    /// Reserves space for one page of a part's chunks. Returns those that must be sent.
+    Offer {
+        part: Part,
+        page: usize,
+    },
+    UploadAddresses,
+    /// The body is the chunk's content.
+    Put {
+        digest: ContentDigest,
+    },
+    /// The chunks were written to their addresses.
+    Confirm,
+    /// Makes one page durable. `age_ms` is the time since the program wrote the part.
+    Keep {
+        part: Part,
+        page: usize,
+        pages: usize,
+        age_ms: u64,
+    },
+    /// Returns a piece of the manifest of a folder that the run has pinned. No body.
+    Manifest {
+        digest: ContentDigest,
+        offset: usize,
+    },
+    DownloadAddresses,
+    /// Returns the content of the only chunk.
+    Get,
+}
+
+/// A [`Direct`] on the wire.
+#[derive(Serialize, Deserialize)]
+pub struct Address {
+    address: String,
+    key: [u8; 32],
+}
+
+impl From<Direct> for Address {
+    fn from(direct: Direct) -> Self {
+        Self { address: direct.address, key: direct.key.0 }
+    }
+}
+
+/// What the store returns.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Response {
+    pub addresses: Vec<Option<Address>>,
+    #[serde(skip)]
+    pub body: Vec<u8>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Refusal {
+    Full(String),
+    TooLarge(String),
+    Missing(String),
+    Damaged(String),
+    Unavailable(String),
+}
+
+impl Refusal {
+    fn of(error: &io::Error) -> Self {
+        let text = error.to_string();
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full(text),
+            io::ErrorKind::FileTooLarge => Self::TooLarge(text),
+            io::ErrorKind::NotFound => Self::Missing(text),
+            io::ErrorKind::InvalidData => Self::Damaged(text),
+            _ => Self::Unavailable(text),
+        }
+    }
+
+    fn into_error(self) -> io::Error {
+        match self {
+            Self::Full(text) => io::Error::new(io::ErrorKind::StorageFull, text),
+            Self::TooLarge(text) => io::Error::new(io::ErrorKind::FileTooLarge, text),
+            Self::Missing(text) => io::Error::new(io::ErrorKind::NotFound, text),
+            Self::Damaged(text) => invalid(text),
+            Self::Unavailable(text) => io::Error::other(text),
+        }
+    }
+}
+
+/// The store's side of one call.
+pub fn respond(
+    message: StoreMessage,
+    handle: &dyn Fn(Request, Vec<u8>) -> io::Result<Response>,
+) -> io::Result<StoreMessage> {
+    let request = serde_json::from_slice(&message.head).map_err(|error| invalid(format!("invalid request: {error}")));
+    let result = request.and_then(|request| handle(request, message.body));
+
+    let head = serde_json::to_vec(&result.as_ref().map_err(Refusal::of))?;
+    Ok(StoreMessage { head, body: result.map(|response| response.body).unwrap_or_default() })
+}
+
+/// A link whose calls fail once `is_cancelled` is set, which ends the transfer that uses it.
+pub struct Interruptible {
+    pub link: Arc<dyn StoreLink>,
+    pub is_cancelled: Arc<AtomicBool>,
+}
+
+impl StoreLink for Interruptible {
+    fn call(&self, request: StoreMessage) -> io::Result<StoreMessage> {
+        if self.is_cancelled.load(Ordering::Relaxed) {
+            return Err(io::Error::other("the transfer was cancelled"));
+        }
+        self.link.call(request)
+    }
+}
+
+pub(super) struct StoreClient<'a> {
+    link: &'a dyn StoreLink,
+}
+
+impl<'a> StoreClient<'a> {
+    pub fn new(link: &'a dyn StoreLink) -> Self {
+        Self { link }
+    }
+
+    pub fn call(&self, request: &Request, body: Vec<u8>) -> io::Result<Response> {
+        let message = self.link.call(StoreMessage { head: serde_json::to_vec(request)?, body })?;
+        let result: Result<Response, Refusal> = serde_json::from_slice(&message.head)?;
+        Ok(Response { body: message.body, ..result.map_err(Refusal::into_error)? })
+    }
+
+    /// One entry for each of `chunks`.
+    pub fn addresses(&self, request: &Request, chunks: &[Chunk]) -> io::Result<Vec<Option<Direct>>> {
+        let mut addresses = self.call(request, encode_chunks(chunks))?.addresses;
+        addresses.resize_with(chunks.len(), || None);
+
+        let direct = |Address { address, key }| Direct { address, key: ChunkKey(key) };
+        Ok(addresses.into_iter().map(|address| address.map(direct)).collect())
+    }
+
+    pub fn manifest(&self, digest: ContentDigest) -> io::Result<FolderManifest> {
+        let mut bytes = Vec::new();
+        loop {
+            let piece = self.call(&Request::Manifest { digest, offset: bytes.len() }, Vec::new())?.body;
+            bytes.extend_from_slice(&piece);
+            if piece.len() < MANIFEST_PIECE_BYTES {
+                return FolderManifest::parse(bytes);
+            }
+        }
+    }
+
+    /// Stores a verified chunk. Returns whether it was written directly, and must be confirmed.
+    pub fn upload(&self, chunk: &Chunk, bytes: Vec<u8>, direct: Option<&Direct>) -> io::Result<bool> {
+        if direct.is_some_and(|direct| put_direct(direct, &bytes).is_ok()) {
+            return Ok(true);
+        }
+        self.call(&Request::Put { digest: chunk.digest }, bytes).map(|_| false)
+    }
+
+    pub fn download(&self, chunk: &Chunk, direct: Option<&Direct>) -> io::Result<Vec<u8>> {
+        if let Some(bytes) = direct.and_then(|direct| get_direct(direct, chunk).ok()) {
+            return Ok(bytes);
+        }
+
+        let bytes = self.call(&Request::Get, encode_chunks(&[*chunk]))?.body;
+        chunk.verify(&bytes)?;
+        Ok(bytes)
+    }
+}
+
+impl ChunkSource for StoreClient<'_> {
+    fn get(&self, chunk: &Chunk) -> io::Result<Vec<u8>> {
+        let direct = self.addresses(&Request::DownloadAddresses, &[*chunk])?.pop().flatten();
+        self.download(chunk, direct.as_ref())
+    }
+}

@@ -1,0 +1,138 @@
+//! Sends the chunks of a part that the store lacks, and frees its spool.
+
+use super::link::{Request, StoreClient};
+use super::spool::{Location, Origin, Spool};
+use super::{BATCH_CHUNKS, TRANSFER_THREADS, invalid};
+use crate::archive::tree::Folder;
+use crate::store::{Chunk, Content, FolderManifest, decode_chunks, encode_chunks, for_each};
+use adapter_contract::chunks::{Part, PartName, StoreLink};
+use adapter_contract::sync::lock;
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock};
+
+/// The chunks in one request, which are about 64 GiB.
+const PAGE_CHUNKS: usize = 64 << 10;
+
+/// Sends a part whose spool is in the folder `store`. When this returns, the region's store has it durably.
+pub fn send(store: &Path, part: Part, link: &dyn StoreLink) -> io::Result<()> {
+    let spool = Spool::of(store, part.name);
+    let index = spool.open_index().map_err(|error| io::Error::new(error.kind(), format!("the snapshot: {error}")))?;
+    // Without locks, as on some shared file systems, a newer snapshot may end this transfer.
+    let _ = index.lock();
+
+    let sender = Sender {
+        store,
+        client: StoreClient::new(link),
+        manifest: spool.descriptor()?.manifest,
+        origin: spool.origin()?,
+        spooled: spool.locations()?,
+        originals: OnceLock::new(),
+        spool,
+    };
+    sender.send_all(part)?;
+
+    sender.spool.mark_delivered()?;
+    if let PartName::Checkpoint(sequence) = part.name {
+        Spool::remove_before(store, sequence);
+    }
+    Ok(())
+}
+
+/// For each chunk, the file that it was cut from and its offset.
+type Originals = HashMap<Chunk, (Arc<Path>, u64)>;
+
+struct Sender<'a> {
+    store: &'a Path,
+    client: StoreClient<'a>,
+    spool: Spool,
+    manifest: FolderManifest,
+    origin: Origin,
+    spooled: HashMap<Chunk, Location>,
+    originals: OnceLock<Originals>,
+}
+
+impl Sender<'_> {
+    fn send_all(&self, part: Part) -> io::Result<()> {
+        let chunks = self.manifest.chunks();
+        let mut pages: Vec<&[Chunk]> = chunks.chunks(PAGE_CHUNKS).collect();
+        if pages.is_empty() {
+            pages.push(&[]);
+        }
+
+        // Nothing moves before the store has space for everything.
+        let mut missing = Vec::new();
+        for (page, chunks) in pages.iter().enumerate() {
+            let response = self.client.call(&Request::Offer { part, page }, encode_chunks(chunks))?;
+            missing.push(decode_chunks(&response.body)?);
+        }
+
+        for (page, chunks) in pages.iter().enumerate() {
+            missing[page].chunks(BATCH_CHUNKS).try_for_each(|batch| self.send_batch(batch))?;
+
+            let age_ms = self.origin.written.elapsed().unwrap_or_default().as_millis() as u64;
+            self.client.call(&Request::Keep { part, page, pages: pages.len(), age_ms }, encode_chunks(chunks))?;
+        }
+        Ok(())
+    }
+
+    fn send_batch(&self, chunks: &[Chunk]) -> io::Result<()> {
+        let addresses = self.client.addresses(&Request::UploadAddresses, chunks)?;
+        let uploads: Vec<_> = chunks.iter().copied().zip(addresses).collect();
+
+        let written = Mutex::new(Vec::new());
+        for_each(&uploads, TRANSFER_THREADS, &|(chunk, direct)| {
+            if self.client.upload(chunk, self.read(chunk)?, direct.as_ref())? {
+                lock(&written).push(*chunk);
+            }
+            Ok(())
+        })?;
+
+        let written = encode_chunks(&lock(&written));
+        if written.is_empty() { Ok(()) } else { self.client.call(&Request::Confirm, written).map(drop) }
+    }
+
+    fn read(&self, chunk: &Chunk) -> io::Result<Vec<u8>> {
+        self.read_spooled(chunk).or_else(|| self.read_original(chunk)).ok_or_else(|| {
+            Spool::forget_base(self.store);
+            invalid(format!("neither the store nor this server has chunk {} intact", chunk.digest))
+        })
+    }
+
+    fn read_spooled(&self, chunk: &Chunk) -> Option<Vec<u8>> {
+        let location = self.spooled.get(chunk)?;
+        read_verified(&File::open(self.spool.data(location.file)).ok()?, location.offset, chunk)
+    }
+
+    /// The store may have lost a chunk that the snapshot left out as unchanged.
+    fn read_original(&self, chunk: &Chunk) -> Option<Vec<u8>> {
+        let (path, offset) = self.originals.get_or_init(|| self.find_originals()).get(chunk)?;
+        let folder = Folder::root(&self.origin.root).ok()?.folder(path.parent()?).ok()?;
+        read_verified(&folder.open(path.file_name()?).ok()?.0, *offset, chunk)
+    }
+
+    fn find_originals(&self) -> Originals {
+        let mut originals = Originals::new();
+        for entry in self.manifest.entries() {
+            let Content::File(chunks) = entry.content else { continue };
+            let path: Arc<Path> = self.origin.folder.join(entry.path).into();
+
+            let mut offset = 0;
+            for chunk in chunks {
+                originals.insert(chunk, (Arc::clone(&path), offset));
+                offset += chunk.size_bytes;
+            }
+        }
+        originals
+    }
+}
+
+/// The chunk's content, if the file has it at `offset`.
+pub(super) fn read_verified(file: &File, offset: u64, chunk: &Chunk) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; chunk.size_bytes as usize];
+    file.read_exact_at(&mut bytes, offset).ok()?;
+    chunk.verify(&bytes).is_ok().then_some(bytes)
+}

@@ -1,0 +1,112 @@
+//! Cuts files into a spool, and copies as little of them as it can.
+
+use super::spool::{Origin, SpoolWriter};
+use super::{Descriptor, Header};
+use crate::chunks::CHUNK_BYTES_MIN;
+use crate::store::{Chunk, ChunkSink, Content, Entry, FolderWriter, cut};
+use cpi::ids::ContentDigest;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+const HASHING_THREADS_MAX: usize = 8;
+
+/// For chunks that stay in their file.
+struct InPlace;
+
+impl ChunkSink for InPlace {
+    fn put(&self, _: &Chunk, _: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A part that is being cut. Discard its spool after an error.
+pub(crate) struct Snapshot<'a> {
+    spool: &'a SpoolWriter,
+    folder: FolderWriter<'a>,
+    threads: usize,
+    /// The number of the last file in the spool.
+    last_file: u32,
+    pub origin: Origin,
+}
+
+impl<'a> Snapshot<'a> {
+    pub fn new(spool: &'a SpoolWriter, origin: Origin) -> Self {
+        let threads = std::thread::available_parallelism().map_or(1, usize::from).min(HASHING_THREADS_MAX);
+        Self { spool, folder: FolderWriter::new(spool, threads), threads, last_file: 0, origin }
+    }
+
+    /// Adds a folder, a link, or a file whose chunks the store has.
+    pub fn add(&mut self, entry: Entry) -> io::Result<()> {
+        self.folder.add(entry)
+    }
+
+    /// Adds the first `length` bytes of a file that may change later. If the file system can, it clones the file.
+    #[cfg(target_os = "linux")]
+    pub fn add_changing(&mut self, entry: Entry, file: &File, length: u64) -> io::Result<()> {
+        if length >= CHUNK_BYTES_MIN as u64 {
+            let path = self.spool.spool.data(self.last_file + 1);
+            let clone = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
+            if rustix::fs::ioctl_ficlone(&clone, file).is_ok() {
+                return self.cut_in_place(entry, &clone, length);
+            }
+        }
+        self.add_copy(entry, file, length)
+    }
+
+    /// Adds a file that stays as it is at `path`, which is relative to the run's folder and has no links.
+    pub fn add_final(&mut self, entry: Entry, file: &File, length: u64, path: &Path) -> io::Result<()> {
+        if length < CHUNK_BYTES_MIN as u64 {
+            return self.add_copy(entry, file, length);
+        }
+        self.add_unpacked(entry, file, length, path)
+    }
+
+    /// Like [`Self::add_final`], and gives even a small file chunks of its own.
+    pub fn add_unpacked(&mut self, entry: Entry, file: &File, length: u64, path: &Path) -> io::Result<()> {
+        let target = std::path::absolute(self.origin.root.join(path))?;
+        match std::os::unix::fs::symlink(target, self.spool.spool.data(self.last_file + 1)) {
+            Ok(()) => self.cut_in_place(entry, file, length),
+            // The path may be too long for a link.
+            Err(_) => {
+                let chunks = read_whole(&entry.path, file, length, |content| cut(content, self.spool, self.threads))?;
+                self.add(Entry { content: Content::File(chunks), ..entry })
+            }
+        }
+    }
+
+    fn add_copy(&mut self, entry: Entry, file: &File, length: u64) -> io::Result<()> {
+        let path = entry.path.clone();
+        read_whole(&path, file, length, |content| self.folder.add_file(entry, content))
+    }
+
+    /// Adds a file that has just become the spool's next.
+    fn cut_in_place(&mut self, entry: Entry, file: &File, length: u64) -> io::Result<()> {
+        let chunks = read_whole(&entry.path, file, length, |content| cut(content, &InPlace, self.threads))?;
+        self.last_file += 1;
+        self.spool.add_file(self.last_file, &chunks);
+        self.add(Entry { content: Content::File(chunks), ..entry })
+    }
+
+    /// Returns the digest and the length of the descriptor.
+    pub fn finish(self, header: Header) -> io::Result<(ContentDigest, u64)> {
+        let manifest = self.folder.finish()?;
+        let header = Header { size_bytes: manifest.file_bytes(), ..header };
+        self.spool.finish(&Descriptor { header, manifest }, &self.origin)
+    }
+}
+
+/// Lets `read` read `length` bytes of a file, and fails if it has fewer.
+pub(crate) fn read_whole<T>(
+    path: &Path,
+    file: &File,
+    length: u64,
+    read: impl FnOnce(&mut dyn Read) -> io::Result<T>,
+) -> io::Result<T> {
+    let mut content = file.take(length);
+    let result = read(&mut content)?;
+    if content.limit() > 0 {
+        return Err(io::Error::other(format!("{} was truncated while it was read", path.display())));
+    }
+    Ok(result)
+}
