@@ -76,8 +76,7 @@ case ${1:-} in
                 want python3 "the trial"                          command -v python3 ;;
 esac
 case ${1:-} in
-  mix)         want libfaketime "starts nodes at a later date"     test -d "/usr/lib/$(uname -m)-linux-gnu/faketime"
-               want python3 "the stand-in cloud and the service"   command -v python3 ;;&
+  mix)         want python3 "the stand-in cloud and the service"   command -v python3 ;;&
   test | soak | mix)
                want nftables "the firewalls of runs and tests"     test -x /usr/sbin/nft
                want iproute2 "builds the networks of tests"        command -v ip

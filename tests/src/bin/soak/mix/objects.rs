@@ -161,7 +161,7 @@ pub fn replenish(world: &mut World, findings: &mut Findings) {
     for &kind in Kind::value_variants() {
         let is_wanted = match kind {
             Kind::Elastic => world.has_cloud,
-            Kind::Large => world.random.random_ratio(1, 6),
+            Kind::Large => world.random.random_ratio(1, 12),
             _ => true,
         };
         if is_wanted && !world.objects.iter().any(|object| object.kind == kind) {

@@ -17,8 +17,10 @@ pub const DISK_MIB: u32 = 32 << 10;
 /// The size of a task chooses its pool: only the rack has much memory, and the other pools have more cores.
 pub const RACK_SIZE: &str = "--cores 8 --memory 16G";
 const SPOT_SIZE: &str = "--cores 32 --memory 256M";
-const CLOUD_SIZE: &str = "cpu_milli = 64000, memory_bytes = 419430400";
+const CLOUD_SIZE: &str = "cpu_milli = 64000, memory_bytes = 536870912";
 const CLOUD_EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/elastic");
+/// The project of what a restored region finds without an owner.
+pub const RESTORED: &str = "_restored";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The parent of the runs' cgroups.
@@ -117,6 +119,8 @@ impl Drop for Cloud {
 
 pub struct Region {
     pub name: String,
+    /// Its id, by which others show it after it has left.
+    pub member: String,
     pub node: Node,
     pub workers: Vec<Worker>,
     pub cloud: Option<Cloud>,
@@ -134,6 +138,7 @@ impl Region {
         Ok(Self {
             node: Node::new(&shell, &name)?,
             name,
+            member: String::new(),
             workers: Vec::new(),
             cloud: None,
             rack: String::new(),
@@ -196,13 +201,17 @@ impl Region {
         Ok(items(&page.with_context(|| format!("listing {path} at {}", self.name))?))
     }
 
-    /// What the members of all projects see in a list.
+    /// What the members of all projects see in a list, and what a restore has given to the operator.
     pub fn list_owned(&self, path: &str) -> anyhow::Result<Vec<Value>> {
         let mut owned = Vec::new();
         for project in self.list(None, "projects", &[])? {
             let listed = self.list(Some(text(&project, "name")), path, &[])?;
             owned.extend(listed.into_iter().filter(|view| view["project"] == project["name"]));
         }
+
+        // Earlier releases refuse this project's name.
+        let restored = self.list(Some(RESTORED), path, &[]).unwrap_or_default();
+        owned.extend(restored.into_iter().filter(|view| view["project"] == RESTORED));
         Ok(owned)
     }
 
@@ -241,6 +250,8 @@ impl Region {
 
         self.node.start(&self.shell)?;
         self.wait_until_ready()?;
+        self.member = text(&self.get(&format!("members/{}", self.name))?, "id").to_owned();
+
         for pool in self.list(None, "pools", &[])?.iter().filter(|pool| pool["region"] == self.name) {
             self.operate(&format!("pool cordon {}", text(pool, "name")))?;
         }

@@ -21,7 +21,7 @@ pub struct World {
     pub random: ChaCha8Rng,
     /// A new member takes the position of one that has left.
     pub regions: Vec<Region>,
-    /// The names of the regions that have left.
+    /// The names and member ids of the regions that have left.
     pub departed: Vec<String>,
     /// The position of the region that owns most objects.
     pub buyer: usize,

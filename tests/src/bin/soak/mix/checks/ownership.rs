@@ -2,7 +2,7 @@
 
 use super::Problems;
 use crate::mix::objects::{Kind, end_task, is_booked};
-use crate::mix::region::Region;
+use crate::mix::region::{RESTORED, Region};
 use crate::mix::world::World;
 use crate::mix::{elements, text};
 use anyhow::anyhow;
@@ -78,7 +78,7 @@ fn check_controllers(region: &Region, tasks: &[Value], problems: &mut Problems) 
 
     for task in tasks {
         // The manual asks the operator to review these after a restore.
-        if task["project"] == "_restored" {
+        if task["project"] == RESTORED {
             end_task(region, text(task, "id"))?;
         }
 

@@ -142,6 +142,35 @@ pub fn replace_worker(world: &mut World, outage: Duration) -> anyhow::Result<()>
     seller.add_worker(&rack, RACK_SIZE)
 }
 
+/// Moves each unused volume through a snapshot to another worker, if the program can.
+pub fn move_volumes(world: &mut World, findings: &mut Findings) -> anyhow::Result<()> {
+    if world.shell.query("causeway volume move --help").is_err() {
+        return Ok(());
+    }
+
+    for (index, volume) in world.objects.clone().iter().enumerate() {
+        let is_used = world.objects.iter().any(|object| object.uses.as_ref() == Some(&volume.name));
+        if volume.kind != Kind::Volume || !volume.is_written || is_used {
+            continue;
+        }
+
+        let seller = &world.regions[world.seller];
+        let home = &world.regions[volume.home];
+        let view = volume.view(home)?.context("the volume is gone")?;
+        let mut workers = seller.list(None, "workers", &[])?;
+        workers.retain(|worker| worker["pool"] == seller.rack && worker["name"] != view["host"]);
+        let busiest = workers.iter().max_by_key(|worker| worker["runs"].as_u64());
+        let host = text(busiest.context("the rack has one worker")?, "name");
+
+        let place = format!("--in {} --pool {} --host {host}", seller.name, seller.rack);
+        match home.act(&format!("volume move {} {place} --yes", volume.name)) {
+            Ok(_) => world.objects[index].provider = world.seller,
+            Err(error) => findings.add(Check::Action, &volume.name, &error),
+        }
+    }
+    Ok(())
+}
+
 /// A guaranteed task takes the spot pool. The spot task must say that it waits for room.
 pub fn preempt(world: &World, findings: &mut Findings) -> anyhow::Result<()> {
     let seller = &world.regions[world.seller];

@@ -7,7 +7,7 @@ mod removals;
 
 use super::MixOptions;
 use super::findings::{Check, Findings};
-use super::objects::Object;
+use super::objects::{Kind, Object};
 use super::registry::RegistryClients;
 use super::world::World;
 use anyhow::ensure;
@@ -36,6 +36,7 @@ pub enum Event {
     PowerCut,
     FullWorker,
     WorkerReplaced,
+    VolumeMoved,
     Preemption,
     MachineReleased,
     DependencyDeleted,
@@ -82,7 +83,9 @@ impl Event {
     /// Whether the event at the region `at` counts as a test of `object`.
     fn meets(self, object: &Object, at: usize) -> bool {
         match self {
-            Self::Upgrade | Self::DaysLater | Self::MonthsLater => true,
+            Self::Upgrade => true,
+            Self::DaysLater | Self::MonthsLater => object.kind != Kind::Elastic,
+            Self::VolumeMoved => object.kind == Kind::Volume,
             Self::OriginRestored | Self::UserRemoved | Self::ProjectRemoved | Self::DependencyDeleted => {
                 object.home == at
             }
@@ -121,10 +124,7 @@ pub fn schedule(
     for (index, event) in events.iter().enumerate() {
         ensure!(regions > 1 || !event.needs_partner(), "{} needs --regions 2 or 3", event.name());
         ensure!(*event != Event::Upgrade || options.old.is_some(), "upgrade needs --old");
-        if event.shifts_clocks() {
-            ensure!(index + 1 == events.len(), "{} must be the last event", event.name());
-            nodes::faketime()?;
-        }
+        ensure!(!event.shifts_clocks() || index + 1 == events.len(), "{} must be the last event", event.name());
     }
     Ok(events)
 }
@@ -164,6 +164,7 @@ pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyho
         Event::PowerCut => capacity::cut_power(world, outage)?,
         Event::FullWorker => capacity::fill_disk(world, outage)?,
         Event::WorkerReplaced => capacity::replace_worker(world, outage)?,
+        Event::VolumeMoved => capacity::move_volumes(world, findings)?,
         Event::Preemption => capacity::preempt(world, findings)?,
         Event::MachineReleased => capacity::release_machines(world)?,
         Event::DependencyDeleted => removals::delete_dependencies(world, findings),

@@ -4,15 +4,15 @@ use crate::mix::findings::Findings;
 use crate::mix::objects::{self, Kind};
 use crate::mix::region::{DISK_MIB, Node};
 use crate::mix::world::World;
-use crate::mix::{checks, text};
+use crate::mix::{checks, elements, text};
 use anyhow::{Context as _, ensure};
 use rand::RngExt as _;
-use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
 /// The time in which workers and partners learn of a standby.
 const STANDBY_ANNOUNCEMENT: Duration = Duration::from_secs(8);
+const SHIFTED_CLOCK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/compatibility/shifted_clock.c");
 
 pub fn restart(world: &mut World, at: usize, outage: Duration) -> anyhow::Result<()> {
     let node = &mut world.regions[at].node;
@@ -179,16 +179,20 @@ pub fn upgrade(world: &mut World, findings: &mut Findings) -> anyhow::Result<()>
     Ok(())
 }
 
-/// The library that shifts a process's clock.
-pub fn faketime() -> anyhow::Result<String> {
-    let path = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-    ensure!(Path::new(&path).exists(), "{path} is missing; run `scripts/setup.sh mix`");
-    Ok(path)
-}
-
 /// Restarts all nodes and workers at a later date.
 pub fn skip_days(world: &mut World, days: u32, findings: &mut Findings) -> anyhow::Result<()> {
     checks::settle(world, findings);
+
+    // The cloud cannot restart a machine with another clock.
+    for elastic in world.objects.clone().iter().filter(|object| object.kind == Kind::Elastic) {
+        objects::delete(world, &elastic.name, findings);
+        world.shell.eventually(|| {
+            let pool = world.regions[world.seller].get("pools/burst/elastic")?;
+            ensure!(elements(&pool, "machines").is_empty(), "idle machines are not released: {pool}");
+            Ok(())
+        })?;
+    }
+
     for region in &mut world.regions {
         region.node.stop(&world.shell)?;
     }
@@ -200,7 +204,8 @@ pub fn skip_days(world: &mut World, days: u32, findings: &mut Findings) -> anyho
         object.allowed.absence |= (object.kind.has_results() || has_term) && days > 90;
     }
 
-    let variables = format!("LD_PRELOAD={} FAKETIME=+{days}d FAKETIME_DONT_FAKE_MONOTONIC=1", faketime()?);
+    world.shell.run(&format!("cc -shared -fPIC -DOFFSET_S={} -o clock.so '{SHIFTED_CLOCK}'", days * 86_400))?;
+    let variables = format!("LD_PRELOAD='{}/clock.so'", world.shell.folder.display());
     world.shell.install(&world.shell.programs.join("causeway"), &variables)?;
     for region in &mut world.regions {
         region.node.start(&world.shell)?;

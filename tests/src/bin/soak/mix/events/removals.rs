@@ -135,7 +135,7 @@ fn replace_member(world: &mut World, at: usize, is_orderly: bool) -> anyhow::Res
             Ok(())
         })?;
     }
-    world.departed.push(former.name.clone());
+    world.departed.extend([former.name.clone(), former.member.clone()]);
     drop(former);
 
     world.objects.retain(|object| object.home != at);
