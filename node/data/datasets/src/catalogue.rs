@@ -20,7 +20,6 @@ use node_api::problem::{ApiError, Code};
 use node_api::time::rfc3339;
 use node_storage::internal::restore::take_skipped;
 use node_tasks::service::datasets::{DatasetCatalogue, ResultFolder};
-use node_telemetry::internal::spawn_blocking;
 
 /// Maximum number of versions in a project, over all its datasets.
 const VERSIONS_MAX: usize = 10_000;
@@ -140,18 +139,11 @@ impl Datasets {
     }
 
     /// Deletes versions, and their copies everywhere.
-    pub(crate) async fn delete(&self, project: &str, dataset: &DatasetRef, force: bool) -> Result<bool, ApiError> {
+    pub(crate) async fn delete(&self, project: &str, dataset: &DatasetRef) -> Result<bool, ApiError> {
         self.settle().await?;
-        let (tasks, of) = (self.tasks()?, project.to_owned());
-        let readers = spawn_blocking(move || tasks.dataset_readers(&of)).await.map_err(failed)??;
         let guard = self.catalogue_lock.lock().await;
         let (versions, mut batch) = (self.versions(project, dataset)?, RecordBatch::default());
         for (key, version) in &versions {
-            let from = format!("{DATASET_SCHEME}{}", reference(key));
-            if let Some((task, _)) = readers.iter().find(|(_, read)| !force && *read == from) {
-                let hint = "Wait for the task or cancel it. With --force, it fails if it has to fetch the dataset.";
-                return Err(conflict(format!("task {task} reads {} and has not ended", reference(key))).hint(hint));
-            }
             VERSIONS.delete(&mut batch, key);
             ORDERS.delete_within(&mut batch, &version.id);
             if let Some(content) = &version.content {

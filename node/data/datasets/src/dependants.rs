@@ -9,6 +9,7 @@ use cpi::ids::{MemberId, TaskId};
 use cpi::task::job::DatasetRef;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
+use node_api::time::now_ms;
 use node_dependencies::internal::{Dependant, Effect, Kind, Object, Source, unreadable};
 use node_membership::known::KnownMembers;
 use node_mesh::Endpoint;
@@ -18,6 +19,8 @@ use std::sync::Arc;
 /// Asks a home to give up the caller's copy of a version, once it has another. The response is false if the home has no
 /// such version.
 const EVACUATE: Endpoint<TaskId, bool> = Endpoint::new("datasets.evacuate");
+/// How long the copies of a former member are kept, in case their owners ask for them.
+const ABANDONED_MS: u64 = 30 * 86_400_000;
 
 /// Blocking.
 fn read_objects(records: &Records, members: &KnownMembers, me: MemberId) -> Result<Vec<Object>, StoreError> {
@@ -67,6 +70,10 @@ impl Datasets {
     }
 
     async fn give_up_copy(&self, member: MemberId, id: TaskId) -> Result<bool, ApiError> {
+        if self.unreconciled_restore()?.is_some() {
+            return Err(ApiError::new(Code::Busy, "the region was restored, and may not know all its datasets yet"));
+        }
+
         let found = VERSIONS.rows(self.records()).find(|row| !row.as_ref().is_ok_and(|(_, version)| version.id != id));
         let Some(entry) = found.transpose().map_err(unreadable)? else { return Ok(false) };
 
@@ -108,6 +115,16 @@ impl Datasets {
         Ok(())
     }
 
+    /// Ends the charge for a copy whose home has left.
+    async fn abandon_copy(&self, home: MemberId, id: TaskId) -> Result<(), ApiError> {
+        let _lock = self.copies_lock.lock().await;
+        let Some(mut copy) = self.copy(home, id)? else { return Ok(()) };
+        self.end_sales(home, id).await?;
+
+        copy.abandoned_ms = Some(now_ms());
+        COPIES.store(self.records(), &(home, id), &copy).await.map_err(unreadable)
+    }
+
     async fn return_to_home(&self, id: TaskId) -> Result<(), ApiError> {
         let found = COPIES.rows(self.records()).flatten().find(|((_, stored), _)| *stored == id);
         let Some(((home, _), copy)) = found else { return Ok(()) };
@@ -137,10 +154,25 @@ impl Source for Datasets {
         let dataset: DatasetRef = id.name.parse().map_err(unreadable)?;
 
         if dependant.effect == Effect::Ends {
-            return self.delete(project, &dataset, true).await.map(drop);
+            return self.delete(project, &dataset).await.map(drop);
         }
         for entry in self.versions(project, &dataset)? {
             self.withdraw_copies(&entry).await?;
+        }
+        Ok(())
+    }
+
+    async fn forget_members(&self, gone: &[MemberId]) -> Result<(), ApiError> {
+        for &home in gone {
+            let copies: Vec<_> =
+                COPIES.rows(self.records()).within(&home).collect::<Result<_, _>>().map_err(unreadable)?;
+            for ((_, id), copy) in copies {
+                match copy.abandoned_ms {
+                    None => self.abandon_copy(home, id).await?,
+                    Some(at) if now_ms().saturating_sub(at) < ABANDONED_MS => {}
+                    Some(_) => self.drop_copy(home, id, copy.content).await?,
+                }
+            }
         }
         Ok(())
     }

@@ -321,7 +321,7 @@ async fn delete(
     }
 
     removal.prepare(Kind::Dataset.in_project(project, &dataset), Mode::new(query.cascade, query.force)).await?;
-    let is_deleted = datasets?.0.delete(project, &dataset, true).await?;
+    let is_deleted = datasets?.0.delete(project, &dataset).await?;
     if is_deleted { Ok(StatusCode::NO_CONTENT) } else { Err(missing(project, &dataset)) }
 }
 

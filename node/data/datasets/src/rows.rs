@@ -138,6 +138,9 @@ pub(crate) struct StoredCopy {
     /// For an output: the charge that is due when it first leaves this region.
     #[serde(default)]
     pub egress: Option<RentalPeriod>,
+    /// When its home was found to have left the federation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub abandoned_ms: Option<u64>,
 }
 
 impl StoredCopy {
@@ -154,6 +157,7 @@ impl StoredCopy {
             readers: Vec::new(),
             made_ms,
             egress: None,
+            abandoned_ms: None,
         }
     }
 }

@@ -124,12 +124,12 @@ impl Datasets {
     /// Whether the catalogue has all the versions that a task has written.
     pub async fn has_outputs_of(&self, task: TaskId) -> Result<bool, ApiError> {
         self.settle().await?;
-        Ok(!self.awaits(task)?)
+        Ok(!WRITERS.contains(self.records(), &task).map_err(failed)?)
     }
 
-    /// Deletes `NAME@VERSION` if it exists, unless a task reads it.
+    /// Deletes `NAME@VERSION` if it exists. The caller has checked that nothing reads it.
     pub async fn delete_unread(&self, project: &str, reference: &str) -> Result<(), ApiError> {
         let dataset: DatasetRef = reference.parse().map_err(failed)?;
-        self.delete(project, &dataset, false).await.map(drop)
+        self.delete(project, &dataset).await.map(drop)
     }
 }

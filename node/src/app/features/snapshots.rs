@@ -95,6 +95,8 @@ impl SnapshotPorts for Ports {
     }
 
     async fn delete_version(&self, project: &str, reference: &str) -> Result<(), ApiError> {
+        let version = Kind::Dataset.in_project(project, reference);
+        self.dependencies.check_unused(&version, std::slice::from_ref(&version)).await?;
         self.datasets.delete_unread(project, reference).await
     }
 

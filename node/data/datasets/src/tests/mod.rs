@@ -139,7 +139,7 @@ impl Region {
     }
 
     async fn delete(&self) {
-        assert!(self.datasets.delete(PROJECT, &NAME.parse().unwrap(), false).await.unwrap());
+        assert!(self.datasets.delete(PROJECT, &NAME.parse().unwrap()).await.unwrap());
     }
 
     /// Whether the manifest and all parts are in its store.
