@@ -79,6 +79,21 @@ impl Origin {
         }
     }
 
+    /// The reason to wait, for a task whose booking has ended with its pool or with its provider's membership.
+    pub(super) fn await_next_booking(&mut self, id: TaskId) -> Option<Reason> {
+        let task = self.tasks.get_mut(&id)?;
+        let booked = task.booking()?;
+        let booking = self.bought.all.values().find(|booking| booking.id == booked)?;
+        if !booking.is_over(self.bought.at) && self.directory.get(booking.provider).is_some() {
+            return None;
+        }
+
+        let detail = "the task's booking is over; it continues on a new booking of the same name";
+        task.stopped_by = Some(Reason::new(ReasonCode::NoCapacityNow, detail));
+        task.expected = None;
+        task.stopped_by.clone()
+    }
+
     /// Subtracts from each project's funds what its bookings have yet to cost.
     pub(super) fn deduct_bookings(&mut self) {
         for ((project, _), booking) in &self.bought.all {

@@ -74,6 +74,10 @@ impl Origin {
     /// The reason to wait, for a task that no region can take now although one has run or queued it. Servers leave a
     /// catalogue while they are repaired, replaced or renamed. `declined` is the refusal of regions that were asked.
     pub(super) fn shortage(&mut self, now: Now, id: TaskId, declined: Option<&Reason>) -> Option<Reason> {
+        if let Some(reason) = self.await_next_booking(id) {
+            return Some(reason);
+        }
+
         let task = self.tasks.get_mut(&id).filter(|task| !task.is_probe())?;
         let history = task.history();
         let member = task.shortage.map(|it| it.member).or(history.provider).or(task.queue.confirmed_by())?;

@@ -53,8 +53,8 @@ struct DeliveryWatch {
     bookings: Bookings,
     plugins: Arc<Plugins>,
     alerts: Alerts,
-    /// The buyer and the servers of each open sale, in the last round.
-    previous: BTreeMap<TaskId, (MemberId, Delivery)>,
+    /// The servers of each open sale, in the last round.
+    previous: BTreeMap<TaskId, Delivery>,
     pool_gone_since: BTreeMap<TaskId, Instant>,
 }
 
@@ -99,6 +99,22 @@ impl Bookings {
         .await
     }
 
+    /// Ends a sale as its provider.
+    pub(super) async fn end_sale(&self, id: TaskId) -> Result<Option<Booking>, ApiError> {
+        let sale = self.respond(None, Request::Cancel(id)).await?.booking;
+        if let Some(sale) = &sale {
+            tracing::info!(booking = %id, buyer = %sale.buyer, "ended a sold booking");
+            self.notify_buyer(sale.buyer, id).await;
+        }
+        Ok(sale)
+    }
+
+    async fn notify_buyer(&self, buyer: MemberId, id: TaskId) {
+        if self.reaches(buyer) {
+            let _ = self.mesh.call(CHANGED, buyer, &id).await;
+        }
+    }
+
     fn reaches(&self, member: MemberId) -> bool {
         member == self.accounts.me || self.mesh.is_connected(member)
     }
@@ -132,7 +148,7 @@ impl DeliveryWatch {
 
             if since.elapsed() >= POOL_GONE_MAX {
                 tracing::warn!(booking = %sale.id, pool = sale.pool, "ending a booking whose pool no longer exists");
-                self.bookings.respond(None, Request::Cancel(sale.id)).await?;
+                self.bookings.end_sale(sale.id).await?;
             }
         }
         Ok(())
@@ -152,15 +168,13 @@ impl DeliveryWatch {
                 let next_step = "Return servers to service or add some, or end it with `causeway booking cancel`.";
                 faults.push(Fault::new(&sale.id.to_string(), summary, next_step, Vec::new()));
             }
-            latest.insert(sale.id, (sale.buyer, delivery));
+            if self.previous.get(&sale.id) != Some(&delivery) {
+                bookings.notify_buyer(sale.buyer, sale.id).await;
+            }
+            latest.insert(sale.id, delivery);
         }
 
-        for (id, (buyer, delivery)) in std::mem::replace(&mut self.previous, latest) {
-            let has_changed = self.previous.get(&id).is_none_or(|(_, latest)| *latest != delivery);
-            if has_changed && bookings.reaches(buyer) {
-                let _ = bookings.mesh.call(CHANGED, buyer, &id).await;
-            }
-        }
+        self.previous = latest;
         Ok(faults)
     }
 

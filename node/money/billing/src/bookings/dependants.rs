@@ -2,7 +2,7 @@
 
 use super::Bookings;
 use super::buying::Bought;
-use super::selling::{Request, current};
+use super::selling::current;
 use crate::inbox::now;
 use crate::rows::detached;
 use async_trait::async_trait;
@@ -66,7 +66,7 @@ impl Source for Bookings {
         detached(async move {
             match project {
                 Some(project) => this.cancel(&project, &name).await.map(drop),
-                None => this.respond(None, Request::Cancel(name.parse().map_err(unreadable)?)).await.map(drop),
+                None => this.end_sale(name.parse().map_err(unreadable)?).await.map(drop),
             }
         })
         .await
@@ -76,8 +76,7 @@ impl Source for Bookings {
         let mut sales = current(&*self.sold.lock().await);
         sales.retain(|sale| gone.contains(&sale.buyer));
         for sale in sales {
-            tracing::info!(booking = %sale.id, buyer = %sale.buyer, "ending the booking of a former member");
-            self.respond(None, Request::Cancel(sale.id)).await?;
+            self.end_sale(sale.id).await?;
         }
 
         let mut rows = self.bought.lock().await;

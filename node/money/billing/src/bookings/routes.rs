@@ -2,7 +2,7 @@
 
 use super::Bookings;
 use super::buying::{self, Bought, CALLS_MAX};
-use super::selling::{OFFERS, Request};
+use super::selling::OFFERS;
 use crate::inbox::now;
 use crate::rows::{detached, quoted};
 use axum::extract::State;
@@ -256,7 +256,7 @@ async fn cancel(
 ) -> Reply {
     if let Some(sale) = bookings.sale(&name).await.filter(|_| creator.caller.rights().region.has(Permission::Pools)) {
         let cancel = async move {
-            let booking = bookings.respond(None, Request::Cancel(sale.id)).await?.booking;
+            let booking = bookings.end_sale(sale.id).await?;
             Ok(bookings.sale_view(&booking.unwrap_or(sale)))
         };
         return detached(cancel).await.map(Json);
