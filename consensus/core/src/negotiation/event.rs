@@ -144,7 +144,10 @@ impl TaskEvent {
             _ if self.is_progress() => shown,
             EventKind::Started | EventKind::Accepted => None,
             EventKind::Resumed if matches!(self.actor, Actor::Provider(_)) => None,
-            EventKind::Resumed => shown.filter(|reason| reason.code != cpi::reason::ReasonCode::PeerUnreachable),
+            EventKind::Resumed => {
+                use cpi::reason::ReasonCode::{AdapterDown, PeerUnreachable};
+                shown.filter(|reason| !matches!(reason.code, PeerUnreachable | AdapterDown))
+            }
             EventKind::Ended
             | EventKind::Waiting
             | EventKind::AttemptEnded

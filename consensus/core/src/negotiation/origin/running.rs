@@ -145,6 +145,14 @@ impl Origin {
                     );
                     out.persist(task.take_records());
                 }
+
+                // A run that its own region froze is reported as started again when it thaws.
+                if task.shown.take_if(|code| *code == ReasonCode::AdapterDown).is_some() {
+                    let actor = Actor::Provider(from);
+                    let detail = "the run continues".to_owned();
+                    task.record_event(now, actor, EventKind::Resumed, task.state, None, Some(from), None, detail);
+                    out.persist(task.take_records());
+                }
             }
             Progress::Activity(text) => {
                 let (count, next_at) = task.activity;
@@ -166,6 +174,7 @@ impl Origin {
             Progress::Frozen => {
                 let reason = if extensions.get(tags::FROZEN_LOCALLY) == Some(true) {
                     let why = "a machine of the run lost contact with its region, or its platform suspended the job";
+                    task.shown = Some(ReasonCode::AdapterDown);
                     Some(Reason::new(ReasonCode::AdapterDown, why))
                 } else {
                     // The next renewal thaws the run, and clears this reason.

@@ -132,6 +132,23 @@ fn the_renewal_after_a_reported_freeze_is_recorded_once() {
 }
 
 #[test]
+fn the_thaw_of_a_run_that_its_own_region_froze_is_recorded_once() {
+    let (mut net, provider, run) = running_for(0);
+    net.feed(provider, Input::Run(run, RunNotice::Frozen));
+    net.settle();
+    let events = net.nodes[0].disk.custody[&run.task].events;
+
+    pass(&mut net, 1);
+    assert_eq!(net.nodes[0].disk.custody[&run.task].events, events, "a renewal does not thaw it");
+
+    for _ in 0..2 {
+        net.feed(provider, Input::Run(run, RunNotice::Started));
+        net.settle();
+        assert_eq!(net.nodes[0].disk.custody[&run.task].events, events + 1);
+    }
+}
+
+#[test]
 fn the_longest_stop_in_a_tasks_record_does_not_overflow() {
     let (mut net, provider, run) = running_for(3);
     net.crash(provider);
