@@ -226,6 +226,14 @@ export interface paths {
 		};
 		get: operations["audit_verify"];
 	};
+	"/v1/backups": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["backups_backup_status"];
+	};
 	"/v1/booking-offers": {
 		parameters: {
 			query?: never;
@@ -483,6 +491,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["datasets_fetch"];
+	};
+	"/v1/dependants": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["dependants_list"];
 	};
 	"/v1/dictionary": {
 		parameters: {
@@ -1402,6 +1418,22 @@ export interface paths {
 		};
 		post: operations["prepaid_top_up"];
 	};
+	"/v1/project-alerts": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["alerts_list_owned"];
+	};
+	"/v1/project-alerts/{id}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["alerts_get_owned"];
+	};
 	"/v1/project-invitations": {
 		parameters: {
 			query?: never;
@@ -1552,6 +1584,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["pools_drain_region"];
+	};
+	"/v1/region/leave": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["members_leave"];
 	};
 	"/v1/region/uncordon": {
 		parameters: {
@@ -1898,6 +1938,14 @@ export interface paths {
 		};
 		get: operations["artifacts_largest"];
 	};
+	"/v1/storage/verify": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["artifacts_verify"];
+	};
 	"/v1/tariffs": {
 		parameters: {
 			query?: never;
@@ -2067,7 +2115,16 @@ export interface paths {
 			header?: never;
 			path?: never;
 		};
+		get: operations["tasks_results"];
 		delete: operations["tasks_delete_results"];
+	};
+	"/v1/tasks/{id}/results/keep": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["tasks_keep_results"];
 	};
 	"/v1/tasks/{id}/retry": {
 		parameters: {
@@ -2228,6 +2285,31 @@ export interface paths {
 		get: operations["volumes_get"];
 		delete: operations["volumes_delete"];
 		patch: operations["volumes_resize"];
+	};
+	"/v1/volumes/{volume}/move": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["volumes_relocate"];
+	};
+	"/v1/volumes/{volume}/snapshot-settings": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		patch: operations["volumes_configure_snapshots"];
+	};
+	"/v1/volumes/{volume}/snapshots": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["volumes_get_snapshots"];
+		post: operations["volumes_take_snapshot"];
 	};
 	"/v1/vouchers": {
 		parameters: {
@@ -2448,6 +2530,7 @@ export interface components {
 		AlertDetails: components["schemas"]["AlertView"] & {
 			closed_at?: string | null;
 			delivery_error?: string | null;
+			project?: string | null;
 			subject?: string | null;
 			tasks?: components["schemas"]["AffectedTask"][];
 		};
@@ -2596,6 +2679,22 @@ export interface components {
 			error?: string | null;
 			region: string;
 		};
+		BackupStatus: {
+			error?: string | null;
+			escrow_error?: string | null;
+			escrow_regions: string[];
+			every_s?: number | null;
+			is_old: boolean;
+			is_outdated: boolean;
+			last?: components["schemas"]["BackupView"] | null;
+		};
+		BackupView: {
+			artifacts: boolean;
+			created_at: string;
+			file?: string | null;
+			is_on_data_disk: boolean;
+			size_bytes: number;
+		};
 		BalanceView: {
 			account: string;
 			balance_micro: number;
@@ -2661,6 +2760,7 @@ export interface components {
 			state: components["schemas"]["BookingState"];
 			terms: components["schemas"]["BookingOfferView"];
 			unconfirmed: boolean;
+			workers?: string[];
 		};
 		Budget: {
 			amount_minor: number;
@@ -2838,7 +2938,14 @@ export interface components {
 		};
 		Checkpoint: {
 			every?: components["schemas"]["DurationText"];
+			own_shards?: boolean;
 			path: string;
+		};
+		CheckpointTierView: {
+			age_s: number;
+			region: string;
+			saved_at: string;
+			sequence: number;
 		};
 		CheckpointView: {
 			path: string;
@@ -3098,11 +3205,14 @@ export interface components {
 			cached_in: string[];
 			charges?: components["schemas"]["DatasetChargeView"][];
 			classifications: string[];
+			copied_bytes?: number;
+			copies?: number;
 			copying: components["schemas"]["DatasetCopyView"][];
 			created_at: string;
 			created_by: string;
 			digest?: string | null;
 			files?: number | null;
+			lost_in?: string[];
 			name: string;
 			pools: string[];
 			project: string;
@@ -3110,6 +3220,7 @@ export interface components {
 			residency: string[];
 			site_folder?: string | null;
 			size_bytes?: number | null;
+			state?: string;
 			stored_in: string[];
 			task?: string | null;
 			version: number;
@@ -3141,6 +3252,15 @@ export interface components {
 			input_bytes: number;
 			shared_bytes: number;
 			task: string;
+		};
+		DependantView: {
+			alias?: string | null;
+			blocks: boolean;
+			effect: string;
+			kind: components["schemas"]["ObjectKind"];
+			name?: string | null;
+			project?: string | null;
+			region?: string | null;
 		};
 		Description: {
 			attributes: components["schemas"]["Attributes"];
@@ -3255,6 +3375,11 @@ export interface components {
 			chip_type?: string | null;
 			chip_uid?: string | null;
 			scope: components["schemas"]["Scope"];
+		};
+		EngineView: {
+			moving_from: string[];
+			problem?: string | null;
+			url: string;
 		};
 		Enterprise: {
 			code: string;
@@ -3622,6 +3747,9 @@ export interface components {
 			wait_ms_max?: number | null;
 			wait_ms_min?: number | null;
 		};
+		LeaveRequest: {
+			region: string;
+		};
 		LedgerEntryView: {
 			amount_micro: number;
 			credit: string;
@@ -3853,8 +3981,10 @@ export interface components {
 		};
 		NewDataset: {
 			classifications?: string[] | null;
+			copies?: number | null;
 			digest?: string | null;
 			files?: number | null;
+			from?: string | null;
 			pools?: string[];
 			residency?: string[] | null;
 			site_folder?: string | null;
@@ -3979,7 +4109,9 @@ export interface components {
 			when?: components["schemas"]["NotifyEvent"][];
 		};
 		NotifyEvent: "start" | "interrupt" | "end" | "fail";
+		ObjectKind: "service" | "workspace" | "task" | "booking" | "machine" | "volume" | "dataset" | "service_key" | "secret" | "server" | "worker" | "class" | "pool" | "adapter" | "user" | "project" | "member";
 		Objective: "balanced" | "cost" | "start" | "carbon";
+		ObjectsState: "waiting" | "recovered" | "as_backed_up";
 		OfferView: {
 			answered_ms: number;
 			carbon_g_per_kwh?: number | null;
@@ -4147,6 +4279,7 @@ export interface components {
 			items: (components["schemas"]["AlertView"] & {
 				closed_at?: string | null;
 				delivery_error?: string | null;
+				project?: string | null;
 				subject?: string | null;
 				tasks?: components["schemas"]["AffectedTask"][];
 			})[];
@@ -4248,6 +4381,7 @@ export interface components {
 				state: components["schemas"]["BookingState"];
 				terms: components["schemas"]["BookingOfferView"];
 				unconfirmed: boolean;
+				workers?: string[];
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -4380,11 +4514,14 @@ export interface components {
 				cached_in: string[];
 				charges?: components["schemas"]["DatasetChargeView"][];
 				classifications: string[];
+				copied_bytes?: number;
+				copies?: number;
 				copying: components["schemas"]["DatasetCopyView"][];
 				created_at: string;
 				created_by: string;
 				digest?: string | null;
 				files?: number | null;
+				lost_in?: string[];
 				name: string;
 				pools: string[];
 				project: string;
@@ -4392,6 +4529,7 @@ export interface components {
 				residency: string[];
 				site_folder?: string | null;
 				size_bytes?: number | null;
+				state?: string;
 				stored_in: string[];
 				task?: string | null;
 				version: number;
@@ -4403,6 +4541,19 @@ export interface components {
 			items: (components["schemas"]["LedgerEntryView"] & {
 				date?: string;
 			})[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_DependantView: {
+			items: {
+				alias?: string | null;
+				blocks: boolean;
+				effect: string;
+				kind: components["schemas"]["ObjectKind"];
+				name?: string | null;
+				project?: string | null;
+				region?: string | null;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -6083,6 +6234,8 @@ export interface components {
 			leases: number;
 			lost_arrays: components["schemas"]["LostArray"][];
 			members: components["schemas"]["RestoreSource"][];
+			objects?: components["schemas"]["ObjectsState"];
+			skipped_versions?: number;
 			tasks: number;
 			tasks_without_owner: string[];
 		};
@@ -6098,6 +6251,15 @@ export interface components {
 			statements: number;
 		};
 		RestoreState: "waiting" | "fetched" | "billing" | "recovered" | "unsupported" | "failed";
+		ResultsView: {
+			checkpoint_in: string[];
+			copied_bytes: number;
+			copies_charged: boolean;
+			expires_at?: string | null;
+			fetched: boolean;
+			outputs_in: string[];
+			task: string;
+		};
 		RetireRequest: {
 			successor?: string | null;
 		};
@@ -6536,10 +6698,12 @@ export interface components {
 			damaged_rows?: {
 				[key: string]: number;
 			};
+			engine?: components["schemas"]["EngineView"] | null;
 			free_bytes: number;
 			full?: string | null;
 			limit_bytes: number;
 			used_bytes: number;
+			verified_at?: string | null;
 		};
 		StoredTaskView: {
 			id: string;
@@ -6612,6 +6776,8 @@ export interface components {
 			indices: string;
 		};
 		TaskCheckpointList: {
+			at_provider?: components["schemas"]["CheckpointTierView"] | null;
+			in_other_region?: components["schemas"]["CheckpointTierView"] | null;
 			items: components["schemas"]["TaskCheckpointView"][];
 			resumed_from?: string | null;
 			retried_as?: string | null;
@@ -6660,6 +6826,7 @@ export interface components {
 			capacity?: components["schemas"]["CapacityKind"] | null;
 			checkpoint?: components["schemas"]["Checkpoint"] | null;
 			command?: string[];
+			copies?: number | null;
 			deadline?: components["schemas"]["DurationText"] | null;
 			durability?: components["schemas"]["Durability"] | null;
 			element_inputs?: string | null;
@@ -6924,6 +7091,13 @@ export interface components {
 			region: string;
 			version: string;
 		};
+		VolumeActivity: "idle" | "snapshot" | "move";
+		VolumeMove: {
+			host?: string | null;
+			pool?: string | null;
+			region?: string | null;
+			snapshot?: number | null;
+		};
 		VolumeQuotaChange: {
 			limit_bytes?: number | null;
 		};
@@ -6940,6 +7114,22 @@ export interface components {
 		};
 		VolumeSize: {
 			size_bytes: number;
+		};
+		VolumeSnapshotSettings: {
+			classification?: string | null;
+			copies?: number | null;
+			every_s?: number | null;
+			image?: string | null;
+			keep?: number | null;
+			residency?: string[] | null;
+		};
+		VolumeSnapshotsView: {
+			activity: components["schemas"]["VolumeActivity"];
+			next_at?: string | null;
+			problem?: string | null;
+			settings: components["schemas"]["VolumeSnapshotSettings"];
+			snapshots: components["schemas"]["DatasetView"][];
+			task?: string | null;
 		};
 		VolumeState: "ready" | "creating" | "lost" | "deleting" | "deleted";
 		VolumeView: {
@@ -7322,7 +7512,9 @@ export interface operations {
 	};
 	adapters_remove: {
 		parameters: {
-			query?: never;
+			query?: {
+				cascade?: boolean;
+			};
 			header?: never;
 			path: {
 				adapter: string;
@@ -8339,6 +8531,29 @@ export interface operations {
 				};
 			};
 			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	backups_backup_status: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["BackupStatus"];
+				};
+			};
 			401: components["responses"]["E401"];
 			403: components["responses"]["E403"];
 			429: components["responses"]["E429"];
@@ -9526,6 +9741,7 @@ export interface operations {
 		parameters: {
 			query?: {
 				force?: boolean;
+				cascade?: boolean;
 			};
 			header?: never;
 			path: {
@@ -9641,6 +9857,36 @@ export interface operations {
 			404: components["responses"]["E404"];
 			409: components["responses"]["E409"];
 			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	dependants_list: {
+		parameters: {
+			query: {
+				kind: "service" | "workspace" | "task" | "booking" | "machine" | "volume" | "dataset" | "service_key" | "secret" | "server" | "worker" | "class" | "pool" | "adapter" | "user" | "project" | "member";
+				name: string;
+				hosted?: boolean;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_DependantView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
@@ -10163,7 +10409,9 @@ export interface operations {
 	};
 	volumes_delete_hosted: {
 		parameters: {
-			query?: never;
+			query?: {
+				cascade?: boolean;
+			};
 			header?: never;
 			path: {
 				volume: string;
@@ -13211,7 +13459,9 @@ export interface operations {
 	};
 	pools_retire: {
 		parameters: {
-			query?: never;
+			query?: {
+				cascade?: boolean;
+			};
 			header?: never;
 			path: {
 				pool: string;
@@ -14291,6 +14541,65 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	alerts_list_owned: {
+		parameters: {
+			query?: {
+				state?: components["schemas"]["AlertState"];
+				kind?: string;
+				user?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_AlertDetails"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	alerts_get_owned: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: number;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["AlertDetails"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	projects_list_invitations: {
 		parameters: {
 			query?: {
@@ -14573,7 +14882,9 @@ export interface operations {
 	};
 	projects_remove: {
 		parameters: {
-			query?: never;
+			query?: {
+				cascade?: boolean;
+			};
 			header?: never;
 			path: {
 				project: string;
@@ -15060,6 +15371,43 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["Page_PoolView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	members_leave: {
+		parameters: {
+			query?: {
+				cascade?: boolean;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["LeaveRequest"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["MemberView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -15761,7 +16109,10 @@ export interface operations {
 	};
 	secrets_delete: {
 		parameters: {
-			query?: never;
+			query?: {
+				cascade?: boolean;
+				force?: boolean;
+			};
 			header?: never;
 			path: {
 				secret: string;
@@ -16659,6 +17010,27 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	artifacts_verify: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	tariffs_list: {
 		parameters: {
 			query?: {
@@ -17409,6 +17781,35 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	tasks_results: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ResultsView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	tasks_delete_results: {
 		parameters: {
 			query?: {
@@ -17429,6 +17830,37 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["DeletedResults"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_keep_results: {
+		parameters: {
+			query?: {
+				for?: string;
+			};
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ResultsView"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -17944,7 +18376,9 @@ export interface operations {
 	};
 	users_remove: {
 		parameters: {
-			query?: never;
+			query?: {
+				cascade?: boolean;
+			};
 			header?: never;
 			path: {
 				user: string;
@@ -18245,7 +18679,9 @@ export interface operations {
 	};
 	volumes_delete: {
 		parameters: {
-			query?: never;
+			query?: {
+				cascade?: boolean;
+			};
 			header?: never;
 			path: {
 				volume: string;
@@ -18305,6 +18741,138 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	volumes_relocate: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["VolumeMove"];
+			};
+		};
+		responses: {
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["VolumeSnapshotsView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	volumes_configure_snapshots: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["VolumeSnapshotSettings"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["VolumeSnapshotsView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	volumes_get_snapshots: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["VolumeSnapshotsView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	volumes_take_snapshot: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["VolumeSnapshotsView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	prepaid_vouchers: {
@@ -18512,6 +19080,7 @@ export interface operations {
 		parameters: {
 			query?: {
 				force?: boolean;
+				cascade?: boolean;
 			};
 			header?: never;
 			path: {
@@ -18776,7 +19345,9 @@ export interface operations {
 	};
 	workspaces_delete: {
 		parameters: {
-			query?: never;
+			query?: {
+				cascade?: boolean;
+			};
 			header?: never;
 			path: {
 				workspace: string;

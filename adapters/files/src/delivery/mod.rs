@@ -17,7 +17,8 @@ mod send;
 mod shards;
 pub(crate) mod snapshot;
 pub(crate) mod spool;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 
 pub(crate) use descriptor::MAGIC;

@@ -4,6 +4,7 @@ use super::report::{LEFT_BEHIND_OUTPUT, REPORT_OUTPUT};
 use super::*;
 use crate::remote::{UploadEvent, UploadOutcome};
 use adapter_contract::job::{RunCheckpoint, RunOptions};
+use cpi::ids::ContentDigest;
 use cpi::task::job::Upload;
 use std::process::Command;
 

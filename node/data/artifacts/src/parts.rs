@@ -84,6 +84,19 @@ impl ArtifactStore {
         Some(Duration::from_millis(ms_of(SystemTime::now()).saturating_sub(written_ms)))
     }
 
+    /// Frees the space of those of these parts that were not delivered in full. Blocking.
+    #[doc(hidden)]
+    pub fn abandon_parts(&self, key: RunKey, parts: &[Part]) {
+        RankService { store: self.clone(), key }.discard(&self.parts_of(key), |part| parts.contains(&part));
+    }
+
+    /// Deletes the checkpoints that the ranks delivered before these, which are merged. Blocking.
+    #[doc(hidden)]
+    pub fn release_parts_before(&self, key: RunKey, merged: &[Part]) -> io::Result<()> {
+        let service = RankService { store: self.clone(), key };
+        service.release(&self.parts_of(key), |_, label| merged.iter().any(|part| precedes(label.part, *part)))
+    }
+
     fn parts_of(&self, key: RunKey) -> Arc<Mutex<RunParts>> {
         let parts = Arc::clone(lock(&self.inner.parts.0).entry(key).or_default());
 

@@ -4,6 +4,7 @@ mod chunks;
 mod crashes;
 mod encryption;
 mod folders;
+mod parts;
 mod possession;
 mod room;
 

@@ -50,7 +50,11 @@ pub async fn store_checkpoint(
     }
 
     let Stored { digest, size_bytes } = commit(store, adapter, key, descriptor, Naming::Manifest).await?;
-    let age = blocking(move || Ok(here.age_of_parts(key, &header.parts))).await?;
+    let age = blocking(move || {
+        here.release_parts_before(key, &header.parts)?;
+        Ok(here.age_of_parts(key, &header.parts))
+    })
+    .await?;
     Ok(StoredCheckpoint { digest, size_bytes, age: age.unwrap_or(began.elapsed()), saves: Some(header.saves) })
 }
 
@@ -81,7 +85,15 @@ async fn commit(
     Descriptor { header, manifest }: Descriptor,
     naming: Naming,
 ) -> Result<Stored, AdapterError> {
-    transfer_all(store, adapter, key, header.parts.into_iter().map(Transfer::Deliver).collect()).await?;
+    let transfers = header.parts.iter().copied().map(Transfer::Deliver).collect();
+    if let Err(error) = transfer_all(store, adapter, key, transfers).await {
+        // If one rank is refused, the others need no space either.
+        if !error.retryable {
+            let store = store.clone();
+            let _ = spawn_blocking(move || store.abandon_parts(key, &header.parts)).await;
+        }
+        return Err(error);
+    }
 
     let run = store.run_store(key);
     let (digest, size_bytes) = blocking(move || match header.kind {
