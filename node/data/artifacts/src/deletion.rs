@@ -57,6 +57,12 @@ impl ArtifactStore {
         })
     }
 
+    /// Restarts the retention of what this node keeps of `task` for `member`. Blocking.
+    #[doc(hidden)]
+    pub fn renew_for(&self, member: MemberId, task: TaskId) -> io::Result<()> {
+        if self.keeps_for(member, task) { self.change_pin(task, |pin| pin.made_ms = now_ms()) } else { Ok(()) }
+    }
+
     /// Whether this file of `task` is stored, and kept for `member`.
     #[doc(hidden)]
     pub fn is_kept_for(&self, member: MemberId, task: TaskId, digest: &ContentDigest) -> bool {

@@ -102,7 +102,9 @@ impl Datasets {
         let source =
             from.strip_prefix("task:").ok_or_else(|| wrong("from", "expected task:TASK/OUTPUT or task:TASK"))?;
         let (task, output) = source.split_once('/').unwrap_or((source, ""));
-        let mut version = Version::of_result(self.tasks()?.result_folder(project, task, output).await?);
+        let folder = self.tasks()?.result_folder(project, task, output).await;
+        let hint = "`causeway task artifacts TASK` lists the outputs of a task that has ended.";
+        let mut version = Version::of_result(folder.map_err(|error| ApiError::from(error).hint(hint))?);
 
         let outside =
             || wrong("residency", format!("the task's outputs must stay in {}", version.residency.join(", ")));

@@ -157,11 +157,20 @@ impl BoundInputs {
         if needs_secrets(spec) {
             inputs.secrets = custodians.secrets.fetch(lease).await?;
         }
-        if spec.job.checkpoint.is_some() {
+        let mut has_found_damage = false;
+        while spec.job.checkpoint.is_some() && inputs.restored_input.is_none() {
             inputs.restored = custodians.checkpoints.restore(lease).await?;
-        }
-        if let Some(Checkpoint { digest, .. }) = inputs.restored {
-            inputs.restored_input = Some(crate::restore::stage(&store, adapter, lease.key, spec, digest).await?);
+            let Some(Checkpoint { digest, .. }) = inputs.restored else { break };
+
+            match crate::restore::stage(&store, adapter, lease.key, spec, digest).await {
+                // This region's copy is damaged. Find all bad chunks, so that another region replaces them at once.
+                Err(_) if !store.has(&digest) && !has_found_damage => {
+                    has_found_damage = true;
+                    let store = store.clone();
+                    let _ = spawn_blocking(move || store.verify(&digest)).await;
+                }
+                staged => inputs.restored_input = Some(staged?),
+            }
         }
         Ok(inputs)
     }

@@ -54,7 +54,12 @@ async fn stage_reader(home: &Region, host: &Region) -> JoinHandle<Result<String,
 }
 
 async fn submit_writer(home: &Region) -> TaskDocument {
-    let task = document(&format!("outputs: [{{ path: {FILE}, to: \"data:{NAME}\" }}]"));
+    submit_writer_with(home, None).await
+}
+
+async fn submit_writer_with(home: &Region, copies: Option<u8>) -> TaskDocument {
+    let mut task = document(&format!("outputs: [{{ path: {FILE}, to: \"data:{NAME}\" }}]"));
+    task.job.copies = copies;
     home.datasets.expect_outputs(RUN.task).await.unwrap();
     home.node.store_task(&task, TaskState::Running);
     task
@@ -147,8 +152,7 @@ async fn the_output_of_a_cancelled_task_expires_after_seven_days() {
 #[tokio::test(start_paused = true)]
 async fn an_output_is_charged_as_egress_once_when_it_leaves() {
     let (_network, home, host) = regions().await;
-    let mut task = submit_writer(&home).await;
-    task.job.copies = Some(1);
+    let task = submit_writer_with(&home, Some(1)).await;
     write_output(&host, &task).await;
     home.node.store_task(&task, TaskState::Succeeded);
     run_for(5 * SECOND).await;

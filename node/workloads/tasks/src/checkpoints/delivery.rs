@@ -24,6 +24,7 @@ impl TaskCheckpoints {
             |this, from, offer| async move { this.offer(from, offer).await },
         );
         self.peers.mesh.serve(super::local::SHARE, self.clone(), Self::share);
+        self.peers.mesh.serve(super::local::RENEW, self.clone(), Self::renew);
     }
 
     async fn note_delivered(self, from: MemberId, run: Attempt) -> Result<CheckpointMark, String> {

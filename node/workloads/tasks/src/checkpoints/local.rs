@@ -23,6 +23,8 @@ use tokio::sync::watch;
 
 /// From a custodian to a provider. The response is whether it keeps all of the files for that custodian.
 pub(super) const SHARE: Endpoint<Share, bool> = Endpoint::new("runs.share_kept").timeout(Duration::from_secs(3));
+/// From a custodian to a provider: what it keeps of the task is still needed.
+pub(super) const RENEW: Endpoint<TaskId, ()> = Endpoint::new("runs.renew_kept");
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Share {
@@ -198,6 +200,17 @@ impl TaskCheckpoints {
         let mesh = &self.peers.mesh;
         mesh.is_connected(provider)
             && matches!(mesh.call(SHARE, provider, &Share { task, digests, reader }).await, Ok(true))
+    }
+
+    /// Keeps a provider's copies from expiring. The repair loop repeats it, so a failure is ignored.
+    pub(crate) async fn renew_at(&self, provider: MemberId, task: TaskId) {
+        if self.peers.mesh.is_connected(provider) {
+            let _ = self.peers.mesh.call(RENEW, provider, &task).await;
+        }
+    }
+
+    pub(super) async fn renew(self, from: MemberId, task: TaskId) -> Result<(), String> {
+        blocking(move || self.fetcher.store().renew_for(from, task)).await
     }
 
     pub(super) async fn share(self, from: MemberId, share: Share) -> Result<bool, String> {

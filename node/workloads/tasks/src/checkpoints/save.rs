@@ -5,6 +5,7 @@ use super::protocol::{Stage, advance};
 use super::{Offer, TaskCheckpoints, blocking, remote};
 use crate::records::copies::RunSaves;
 use crate::service::now_ms;
+use adapter_contract::contract::AdapterError;
 use adapter_contract::job::CheckpointFound;
 use consensus_core::time::Timestamp;
 use cpi::reason::ReasonCode;
@@ -25,6 +26,10 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(300);
 const MISMATCH_SHOWN_AFTER: Duration = Duration::from_secs(120);
 /// Attempts to read and store one checkpoint. The backend may replace it meanwhile.
 const TRIES: u32 = 3;
+/// How long further attempts wait for the store, and for a worker. A worker that has died delays the restart by that much.
+const STORE_OUTAGE_MAX: Duration = Duration::from_secs(600);
+const WORKER_OUTAGE_MAX: Duration = Duration::from_secs(15);
+const OUTAGE_PAUSE: Duration = Duration::from_secs(2);
 
 struct Driver<'a> {
     local: &'a LocalTier<'a>,
@@ -57,6 +62,14 @@ pub(super) async fn save(service: &TaskCheckpoints, run: SavingRun, latest: &Ato
     let saves = local.saves();
     if let Err(error) = blocking(move || service.make_spare(task, &saves)).await {
         tracing::warn!(task_id = %task, error, "failed to mark the checkpoint of an ended run as a spare copy");
+    }
+}
+
+fn outage_max(error: &AdapterError) -> Duration {
+    match error.reason.code {
+        _ if !error.retryable => Duration::ZERO,
+        ReasonCode::TransferFailed => STORE_OUTAGE_MAX,
+        _ => WORKER_OUTAGE_MAX,
     }
 }
 
@@ -123,7 +136,8 @@ impl Driver<'_> {
     /// Takes the backend's next checkpoint, if it has one.
     async fn poll_backend(&mut self) {
         let (run, key) = (self.run, self.run.lease.key);
-        for attempt in 1..=TRIES {
+        let mut failing_since = None;
+        for attempt in 1.. {
             let found = match run.adapter.checkpoint(key, self.sequence).await {
                 Ok(Some(found)) => found,
                 Ok(None) => return,
@@ -162,7 +176,12 @@ impl Driver<'_> {
                     self.noted.clear();
                 }
                 Err(_) if attempt < TRIES => continue,
-                Err(why) => {
+                Err(error) if failing_since.get_or_insert_with(Instant::now).elapsed() < outage_max(&error) => {
+                    tokio::time::sleep(OUTAGE_PAUSE).await;
+                    continue;
+                }
+                Err(error) => {
+                    let why = &error.reason.detail;
                     self.failed_at = Some(Instant::now());
                     let number = self.number_of(sequence).unwrap_or(sequence);
                     self.note(format!("failed to save checkpoint {number}: {why}")).await;
@@ -181,12 +200,12 @@ impl Driver<'_> {
     }
 
     /// Stores and pins a checkpoint. The previous one is deleted, unless it is being copied or is the last saved one.
-    async fn take(&self, found: CheckpointFound) -> Result<(), String> {
+    async fn take(&self, found: CheckpointFound) -> Result<(), AdapterError> {
+        let failed = |why: String| AdapterError::fatal(ReasonCode::Internal, why);
         let service = self.local.service;
         let key = self.run.lease.key;
-        let sequence = self.number_of(found.sequence)?;
-        let stored = store_checkpoint(service.fetcher.store(), self.run.adapter.as_ref(), key, found).await;
-        let stored = stored.map_err(|error| error.reason.detail.clone())?;
+        let sequence = self.number_of(found.sequence).map_err(failed)?;
+        let stored = store_checkpoint(service.fetcher.store(), self.run.adapter.as_ref(), key, found).await?;
 
         let written_ms = now_ms().saturating_sub(stored.age.as_millis() as u64);
         let checkpoint = Checkpoint {
@@ -201,7 +220,7 @@ impl Driver<'_> {
             advance(&mut saves.newest, checkpoint);
             saves.work_saves = stored.saves;
         });
-        changed.await?;
+        changed.await.map_err(failed)?;
 
         if self.local.is_custodian()
             && let Err(error) =

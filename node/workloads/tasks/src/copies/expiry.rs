@@ -7,6 +7,7 @@ use crate::negotiation::copies::outputs_of;
 use crate::records::TaskRecordsError;
 use crate::records::copies::KEPT_UNTIL;
 use crate::service::{TaskError, TaskService};
+use consensus_core::negotiation::TaskState;
 use consensus_core::time::Timestamp;
 use consensus_store::RecordBatch;
 use cpi::ids::TaskId;
@@ -111,7 +112,7 @@ impl TaskService {
     fn expiring_before(&self, until_ms: u64) -> Result<BTreeMap<String, Vec<Expiring>>, RepairError> {
         let records = self.read_model().records();
         let mut by_owner = BTreeMap::<_, Vec<_>>::new();
-        for id in self.parts.store.tasks_pinned_before(u64::MAX) {
+        for id in self.read_model().ids_before(TaskState::is_ended, None, usize::MAX) {
             let ended = records.summary(id)?.and_then(|summary| summary.ended);
             if ended.is_none_or(|at| at.0.saturating_add(self.parts.results_ms) > until_ms)
                 || self.read_model().is_kept(id)
@@ -146,11 +147,12 @@ impl TaskService {
         if self.read_model().is_kept(id) {
             return Err(ApiError::new(Code::Conflict, "results are kept by the task's origin: ask there"));
         }
-        self.check_not_deleted(id)?;
+        self.check_not_deleted(id).map_err(|error| ApiError::new(Code::Gone, error.to_string()))?;
 
         let mut tasks = self.read_model().deferred().read(id, |array| array.ended_tasks()).unwrap_or_default();
         tasks.push(id);
-        if tasks.iter().all(|task| self.parts.store.artifacts_of(*task).is_empty()) {
+        let is_unexpired = self.check_retention(id).is_ok();
+        if !is_unexpired && tasks.iter().all(|task| self.parts.store.artifacts_of(*task).is_empty()) {
             return Err(ApiError::new(Code::Gone, format!("task {id} has no results, or they have expired")));
         }
 

@@ -214,6 +214,21 @@ impl TaskFiles {
             || self.records().kept_until_ms(custody.task)?.is_some())
     }
 
+    /// A provider that is no custodian does not know that the task still waits, or that its owner keeps the results.
+    async fn renew_at_providers(&self, custody: &CustodyRecord) -> Result<(), RepairError> {
+        if custody.end.is_some() && self.records().kept_until_ms(custody.task)?.is_none() {
+            return Ok(());
+        }
+
+        let mut providers = BTreeSet::from_iter(self.resting_checkpoint(custody)?.map(|latest| latest.provider));
+        providers.extend(custody.binding.as_ref().map(|binding| binding.provider));
+        providers.retain(|provider| !custody.is_seated(*provider));
+        for provider in providers {
+            self.checkpoints.renew_at(provider, custody.task).await;
+        }
+        Ok(())
+    }
+
     /// Makes the copies that are this node's turn. Returns the fewest copies that any of the task's files had before.
     async fn make_copies(&self, task: &TaskEntry, survey: &Survey) -> Result<usize, RepairError> {
         let custody = &task.custody;
@@ -332,8 +347,13 @@ impl Repairer for TaskFiles {
                 .push((RESULTS_LOST, fault_of(&task, "no region has a whole copy of some outputs", next_step)));
         }
 
-        if self.needs_survey(custody)? && wants_second_copy(&task.record.document) {
+        if self.needs_survey(custody)? {
+            self.renew_at_providers(custody).await?;
             let survey = self.service.survey(custody).await?;
+            if !wants_second_copy(&task.record.document) {
+                return Ok(outcome);
+            }
+
             let copies = self.make_copies(&task, &survey).await?;
             let has_peers = custody.seats().count() > 1;
             outcome.is_pending |= copies < COPIES && (has_peers || lock(&self.failed).contains(&id));

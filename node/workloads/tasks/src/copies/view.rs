@@ -14,11 +14,12 @@ impl TaskService {
     /// For an array, only the expiry is shown.
     pub(crate) async fn results_view(&self, id: TaskId) -> Result<ResultsView, ApiError> {
         self.get(id)?;
-        self.check_not_deleted(id)?;
 
         let mut view = ResultsView::default();
         view.task = id.to_string();
-        self.fill_results_view(id, &mut view).await.map_err(internal)?;
+        if !self.parts.store.is_deleted(id) {
+            self.fill_results_view(id, &mut view).await.map_err(internal)?;
+        }
         Ok(view)
     }
 

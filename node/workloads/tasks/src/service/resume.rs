@@ -47,7 +47,10 @@ impl TaskService {
             let bound = self.find(id)?.custody.binding.as_ref().map(|binding| binding.fence);
             let newest = state.newest.filter(|newest| is_running && Some(newest.fence) == bound).max(record.latest);
             list.at_provider = newest.map(|newest| self.tier_view(newest, newest.provider));
-            list.in_other_region = state.copied.map(|(copied, region)| self.tier_view(copied, region));
+
+            // The task may have moved to the region that had its copy.
+            let copied = state.copied.filter(|(_, region)| newest.is_some_and(|newest| newest.provider != *region));
+            list.in_other_region = copied.map(|(copied, region)| self.tier_view(copied, region));
         }
         Ok(list)
     }
