@@ -65,7 +65,8 @@ const ENTRIES: &[Entry] = &[
     entry("upgrade-dictionary", Backup::Always, Mirror::Rewritten),
     entry("vault", Backup::Always, Mirror::Rewritten),
     // Users' files.
-    entry("artifacts", Backup::WithArtifacts, Mirror::Appended),
+    entry("artifacts", Backup::Always, Mirror::Appended),
+    entry("artifacts/*", Backup::WithArtifacts, Mirror::Appended),
     entry("artifacts/chunks", Backup::Never, Mirror::Appended),
     entry("artifacts/engines.json", Backup::Always, Mirror::Rewritten),
     entry("artifacts/inputs", Backup::Never, Mirror::Background),

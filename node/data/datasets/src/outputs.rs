@@ -124,7 +124,7 @@ impl Datasets {
             let (id, provider) = (output_id(task, written.fence, index), written.provider);
             if !self.is_reachable(provider) {
                 // Nothing can be claimed from a member that was expelled.
-                if !self.parts.members.load().contains_key(&provider) {
+                if self.has_left(provider) {
                     WRITERS.remove(self.records(), &task).await.map_err(failed)?;
                     return Ok(None);
                 }

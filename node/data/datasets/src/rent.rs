@@ -16,6 +16,7 @@ use cpi::reason::{Reason, ReasonCode};
 use futures::StreamExt as _;
 use node_api::time::now;
 use node_billing::Accounts;
+use node_storage::internal::restore::is_catching_up;
 use node_telemetry::background;
 use std::sync::Arc;
 use std::time::Duration;
@@ -214,9 +215,10 @@ impl Datasets {
         Ok(())
     }
 
+    /// A replica of the registry that is empty or was restored may lack a member.
     pub(crate) fn has_left(&self, member: MemberId) -> bool {
         let members = self.parts.members.load();
-        !members.is_empty() && !members.contains_key(&member)
+        !members.is_empty() && !members.contains_key(&member) && !is_catching_up(self.records())
     }
 
     async fn sync_purchase(&self, key: (TaskId, MemberId), mut purchase: Purchase) -> Result<(), Reason> {

@@ -54,7 +54,7 @@ impl Datasets {
         let drops: Vec<_> = DROPS.rows(self.records()).collect::<Result<_, _>>().map_err(failed)?;
         let mut failing = None;
         for ((member, id), content) in drops {
-            let is_member = self.parts.members.load().contains_key(&member);
+            let is_member = !self.has_left(member);
             let is_due = only.is_none_or(|only| only == member) && failing != Some(member);
             if !is_due || (is_member && !self.is_reachable(member)) {
                 continue;

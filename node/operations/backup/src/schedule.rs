@@ -168,7 +168,10 @@ fn write(config: &Config, checkpoint: &Path) -> Result<(), ScheduleError> {
     if config.data.dir.canonicalize().is_ok_and(|data_dir| folder.starts_with(data_dir)) {
         return Err(ScheduleError::InsideData);
     }
-    if config.backup.artifacts && could_fill_data_disk(&folder, &config.data.dir).map_err(at(&folder))? {
+
+    // The chunks in an engine are useless without their lists, which are among the artifacts.
+    let artifacts = config.backup.artifacts || !config.storage.url.is_empty();
+    if artifacts && could_fill_data_disk(&folder, &config.data.dir).map_err(at(&folder))? {
         return Err(ScheduleError::SameDisk);
     }
 
@@ -185,7 +188,7 @@ fn write(config: &Config, checkpoint: &Path) -> Result<(), ScheduleError> {
         registry: checkpoint.join(REGISTRY),
         vault,
         vault_key,
-        artifacts: config.backup.artifacts,
+        artifacts,
     };
     let file = folder.join(format!("{region}-{}.tar", Timestamp::now().strftime(TIME_FORMAT)));
     let summary = create_file(&sources, &file)?;

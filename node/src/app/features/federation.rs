@@ -23,6 +23,9 @@ use node_telemetry::background;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How long the start waits for the first copy of a recovered registry.
+const NEW_EPOCH_WAIT: Duration = Duration::from_secs(10);
+
 /// Votes on members, and keeps the mesh's roster and this member's record up to date.
 pub(super) async fn members(app: &mut App) -> anyhow::Result<()> {
     let parts = ProposalParts {
@@ -39,7 +42,12 @@ pub(super) async fn members(app: &mut App) -> anyhow::Result<()> {
         app.mesh.set_roster(app.membership.roster.clone());
     }
     let (members, _) = roster::follow(app.registry.clone(), app.mesh.clone(), proposals.standings(), app.stop.clone());
-    let members = app.provide(members);
+    let mut members = app.provide(members);
+    if app.membership.federation.epoch > 0 {
+        // A node follows a recovery with an empty replica. Without the members, its runs would miss their next renewal.
+        let _ = tokio::time::timeout(NEW_EPOCH_WAIT, members.wait_for(|records| !records.is_empty())).await;
+    }
+
     let App { config, mesh, registry, signer, stop, .. } = &*app;
     background::spawn(
         "roster_file",

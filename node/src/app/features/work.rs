@@ -64,6 +64,8 @@ pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
     metrics::watch(&app.metrics, &placement.negotiation, &app.tasks, app.stop.clone());
     placement.negotiation.update(move |machine, _| machine.set_funds(funds)).await?;
     app.late.negotiation.set(placement.frames.clone());
+    // Replies to earlier renewals were dropped, and runs could freeze before the next period.
+    placement.negotiation.feed(consensus_core::negotiation::Input::Woke).await?;
     placement.logs.clone().serve_peers(&app.mesh);
     node_runs::logs::ranks::serve(&placement.logs, &app.mesh);
     node_runs::usage::serve(&placement.logs, &app.mesh);

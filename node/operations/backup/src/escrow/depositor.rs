@@ -23,6 +23,8 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
 const HOLDERS: usize = 2;
+/// Tables are read one by one. Those that were written meanwhile are read again, so that a deposit has whole batches.
+const READS_MAX: usize = 3;
 /// The interval at which files and members are checked, and failed deposits are repeated.
 const POLL_PERIOD: Duration = Duration::from_secs(5);
 /// The pause after a round grows by 1 ms for this many bytes that it has read, which bounds its share of a core.
@@ -182,7 +184,10 @@ impl Driver {
             return Ok(Vec::new());
         }
         if self.is_enabled {
-            self.read_changes().await?;
+            self.read_files().await?;
+            for _ in 0..READS_MAX {
+                self.read_changes().await?;
+            }
         }
 
         let key = OWN.get(&self.records, &())?.ok_or(EscrowError::Damaged)?.key;
@@ -226,7 +231,7 @@ impl Driver {
         }
     }
 
-    async fn read_changes(&mut self) -> Result<(), EscrowError> {
+    async fn read_files(&mut self) -> Result<(), EscrowError> {
         let records = self.records.clone();
         let data_dir = self.data_dir.clone();
         let files = spawn_blocking(move || rows::read(&records, &data_dir, FILES)).await??;
@@ -234,7 +239,10 @@ impl Driver {
             self.files = files;
             self.sections.remove(&FILES);
         }
+        Ok(())
+    }
 
+    async fn read_changes(&mut self) -> Result<(), EscrowError> {
         self.forget_written_tables();
         if self.sections.len() == rows::sections().count() {
             return Ok(());
