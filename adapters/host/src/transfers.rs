@@ -23,6 +23,10 @@ use tokio::fs::{self, File};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 
+/// As in the store, a result below this size may use the disk's reserve down to that floor, so that its run can end.
+const SMALL_RESULT_BYTES: u64 = 8 << 20;
+const SMALL_RESULT_FLOOR: u64 = 32 << 20;
+
 /// The files that were fetched from one plugin.
 pub(super) struct Fetched {
     folder: PathBuf,
@@ -187,7 +191,11 @@ impl PluginAdapter {
 }
 
 async fn reserve(path: PathBuf, bytes: u64) -> io::Result<Claim> {
-    Ok(tokio::task::spawn_blocking(move || Ledger::of(&path).reserve(bytes)).await??)
+    let mut ledger = Ledger::of(&path);
+    if bytes < SMALL_RESULT_BYTES {
+        ledger = ledger.keeping(ledger.floor().min(SMALL_RESULT_FLOOR));
+    }
+    Ok(tokio::task::spawn_blocking(move || ledger.reserve(bytes)).await??)
 }
 
 async fn digest_of(path: PathBuf) -> io::Result<ContentDigest> {

@@ -63,7 +63,7 @@ pub struct WireError {
 }
 
 impl WireError {
-    fn new(field: &'static str, expected: &'static str) -> Self {
+    pub(crate) fn new(field: &'static str, expected: &'static str) -> Self {
         Self { field, expected }
     }
 }
