@@ -229,7 +229,8 @@ fn long_task(world: &World, object: &mut Object, view: &Value) -> anyhow::Result
 
 fn short_task(world: &World, object: &Object, view: &Value) -> anyhow::Result<Status> {
     if view["state"] == "running" && object.kind != Kind::Array && !object.allowed.waiting {
-        world.regions[object.home].act(&format!("exec {} -- touch go", object.id))?;
+        // This fails once the program has exited, while its outputs are still being stored.
+        exec(world, object, "touch go").with_context(|| Waiting(describe(view)))?;
     }
     if !has_ended(view) {
         return waits(object, view);

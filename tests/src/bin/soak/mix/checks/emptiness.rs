@@ -67,6 +67,7 @@ pub fn check(world: &World) -> Problems {
     for region in &world.regions {
         results.push((format!("the capacity of {}", region.name), check_capacity(region)));
         results.push((format!("the store of {}", region.name), check_store(region, world.regions.len() == 1)));
+        results.push((format!("the sales of {}", region.name), check_disputes(world, region)));
         for worker in &region.workers {
             results.push((format!("the disk of {}", worker.name), check_files(&worker.folder)));
         }
@@ -77,6 +78,15 @@ pub fn check(world: &World) -> Problems {
 fn check_processes() -> anyhow::Result<()> {
     let tasks = tasks_with_processes();
     ensure!(tasks.is_empty(), "{tasks:?} still run");
+    Ok(())
+}
+
+/// All parties are honest, so a dispute means that an event made their meters differ.
+fn check_disputes(world: &World, region: &Region) -> anyhow::Result<()> {
+    for sale in region.list(None, "receipts", &[("side", "provider")])? {
+        let is_disputed = sale["state"] == "disputed" && !world.has_left(&sale["buyer"]);
+        ensure!(!is_disputed, "{} is disputed: {}", sale["id"], sale["dispute"]);
+    }
     Ok(())
 }
 

@@ -55,7 +55,10 @@ pub fn check(world: &World) -> anyhow::Result<Problems> {
         visible.tasks.extend(tasks);
         visible.volumes.extend(region.list_owned("volumes")?);
         visible.bookings.extend(region.list_owned("bookings")?.into_iter().filter(is_booked));
-        visible.datasets.extend(region.list_owned("datasets")?);
+        for latest in region.list_owned("datasets")? {
+            let versions = region.list(Some(text(&latest, "project")), "datasets", &[("name", text(&latest, "name"))]);
+            visible.datasets.extend(versions?);
+        }
     }
 
     for id in tasks_with_processes().into_iter().filter(|id| !has_id(&visible.tasks, id)) {

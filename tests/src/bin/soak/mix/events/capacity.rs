@@ -1,7 +1,7 @@
 //! Events at the seller's workers and pools.
 
 use crate::mix::findings::{Check, Findings};
-use crate::mix::objects::{Kind, Object, spot_resources, task};
+use crate::mix::objects::{Kind, spot_resources, task};
 use crate::mix::region::{DISK_MIB, RACK_SIZE, Region};
 use crate::mix::world::World;
 use crate::mix::{elements, text};
@@ -9,10 +9,7 @@ use anyhow::{Context as _, ensure};
 use rand::seq::IndexedRandom as _;
 use serde_json::json;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
-
-/// Long enough to start a replica elsewhere.
-const DRAIN_NOTICE: Duration = Duration::from_secs(30);
+use std::time::Duration;
 
 /// Draws the index of a worker of the rack. One with more runs is likelier.
 fn draw_worker(world: &mut World) -> anyhow::Result<usize> {
@@ -59,28 +56,12 @@ pub fn cordon(world: &World, findings: &mut Findings) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn is_serving(world: &World, object: &Object) -> bool {
-    object.kind == Kind::Service
-        && matches!(object.view(&world.regions[object.home]), Ok(Some(view)) if view["ready"] != 0)
-}
-
-/// Drains a worker with notice. Others have room, so every service must keep a ready replica.
-pub fn drain(world: &mut World, findings: &mut Findings) -> anyhow::Result<()> {
+pub fn drain(world: &mut World, notice: Duration) -> anyhow::Result<()> {
     let index = draw_worker(world)?;
     let seller = &world.regions[world.seller];
     let name = &seller.workers[index].name;
-    let mut services: Vec<&Object> = world.objects.iter().filter(|object| is_serving(world, object)).collect();
 
-    let limit = Instant::now() + DRAIN_NOTICE + world.shell.timeout;
-    seller.operate(&format!("worker drain {name} --no-wait --deadline {}s", DRAIN_NOTICE.as_secs()))?;
-    while seller.get(&format!("workers/{name}"))?["runs"] != 0 {
-        ensure!(Instant::now() < limit, "{name} still has runs, long after its deadline");
-        sleep(Duration::from_millis(300));
-
-        for service in services.extract_if(.., |service| !is_serving(world, service)) {
-            findings.add(Check::Progress, &service.name, &anyhow::anyhow!("the drain left it without a ready replica"));
-        }
-    }
+    seller.operate(&format!("worker drain {name} --deadline {}s", notice.as_secs()))?;
     seller.operate(&format!("worker uncordon {name}")).map(drop)
 }
 

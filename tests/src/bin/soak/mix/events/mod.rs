@@ -159,7 +159,7 @@ pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyho
         Event::DaysLater => nodes::skip_days(world, 9, findings)?,
         Event::MonthsLater => nodes::skip_days(world, 104, findings)?,
         Event::Cordon => capacity::cordon(world, findings)?,
-        Event::Drain => capacity::drain(world, findings)?,
+        Event::Drain => capacity::drain(world, outage)?,
         Event::Reboot => capacity::reboot(world, outage)?,
         Event::PowerCut => capacity::cut_power(world, outage)?,
         Event::FullWorker => capacity::fill_disk(world, outage)?,
