@@ -11,7 +11,7 @@ use cpi::reason::ReasonCode;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tonic::{Request, Status, Streaming};
 
@@ -40,12 +40,14 @@ impl ChunkBackend for PluginAdapter {
         let first = StoreFrame { key: Some(key.into()), head, ..StoreFrame::default() };
         let (responses, mut requests) = self.call("transfer_chunks", first, open).await?;
 
+        let traffic = self.unit.setting.traffic.open();
         let mut calls = JoinSet::new();
         loop {
             tokio::select! {
                 request = requests.message(), if calls.len() < CALLS_AT_ONCE => match request {
                     Ok(Some(StoreFrame { id: 0, .. })) => return Ok(()),
                     Ok(Some(frame)) => {
+                        traffic.note_frame(Instant::now());
                         let store = Arc::clone(&store);
                         calls.spawn_blocking(move || respond(store.as_ref(), frame));
                     }

@@ -404,6 +404,7 @@ impl Instance {
                 Ok(Err(status)) if breaks_protocol(&status) => {
                     self.record_violation(&format!("health: {}", status_text(&status)));
                 }
+                Err(_) if self.setting.traffic.is_moving(Instant::now()) => self.missed.store(0, Ordering::Relaxed),
                 _ => {
                     let missed = self.missed.fetch_add(1, Ordering::Relaxed) + 1;
                     if missed >= timing.heartbeats_missed_max.max(1) {

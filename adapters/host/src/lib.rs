@@ -49,6 +49,7 @@ mod remote;
 pub mod sdk;
 mod setting;
 mod supervisor;
+mod traffic;
 mod transfers;
 mod unit;
 mod version;

@@ -270,6 +270,7 @@ impl PluginHost {
             owner: self.owner.clone(),
             announcements: self.to_plugins.subscribe(),
             gateway: None,
+            traffic: Arc::default(),
             containers: self.containers.clone(),
             groups: self.groups.clone(),
             workers: name.starts_with(crate::enrolment::WORKER_PREFIX).then(|| Arc::clone(&self.workers)),

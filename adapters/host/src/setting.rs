@@ -5,6 +5,7 @@ use crate::credentials::Credentials;
 use crate::engine::Containers;
 use crate::group::Groups;
 use crate::output::Output;
+use crate::traffic::Traffic;
 use adapter_contract::contract::RunKey;
 use adapter_protocol::failover::Announcement;
 use adapter_runner::RunnerGateway;
@@ -43,6 +44,7 @@ pub(super) struct Setting {
     pub(super) groups: Option<Arc<Groups>>,
     /// For a worker: how many workers the node has.
     pub(super) workers: Option<Arc<AtomicUsize>>,
+    pub(super) traffic: Arc<Traffic>,
 }
 
 impl Setting {
