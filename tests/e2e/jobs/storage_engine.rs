@@ -7,7 +7,8 @@ use e2e::saving::{Gang, Link, Shape, s3_section};
 use serde_json::{Value, json};
 use std::io::ErrorKind;
 
-const SHAPE: Shape = Shape { ranks: 2, bytes: 10 << 20, files: 2 };
+/// The node reads a rank's part back if it is smaller than 8 MiB.
+const SHAPE: Shape = Shape { ranks: 2, bytes: 17 << 20, files: 2 };
 
 fn objects_on_disk(gang: &Gang) -> usize {
     files_below(&gang.ring.nodes[0].data_dir.join("artifacts/objects")).len()
@@ -87,6 +88,12 @@ async fn a_gang_saves_and_resumes_while_its_store_is_slow_full_down_or_replaced(
     assert_saves_directly(&gang).await;
     link.set_delay_ms(0);
 
+    // This comes before the quota, because a killed SeaweedFS replays its last minute of settings.
+    server.kill();
+    assert_saves_to_disk(&gang).await;
+    server.restart().unwrap();
+    assert_recovers(&gang).await;
+
     let is_full = async || {
         server.set_quota("chunks", 1).unwrap();
         !server.put("chunks/more", vec![0; 4096]).await
@@ -94,11 +101,6 @@ async fn a_gang_saves_and_resumes_while_its_store_is_slow_full_down_or_replaced(
     gang.wait("the quota", is_full).await.unwrap();
     assert_saves_to_disk(&gang).await;
     server.set_quota("chunks", 1000).unwrap();
-    assert_recovers(&gang).await;
-
-    server.kill();
-    assert_saves_to_disk(&gang).await;
-    server.restart().unwrap();
     assert_recovers(&gang).await;
 
     let before = gang.link.bytes();

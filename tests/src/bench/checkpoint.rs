@@ -159,6 +159,12 @@ fn time_all(mut commands: Vec<Command>) -> anyhow::Result<Duration> {
 }
 
 async fn settle(gang: &Gang) -> anyhow::Result<()> {
+    let is_copied = async || {
+        let list = gang.checkpoints().await;
+        list["in_other_region"]["sequence"] == list["items"][0]["sequence"]
+    };
+    gang.wait("the copy in another region", is_copied).await?;
+
     let is_quiet = async || {
         let before = written_bytes(gang.ring.folder());
         tokio::time::sleep(QUIET).await;

@@ -115,6 +115,11 @@ impl Gang {
         Ok(serde_json::from_slice(&done.stdout).unwrap_or_default())
     }
 
+    /// The origin's list of the task's checkpoints.
+    pub async fn checkpoints(&self) -> Value {
+        self.get(self.origin(), &format!("/v1/tasks/{}/checkpoints", self.task)).await
+    }
+
     /// The provider's view of its storage engine.
     pub async fn engine(&self) -> Value {
         self.get(0, "/v1/storage").await["engine"].clone()
@@ -159,13 +164,25 @@ impl Gang {
             let workers = items(&self.get(0, "/v1/workers").await);
             workers.iter().filter(|worker| worker["state"] == "ready").count() == self.workers.len()
         };
-        self.wait("the workers", are_ready).await
+        self.wait("the workers", are_ready).await?;
+
+        let are_offered = async || {
+            let pools = items(&self.get(self.origin(), "/v1/pools").await);
+            let has_room = |pool: &Value| pool["classes"][0]["servers"].as_u64() >= Some(self.shape.ranks);
+            pools.iter().any(|pool| pool["name"] == "workers" && has_room(pool))
+        };
+        self.wait("the origin to know the workers", are_offered).await
     }
 
     /// Waits until all ranks of a submitted task run.
     async fn follow(&mut self, task: &Value) -> anyhow::Result<()> {
         self.task = task["id"].as_str().with_context(|| format!("no id in {task}"))?.to_owned();
-        self.wait("the ranks", async || self.rank_folders().len() == self.workers.len()).await
+        let status = async || self.get(self.origin(), &format!("/v1/tasks/{}", self.task)).await;
+        let are_running = || self.rank_folders().len() == self.workers.len();
+
+        self.wait("the ranks", async || are_running() || status().await["state"] == "failed").await?;
+        ensure!(are_running(), "the task has failed: {}", status().await["reason"]);
+        Ok(())
     }
 
     /// The working folders of the ranks. Each has its checkpoint in `ck`.
@@ -208,8 +225,7 @@ impl Gang {
 
     /// Runs a script that changes `ck`, and returns the time until the origin lists a new checkpoint of all ranks.
     pub async fn save_after(&self, script: &str) -> anyhow::Result<Duration> {
-        let path = format!("/v1/tasks/{}/checkpoints", self.task);
-        let newest = async || self.get(self.origin(), &path).await["items"][0].clone();
+        let newest = async || self.checkpoints().await["items"][0].clone();
         let before = newest().await;
         self.order(script).await?;
 
@@ -236,7 +252,7 @@ impl Gang {
         self.cli(self.origin(), &["task", "cancel", &self.task])?;
         ended(&self.ring.client(self.origin())?, &self.task, 10 * WAIT_TIMEOUT).await?;
         for worker in std::mem::take(&mut self.workers) {
-            self.cli(0, &["worker", "cordon", &worker.name])?;
+            self.cli(0, &["worker", "drain", &worker.name])?;
         }
         self.join_workers().await?;
 
