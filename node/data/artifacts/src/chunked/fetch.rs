@@ -163,6 +163,11 @@ impl ArtifactFetcher {
             let is_input = wanted.plain.is_some();
             let folder = listed.folder.clone();
             let open = move || -> Result<Assembly, PutError> {
+                // A reader stops at the first damaged chunk, and this fetch must replace them all.
+                if store.catalog().get(&digest).is_some() && !store.has(&digest) && store.is_holder(member, &digest) {
+                    store.verify(&digest).map_err(PutError::Source)?;
+                }
+
                 let may_reuse = |base: &ContentDigest| store.is_holder(member, base);
                 let receiver = Receiver {
                     behalf: origin.0,

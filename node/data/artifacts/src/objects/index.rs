@@ -7,6 +7,9 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
+/// Later losses are logged each time that their number has doubled.
+const LOSSES_LOGGED_MAX: u64 = 100;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Unwritten,
@@ -101,7 +104,12 @@ impl Index {
     pub fn set_fault(&self, id: ObjectId, fault: Fault) {
         if self.is_stored(id) {
             self.set_state(id, State::Lost(fault));
-            self.losses.fetch_add(1, Ordering::SeqCst);
+            let losses = self.losses.fetch_add(1, Ordering::SeqCst) + 1;
+
+            // A lost disk has millions.
+            if losses <= LOSSES_LOGGED_MAX || losses.is_power_of_two() {
+                tracing::warn!(object = id.name(), ?fault, losses, "a stored chunk is missing or damaged");
+            }
         }
     }
 

@@ -129,6 +129,19 @@ async fn a_second_save_stores_and_sends_only_what_changed() {
     here.release(PinOwner::Task(TASK), &first).unwrap();
     assert_eq!(object_files(&here).len(), count);
     assert!(read(&store(&dir, "here"), &second).await == archive);
+
+    // A repair also replaces the damage that no reader has reached.
+    let damaged = &here.read_table(&second).unwrap().rows[..2];
+    for (_, id) in damaged {
+        let mut object = std::fs::read(here.objects().path(*id)).unwrap();
+        object[0] ^= 1;
+        std::fs::write(here.objects().path(*id), object).unwrap();
+    }
+    assert!(io::copy(&mut here.reader(&second).unwrap(), &mut io::sink()).is_err());
+
+    let repair = fetcher.fetch(THERE, TASK, second, u64::MAX).await.unwrap();
+    assert_eq!(repair.bytes, damaged.iter().map(|(chunk, _)| chunk.size_bytes).sum::<u64>());
+    assert!(read(&here, &second).await == archive);
 }
 
 #[tokio::test(flavor = "multi_thread")]
