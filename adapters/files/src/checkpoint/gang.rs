@@ -4,6 +4,7 @@
 //! checkpoint's number is the sum of the ranks' numbers, so it also grows across a restart.
 
 use super::alignment::{Alignment, writes};
+use super::schedule::SPACING_MS;
 use super::steps::{find_mismatch, have_common_name};
 use super::{RESTORED_INPUT, interval_ms};
 use crate::delivery::{Header, Kind, content_bytes};
@@ -169,7 +170,7 @@ impl GangProgress {
         if last.saves == self.saves() {
             return last.made_at.elapsed().as_millis() as u64 >= every_ms;
         }
-        last.saved_at.elapsed().as_millis() as u64 >= interval_ms(every_ms, age_ms, last.size_bytes)
+        last.saved_at.elapsed().as_millis() as u64 >= interval_ms(every_ms, age_ms, last.size_bytes).min(SPACING_MS)
     }
 }
 

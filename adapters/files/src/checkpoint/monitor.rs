@@ -4,6 +4,7 @@
 //! in a thread or process, and then calls [`Monitor::attempt_ended`]. Times are in ms, on the caller's clock.
 
 use super::damage::Ending;
+use super::schedule::SPACING_MS;
 use super::tree::{self, Entry, Listing};
 use super::{Attempt, Checkpoints, Outcome, Review, Schedule, read_state};
 use std::io;
@@ -131,11 +132,19 @@ impl Monitor {
             let busy = &self.busy;
             format!("no checkpoint is being saved: {busy:?} is always being written, or was left incomplete")
         });
-        let Some(attempt) = self.schedule.attempt(now_ms) else { return Ok(None) };
+        let Some(attempt) = self.schedule.attempt(now_ms) else { return Ok(self.early_attempt(now_ms, &listing)) };
         let Some(busy) = self.checkpoints.busy(attempt, &listing) else { return Ok(Some(attempt)) };
         self.note_busy(busy);
         self.schedule.found_busy(now_ms);
         Ok(None)
+    }
+
+    /// Takes a finished save before the interval has passed. After a failed attempt, the schedule decides.
+    fn early_attempt(&self, now_ms: u64, listing: &Listing) -> Option<Attempt> {
+        let has_failed = self.error.is_some() || self.schedule.is_busy();
+        let is_due = !has_failed && now_ms >= self.staged_ms.saturating_add(SPACING_MS);
+        let has_save = listing.entries.iter().any(Entry::is_state);
+        (is_due && has_save && self.checkpoints.busy(Attempt::Live, listing).is_none()).then_some(Attempt::Live)
     }
 
     /// A warning keeps naming one file, so that it is reported once.
@@ -218,4 +227,31 @@ impl Monitor {
 
 fn failure(error: &io::Error) -> String {
     format!("failed to save the checkpoint: {error}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use adapter_contract::job::RunCheckpoint;
+
+    #[test]
+    fn a_finished_save_does_not_wait_for_the_interval() {
+        let store = tempfile::tempdir().unwrap();
+        let root = store.path();
+        let checkpoint = RunCheckpoint { path: "ck".to_owned(), every_ms: 1_800_000 };
+        let mut monitor = Monitor::new(Checkpoints::new(root, &checkpoint, root, u64::MAX), false, 0);
+        std::fs::create_dir(root.join("ck")).unwrap();
+        std::fs::write(root.join("ck/model"), "1").unwrap();
+        let mut listing = monitor.checkpoints.list(&tree::Writers::new()).unwrap();
+
+        monitor.checkpoints.quiet = Duration::from_secs(3600);
+        assert_eq!(monitor.early_attempt(SPACING_MS, &listing), None);
+
+        listing.entries[0].changed -= Duration::from_secs(7200);
+        assert_eq!(monitor.early_attempt(SPACING_MS - 1, &listing), None);
+        assert_eq!(monitor.early_attempt(SPACING_MS, &listing), Some(Attempt::Live));
+
+        monitor.attempt_ended(Err(io::ErrorKind::StorageFull.into()), SPACING_MS);
+        assert_eq!(monitor.early_attempt(2 * SPACING_MS, &listing), None);
+    }
 }

@@ -7,6 +7,8 @@ const FORCE_AFTER_MS: u64 = 15 * 60_000;
 /// A young run is saved at this fraction of its age, but not more often than [`EARLY_MS_MIN`].
 const AGE_DIVISOR: u64 = 10;
 const EARLY_MS_MIN: u64 = 3000;
+/// A finished save does not wait for the interval, but only until the previous checkpoint is this old.
+pub(super) const SPACING_MS: u64 = 60_000;
 /// The rate at which a checkpoint is assumed to be written and copied: 20 MB/s.
 const BYTES_PER_MS: u64 = 20_000;
 
@@ -73,6 +75,10 @@ impl Schedule {
     /// Records that the folder is busy. An attempt stays due.
     pub(super) fn found_busy(&mut self, now_ms: u64) {
         self.busy_since_ms.get_or_insert(now_ms);
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.busy_since_ms.is_some()
     }
 
     /// Records that there is nothing to save.
