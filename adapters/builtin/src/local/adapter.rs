@@ -617,6 +617,7 @@ impl Adapter for LocalAdapter {
         let to = self.inner.config.runs_dir.join(format!(".{name}.gone"));
         let inner = Arc::clone(&self.inner);
         let removed = tokio::task::spawn_blocking(move || {
+            inner.space.note_end(key.task, &inner.folder(&name));
             let _ = inner.set_aside(key);
             // The rename removes the run atomically; deleting the tree may take a while.
             std::fs::rename(&from, &to)?;

@@ -274,6 +274,9 @@ impl Snapshots {
         if change.keep.is_some_and(|keep| !KEPT.contains(&keep)) {
             return Err(invalid("keep", "expected 1 to 1000"));
         }
+        if !matches!(change.copies, None | Some(1 | 2)) {
+            return Err(invalid("copies", "expected 1 or 2"));
+        }
 
         let old = row.settings;
         row.settings = VolumeSnapshotSettings {
