@@ -2,7 +2,7 @@
 
 use super::history::not_kept;
 use super::protocol::{CheckpointRecord, CopyStatus, CustodianSet, Reach, Stage, advance, best_stored, position};
-use super::{ENDPOINT, Offer, OfferReply, Reply, Request, TaskCheckpoints, blocking, internal};
+use super::{ENDPOINT, Offer, OfferReply, Reply, Request, TaskCheckpoints, blocking, internal, not_ready};
 use crate::copies::Subject;
 use crate::negotiation::TaskEntry;
 use crate::records::TaskRecordsError;
@@ -11,7 +11,6 @@ use crate::run_peers::{RunStatus, not_bound};
 use consensus_core::extension::tags;
 use consensus_core::negotiation::{Attempt, CheckpointMark, RunNote, TaskState, read_document};
 use cpi::ids::{Fence, MemberId, TaskId};
-use cpi::reason::{Reason, ReasonCode};
 use cpi::units::ByteSize;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -375,7 +374,7 @@ impl TaskCheckpoints {
             match self.transfer(id, *source, found, None).await {
                 CopyStatus::Stored => {}
                 CopyStatus::Fetching | CopyStatus::Superseded => {
-                    return Err(Reason::new(ReasonCode::Busy, format!("fetching the checkpoint from {region}")).into());
+                    return Err(not_ready(format!("fetching the checkpoint from {region}")));
                 }
                 CopyStatus::Refused(why) => {
                     let detail = format!("failed to fetch the checkpoint from {region}: {why}");

@@ -32,7 +32,7 @@ use crate::run_peers::{RunPeers, VERSION};
 use async_trait::async_trait;
 use consensus_core::negotiation::{Attempt, RunNote};
 use cpi::ids::{Fence, MemberId, TaskId};
-use cpi::reason::Reason;
+use cpi::reason::{Reason, ReasonCode};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use node_api::problem::{ApiError, Code};
@@ -249,6 +249,11 @@ pub(crate) fn view(checkpoint: &Checkpoint, members: &KnownMembers) -> TaskCheck
         digest: checkpoint.digest.to_string(),
         size_bytes: checkpoint.size_bytes,
     }
+}
+
+/// Makes a client repeat its request, and show `detail` meanwhile.
+pub(crate) fn not_ready(detail: impl Into<String>) -> ApiError {
+    ApiError::new(Code::Busy, detail).reason(ReasonCode::Busy)
 }
 
 pub(crate) fn internal(error: impl ToString) -> ApiError {

@@ -1,9 +1,8 @@
 //! `/v1/tasks/{id}/checkpoint` and `/checkpoints`: a task's checkpoints.
 
 use super::tasks::task_id;
-use crate::checkpoints::{TaskCheckpoints, internal, view};
+use crate::checkpoints::{TaskCheckpoints, internal, not_ready, view};
 use crate::service::TaskService;
-use cpi::reason::{Reason, ReasonCode};
 use node_api::problem::ApiError;
 use node_api::tasks::checkpoint::{TaskCheckpointList, TaskCheckpointView};
 use node_http::extract::{Json, Path, Query, Service};
@@ -34,7 +33,7 @@ pub async fn checkpoint(
     let found = found.ok_or_else(|| ApiError::not_found(format!("checkpoint of task {id}")))?;
 
     let archive = checkpoints.archive_of(found).await.map_err(internal)?;
-    let archive = archive.ok_or_else(|| Reason::new(ReasonCode::Busy, "preparing the checkpoint's archive"))?;
+    let archive = archive.ok_or_else(|| not_ready("preparing the checkpoint's archive"))?;
     Ok(Json(view(&archive, &tasks.parts.members)))
 }
 
