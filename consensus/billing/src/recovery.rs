@@ -3,6 +3,7 @@
 //! A document counts only with the signatures that made it count before, and only if it is later than the stored one.
 //! The ledger, the months and the projects' spending follow from it as they do from any other change.
 
+use crate::allocation::Subject;
 use crate::book::Book;
 use crate::buyer::Buyer;
 use crate::machine::{Billing, ReceiveError};
@@ -120,7 +121,12 @@ impl<S: Store> Billing<S> {
                     return Ok(self.seller.recover(book, now, *signed));
                 }
                 let receipts = |book: &Book<S>| book.purchase(run).map(|purchase| purchase.receipts.clone());
-                let facts = self.buyer.refresh(book, now, run)?;
+
+                // A rental or booking has no task, and a refresh would end it for that reason.
+                let facts = match Subject::of(run) {
+                    Subject::Task => self.buyer.refresh(book, now, run)?,
+                    _ => None,
+                };
                 self.buyer.ensure(book, run, partner, facts.as_ref());
                 let before = receipts(book);
                 Buyer::record(book, *signed);

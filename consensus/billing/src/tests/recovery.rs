@@ -6,7 +6,8 @@ use crate::money::{Currency, Money};
 use crate::payment::{Payment, PaymentKey};
 use crate::period::Calendar;
 use crate::recovery::{Cursor, Document, documents};
-use cpi::ids::MemberId;
+use crate::rental::{Rental, RentalPeriod};
+use cpi::ids::{MemberId, TaskId};
 use rand::RngExt as _;
 
 fn owns(member: MemberId, key: &[u8; 32]) -> bool {
@@ -29,6 +30,41 @@ pub fn catch_up(world: &mut World, at: usize) -> usize {
         all.map(|it| usize::from(world.nodes[at].billing.recover(world.now, member(1 - at), it, owns).unwrap())).sum();
     world.commit(at);
     new
+}
+
+#[test]
+fn a_restored_buyer_keeps_paying_for_its_volume() {
+    let mut world = World::new(0);
+    let volume = TaskId([7; 16]);
+    let mut period = RentalPeriod {
+        number: 1,
+        began_at: world.now,
+        pool: "main".into(),
+        price_hour_micro: 3_600_000,
+        currency: "CNY".into(),
+        ..RentalPeriod::default()
+    };
+    let report = |world: &mut World, period: &RentalPeriod| {
+        world.nodes[0].billing.rent(volume, &Rental::From(member(1), "vision".into()), period).unwrap();
+        world.nodes[1].billing.rent(volume, &Rental::To(member(0)), period).unwrap();
+        world.commit(0);
+        world.commit(1);
+    };
+
+    report(&mut world, &period);
+    let backup = world.nodes[0].disk.lock().rows.clone();
+    world.pass(30_000);
+
+    world.nodes[0].disk.lock().rows = backup;
+    world.restart(0);
+    assert_eq!(catch_up(&mut world, 0), 1);
+    world.pass(30_000);
+
+    period.ended_at = Some(world.now);
+    report(&mut world, &period);
+    world.pass(10_000);
+    assert_eq!(world.disputes, []);
+    assert_eq!(world.balance(1, Account::Partner(member(0))), 60_000);
 }
 
 #[test]
