@@ -119,6 +119,7 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
 
 fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Findings) -> anyhow::Result<()> {
     findings.begin("the start");
+    world.may_book = !events.contains(&Event::Upgrade);
     objects::replenish(world, findings);
     checks::settle(world, findings);
 

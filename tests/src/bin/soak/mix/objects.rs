@@ -96,7 +96,7 @@ pub struct Object {
     pub is_written: bool,
     /// The id of the task that is writing or reading it.
     pub probe: Option<String>,
-    /// A long task's number of runs, unless an event since may have interrupted it.
+    /// A long task's number of runs before the latest event, if that must not interrupt it.
     pub runs: Option<u64>,
     /// The random text that a gang has saved in its checkpoint.
     pub saved: Option<String>,
@@ -160,6 +160,7 @@ pub fn spot_resources() -> Value {
 pub fn replenish(world: &mut World, findings: &mut Findings) {
     for &kind in Kind::value_variants() {
         let is_wanted = match kind {
+            Kind::Booking => world.may_book,
             Kind::Elastic => world.has_cloud,
             Kind::Large => world.random.random_ratio(1, 12),
             _ => true,

@@ -28,6 +28,8 @@ pub struct World {
     /// The position of the region that has most workers.
     pub seller: usize,
     pub has_cloud: bool,
+    /// False until just before the seller's upgrade, because the bookings of earlier releases lock volumes out.
+    pub may_book: bool,
     pub objects: Vec<Object>,
     /// Each dataset version that was ever acknowledged, as `PROJECT/NAME@VERSION`.
     pub versions: BTreeSet<String>,
@@ -47,6 +49,7 @@ impl World {
             buyer,
             seller: (buyer + 1) % regions,
             has_cloud,
+            may_book: true,
             objects: Vec::new(),
             versions: BTreeSet::new(),
             receipts: BTreeMap::new(),

@@ -223,7 +223,6 @@ fn long_task(world: &World, object: &mut Object, view: &Value) -> anyhow::Result
     }
 
     // What it uses may be gone, which only its next run would notice.
-    object.runs = runs;
     Ok(if object.allowed.waiting { Status::Lost } else { Status::Intact })
 }
 

@@ -136,12 +136,12 @@ pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyho
     let met = world.objects.iter().filter(|object| event.meets(object, at)).map(|object| object.kind).collect();
     findings.begin(&format!("{} at {}", event.name(), world.regions[at].name));
 
-    let mut clients = None;
-    if event.is_transparent() {
-        clients = Some(RegistryClients::start(world, at)?);
-    } else {
-        for object in &mut world.objects {
-            object.runs = None;
+    let clients = event.is_transparent().then(|| RegistryClients::start(world, at)).transpose()?;
+    for object in &mut world.objects {
+        object.runs = None;
+        if event.is_transparent() && object.kind.is_long_task() {
+            let running = object.view(&world.regions[object.home])?.filter(|view| view["state"] == "running");
+            object.runs = running.and_then(|view| view["runs"].as_u64());
         }
     }
 

@@ -167,6 +167,10 @@ pub fn upgrade(world: &mut World, findings: &mut Findings) -> anyhow::Result<()>
     world.shell.install(&world.shell.programs.join("causeway"), "")?;
 
     for at in 0..world.regions.len() {
+        if at == world.seller {
+            world.may_book = true;
+            objects::replenish(world, findings);
+        }
         restart(world, at, Duration::ZERO)?;
         world.wait_until_whole()?;
         objects::act(world, findings);
