@@ -5,6 +5,7 @@ use super::roster::{Hardware, Record, Slot, assign};
 use super::{Worker, Workers, key_of};
 use adapter_contract::contract::Adapter as _;
 use adapter_contract::sync::lock;
+use consensus_core::negotiation::Input;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -51,6 +52,17 @@ impl Workers {
         });
         if !has_passed {
             tokio::time::sleep(RETRY_INTERVAL).await;
+        } else if !worker.is_ready() {
+            self.renew_runs_of(name).await;
+        }
+    }
+
+    /// A worker misses renewals while it is away, and its runs could freeze before the next period.
+    async fn renew_runs_of(&self, name: &str) {
+        let has_runs = lock(&self.runs).values().flatten().any(|other| other == name);
+        if has_runs && let Some(negotiation) = self.negotiation() {
+            // This fails only if the node is stopping.
+            let _ = negotiation.feed(Input::Woke).await;
         }
     }
 
