@@ -35,6 +35,7 @@ async fn assert_saves_to_disk(gang: &Gang) {
 }
 
 async fn assert_recovers(gang: &Gang) {
+    gang.wait("the store", async || gang.engine().await["problem"].is_null()).await.unwrap();
     gang.wait("the chunks to leave the disk", async || objects_on_disk(gang) == 0).await.unwrap();
     assert_eq!(doctors_verdict(gang), "ok");
 }
