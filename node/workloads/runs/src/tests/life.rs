@@ -45,12 +45,17 @@ async fn a_run_is_staged_started_and_its_results_wait_for_the_origin() {
     assert_eq!(region.ended().await, outcome);
     assert_eq!(region.fake.submitted(), 1);
     region.send(RunCommand::Release(lease.key)).await;
+    let output = outcome.outputs[0].digest;
     let gone = async {
-        while region.store.may_read(ORIGIN, lease.key.task, &outcome.outputs[0].digest) || !region.table.is_empty() {
+        while region.store.is_pinned_by(node_artifacts::PinOwner::Run(lease.key), &output) || !region.table.is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(60), gone).await.unwrap();
+
+    // The origin is the only custodian, so the provider keeps the second copy of the output.
+    assert!(region.store.may_read(ORIGIN, lease.key.task, &output));
+    assert!(!region.store.may_read(MemberId(9), lease.key.task, &output));
 }
 
 #[tokio::test(start_paused = true)]
