@@ -12,8 +12,10 @@ use tokio::sync::mpsc;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::Endpoint;
 
-/// HTTP/2 keepalive interval and timeout.
+/// HTTP/2 keepalive interval.
 const PING_EVERY: Duration = Duration::from_secs(5);
+/// A ping waits behind the chunks of a restore. Heartbeats find a dead plugin sooner.
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum connections per plugin that wait for a replica slot.
 const WAITING_MAX: usize = 4;
 
@@ -61,7 +63,7 @@ pub(super) async fn open(link: Link) -> Result<(Client, Arc<Lifecycle>), StartFa
     });
     let endpoint = Endpoint::from_static("http://plugin.invalid")
         .http2_keep_alive_interval(PING_EVERY)
-        .keep_alive_timeout(PING_EVERY)
+        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true);
     let channel = endpoint.connect_with_connector(connector).await;
     channel

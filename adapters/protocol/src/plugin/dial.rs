@@ -32,10 +32,12 @@ use tokio_util::sync::CancellationToken;
 
 /// Timeout for the TCP connection and TLS handshake together.
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
-/// Idle timeout. Nodes poll health every few seconds, so a connection that is silent for this long is dead.
-const QUIET_MAX: Duration = Duration::from_secs(20);
-/// HTTP/2 keepalive interval and timeout.
+/// Idle timeout. Nodes respond to pings and poll health, so a connection that is silent for this long is dead.
+const QUIET_MAX: Duration = Duration::from_secs(8);
+/// HTTP/2 keepalive interval.
 const PING_EVERY: Duration = Duration::from_secs(4);
+/// A ping waits behind the chunks of a save, so a late response alone does not end the connection.
+const PING_TIMEOUT: Duration = Duration::from_secs(60);
 const WAIT_MIN: Duration = Duration::from_millis(200);
 /// Maximum backoff, including jitter. A restarted node should have its plugin back within 10 s, which includes opening
 /// the backend.
@@ -207,7 +209,7 @@ async fn serve_one(
         // The server exits when this stream ends, so keep it open until the connection closes.
         .chain(stream::once(async move { gone.cancelled().await }).filter_map(|()| async { None }));
     let serving = server(
-        builder().http2_keepalive_interval(Some(PING_EVERY)).http2_keepalive_timeout(Some(PING_EVERY)),
+        builder().http2_keepalive_interval(Some(PING_EVERY)).http2_keepalive_timeout(Some(PING_TIMEOUT)),
         backend,
         over.clone(),
     );
