@@ -4,7 +4,7 @@ use super::failover::TaskClient;
 use super::files::fetch_archive;
 use crate::Context;
 use crate::exit::CliError;
-use crate::output::{Column, Kind, Output, age, bytes, column};
+use crate::output::{Column, Format, Kind, Output, age, bytes, column};
 use cpi::reason::ReasonCode;
 use node_api::tasks::checkpoint::{CheckpointTierView, TaskCheckpointList, TaskCheckpointView};
 use node_api::tasks::{ArtifactView, TaskView};
@@ -96,7 +96,9 @@ pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<
     if list {
         let list = task.call(async |client| client.get_as::<TaskCheckpointList>(&path, Vec::new()).await).await?;
         list.warning.iter().for_each(|warning| output.say(format!("warning: {warning}")));
-        report_tiers(output, &list);
+        if matches!(output.format, Format::Table | Format::Wide) {
+            report_tiers(output, &list);
+        }
         return output.list(&list.json, COLUMNS, "digest");
     }
     let known = task.status().await?.checkpoint.clone();
