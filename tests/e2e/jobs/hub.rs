@@ -172,7 +172,9 @@ impl State {
 
     fn hugging_face(&mut self, request: &Request, path: &[&str], has_access: bool) -> Option<Response> {
         Some(match path {
-            ["api", "datasets", "acme", "open", "revision", "main"] => json("", &json!({ "sha": COMMITS[0] })),
+            ["api", "datasets", "acme", "open", "revision", revision] if ["main", COMMITS[0]].contains(revision) => {
+                json("", &json!({ "sha": COMMITS[0] }))
+            }
             ["api", "datasets", "acme", "open", "tree", commit] => {
                 Self::tree("dataset", self.commit(commit, "")?, request.query.get("cursor"))
             }
