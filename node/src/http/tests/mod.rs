@@ -408,6 +408,8 @@ const REPEATABLE: &[&str] = &[
     "/v1/scheduling-policy:preview",
     "/v1/tasks/{id}/cancel",
     "/v1/tasks/{id}/ticket",
+    "/v1/tasks/{id}/results/keep",
+    "/v1/storage/verify",
     "/v1/volume-quotas/partners/{region}",
     "/v1/volume-quotas/projects/{project}",
     "/v1/volumes/{volume}",

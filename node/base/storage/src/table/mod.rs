@@ -14,7 +14,7 @@ pub use key::{AsKey, Key};
 pub use rows::Rows;
 
 use consensus_core::codec::{self, CodecError, FRAME_BYTES_MAX};
-use consensus_store::{RecordBatch, Records, StoreError, Table as TableId};
+use consensus_store::{RecordBatch, Records, StoreError, Table as TableId, TableWatch};
 use futures::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
@@ -104,6 +104,12 @@ impl<K: Key, V> Table<K, V> {
     /// `PREVIOUS` may migrate in turn. A stored row keeps its version until it is next written.
     pub const fn migrating(self, migrate: Decode<V>) -> Self {
         Self { migrate: Some(migrate), ..self }
+    }
+
+    /// Watches for writes to the table, under any prefix.
+    #[doc(hidden)]
+    pub fn watch(&self, records: &Records) -> Arc<TableWatch> {
+        records.watch(&[self.id])
     }
 
     /// Lets scans report a damaged row and continue. Only for rows whose absence cannot lose money, grant access or break

@@ -4,7 +4,7 @@
 //! of new ones, and run again those that have ended since the backup.
 
 use super::recovery::{Merged, STAGED};
-use super::rows::{OPEN, TOMBSTONES};
+use super::rows::{CUSTODY, OPEN, TOMBSTONES};
 use super::{TaskRecords, TaskRecordsError};
 use crate::negotiation::TaskReadModel;
 use consensus_core::negotiation::TaskState;
@@ -35,7 +35,7 @@ impl TaskReadModel {
     /// Keeps the copies current. It never returns.
     #[doc(hidden)]
     pub async fn keep_escrowed(self: Arc<Self>, me: MemberId, members: KnownMembers) {
-        let watch = self.records().records.watch(&[tables::TASK_CUSTODY]);
+        let watch = CUSTODY.watch(&self.records().records);
         let mut joins = members.changes();
         loop {
             while members.load().len() < 2 {
