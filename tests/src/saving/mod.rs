@@ -249,10 +249,10 @@ impl Gang {
             check.push_str(&format!("set -- {}; test \"$(sum $1)\" = \"$*\"\n", sum.trim()));
         }
 
-        self.cli(self.origin(), &["task", "cancel", &self.task])?;
+        self.cli(self.origin(), &["task", "cancel", "--yes", &self.task])?;
         ended(&self.ring.client(self.origin())?, &self.task, 10 * WAIT_TIMEOUT).await?;
         for worker in std::mem::take(&mut self.workers) {
-            self.cli(0, &["worker", "drain", &worker.name])?;
+            self.cli(0, &["worker", "drain", "--no-wait", &worker.name])?;
         }
         self.join_workers().await?;
 
