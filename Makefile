@@ -213,7 +213,7 @@ trial-gateway: build gateway-tools ## the official openai client against /openai
 trial-exec: build ## real mpirun across workers, and a real JupyterLab cell; needs Open MPI, and downloads JupyterLab
 	$(CARGO) test --workspace --test e2e -- --ignored entering::real
 
-evaluate: release-tools ## compare with the figures of the paper (docs/paper.md); SITES=dir with sites.csv and sites_rtt.csv
+evaluate: release-tools ## compare with the figures of the paper (docs/internals/paper.md); SITES=dir with sites.csv and sites_rtt.csv
 	@mkdir -p $(RELEASE)/../bench
 	@# A measurement that fails on this machine is shown as not run.
 	-$(RELEASE)/bench resolve 20000 5 > $(RELEASE)/../bench/new && mv $(RELEASE)/../bench/new $(RELEASE)/../bench/resolve.json
@@ -285,7 +285,7 @@ $(PYTORCH)/bin/torchrun:
 	micromamba create --yes --quiet --prefix "$(PYTORCH)" --override-channels --channel conda-forge pytorch-cpu
 
 .PHONY: marathon
-marathon: build $(PYTORCH)/bin/torchrun ## torchrun through 20 disruptions, on workers and on Slurm (needs root; takes hours; docs/marathon.md)
+marathon: build $(PYTORCH)/bin/torchrun ## torchrun through 20 disruptions, on workers and on Slurm (needs root; takes hours; docs/internals/trials.md)
 	@scripts/setup.sh test
 	for site in $(MARATHON_SITES); do for seed in $(MARATHON_SEEDS); do \
 		$(MARATHON) --site $$site --seed $$seed --program torchrun --pytorch "$(PYTORCH)" $$(test $$site != workers || echo --recovery 60) || exit; \
@@ -301,7 +301,7 @@ examples: build ## run examples/ on three local regions (needs root and conda; s
 example-serve: build ## serve a real model with llama.cpp in two local regions, and kill one (needs conda)
 	examples/serve/run.sh
 
-sdk: build ## run the commands of docs/write-an-adapter.md, in Rust and in Python
+sdk: build ## run the commands of docs/internals/write-an-adapter.md, in Rust and in Python
 	$(CARGO) test --workspace --test e2e -- --include-ignored sdk::
 
 backends: build ## install, start and test real control planes (needs root; slow). BACKENDS=slurm selects one

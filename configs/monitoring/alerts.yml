@@ -1,4 +1,4 @@
-# Prometheus alert rules for Causeway nodes that are scraped as the job `causeway`. See docs/observability.md.
+# Prometheus alert rules for Causeway nodes that are scraped as the job `causeway`. See docs/operate/monitoring.md.
 groups:
   - name: causeway
     rules:

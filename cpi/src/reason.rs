@@ -1,7 +1,7 @@
 //! Reason codes. Every decline, pending state, failure and termination of a task carries one.
 //!
 //! Codes are stable strings. Each has a precedence (the lowest is shown first if several apply), a human-readable
-//! description and a next step; `docs/reasons/` has a page for each. No other module defines reason codes.
+//! description and a next step; `docs/reference/reasons.md` explains each. No other module defines reason codes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 /// The kind of fault or action that a scenario applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs, reason = "docs/netsim.md documents each action")]
+#[allow(missing_docs, reason = "docs/internals/simulator.md documents each action")]
 pub enum What {
     Crash,
     PowerCut,
@@ -69,7 +69,7 @@ pub struct Act {
 pub struct Scenario {
     /// Unique name, as passed to `--scenario`.
     pub name: String,
-    /// The failure mode covered, for example `A1` (see `docs/netsim.md`), or another category.
+    /// The failure mode covered, for example `A1` (see `docs/internals/simulator.md`), or another category.
     pub story: String,
     /// Describes the faults and the expected outcome.
     pub about: String,

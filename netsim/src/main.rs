@@ -1,4 +1,4 @@
-//! `netsim`: see `docs/netsim.md`.
+//! `netsim`: see `docs/internals/simulator.md`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-# See docs/kubernetes.md.
+# See docs/operate/helm.md.
 
 image:
   # Where you pushed the result of `make image`. Required.

@@ -8,7 +8,7 @@ test('the manual needs no login, follows links to headings, and shows HTML as te
   await page.getByRole('link', { name: 'permission', exact: true }).first().click();
   await expect(page.getByRole('heading', { name: 'Roles', exact: true })).toBeInViewport();
   await expectAccessible(page);
-  await page.route('**/manual/docs/mail.md', (route) =>
+  await page.route('**/manual/docs/operate/monitoring.md', (route) =>
     route.fulfill({ body: `${MARKUP} [run](javascript:throw%201)` }),
   );
   await page.goto('/manual/docs/mail');

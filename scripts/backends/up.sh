@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs, starts and tests real control planes, then writes the matrix of cases into docs/adapters/conformance.md.
+# Installs, starts and tests real control planes, then writes the matrix of cases into docs/reference/conformance.md.
 #   scripts/backends/up.sh NAME...        NAME is a script beside this one: slurm, kubernetes, openstack, vmware, containers,
 #                                         kubelet, slurm24, and local and rest, which need no platform
 # Where slurm and kubernetes are both named, a ring of regions over both is tried as well (ring.sh).
@@ -37,7 +37,7 @@ if [ $ring = 1 ]; then
 fi
 # also after a failure: the matrix then says what failed
 if compgen -G "$results/*.json" >/dev/null; then
-  "${MATRIX:-$CARGO_TARGET_DIR/debug/conformance-matrix}" --results "$results" --page "$root/docs/adapters/conformance.md" \
+  "${MATRIX:-$CARGO_TARGET_DIR/debug/conformance-matrix}" --results "$results" --page "$root/docs/reference/conformance.md" \
     --exceptions "$root/adapters/conformance-exceptions.toml" || failed+=("matrix")
 fi
 [ ${#held[@]} -eq 0 ] || echo "backends: held: ${held[*]}"

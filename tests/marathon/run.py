@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Trains on several servers through a seeded list of disruptions, then checks the weights and the bill.
 
-docs/marathon.md describes the set-up and the checks.
+docs/internals/trials.md describes the set-up and the checks.
 """
 
 import argparse

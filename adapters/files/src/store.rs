@@ -1,5 +1,5 @@
 //! What ranks and the region's store share: folders as manifests of chunks, the encryption of one chunk, and the store
-//! as a run sees it. All calls block. docs/file-store.md describes the whole.
+//! as a run sees it. All calls block. docs/internals/file-store.md describes the whole.
 
 mod cipher;
 mod entry;

@@ -1,5 +1,5 @@
 //! Generates skeleton plugins: standalone projects that include the proto file and need nothing else from this
-//! repository. See `docs/write-an-adapter.md`.
+//! repository. See `docs/internals/write-an-adapter.md`.
 //!
 //! The Rust skeleton is a member of this workspace, so the generated code is compiled and tested here.
 

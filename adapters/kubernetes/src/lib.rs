@@ -8,7 +8,7 @@
 //! Calls are served from the watch cache. If a watch is down, they query the API server or fail. All state can be
 //! recovered from the cluster: a cancellation, for example, is an annotation on the Job. A reservation is a sleeping
 //! placeholder pod. Scratch volumes are claims that are deleted with their run. Machines are not supported; see
-//! `docs/adapters/kubernetes.md` for the other limits.
+//! `docs/platforms/kubernetes.md` for the other limits.
 
 mod adapter;
 mod admission;

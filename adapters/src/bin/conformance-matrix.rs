@@ -2,7 +2,7 @@
 //! expectations.
 //!
 //! ```text
-//! conformance-matrix --results FOLDER --page docs/adapters/conformance.md \
+//! conformance-matrix --results FOLDER --page docs/reference/conformance.md \
 //!     --exceptions adapters/conformance-exceptions.toml
 //! ```
 

@@ -1,4 +1,4 @@
-//! Measurement by class: expresses a run's usage in the unit of its pool's compute class. See docs/measurement.md.
+//! Measurement by class: expresses a run's usage in the unit of its pool's compute class. See docs/sell/billing.md.
 //!
 //! A receipt carries its [`Basis`], and the arithmetic is in integers, so every node computes the same figure without a
 //! dictionary. Changing a formula or a constant here needs a new [`METHOD`]; the old one must stay for old receipts.
@@ -222,7 +222,7 @@ mod tests {
         Quantity { cpu_milli: cores * 1000, chip_milli: chips * 1000, ..Quantity::default() }
     }
 
-    /// The examples of docs/measurement.md. They must hold for as long as receipts of method 1 exist.
+    /// The examples of docs/sell/billing.md. They must hold for as long as receipts of method 1 exist.
     #[test]
     fn method_one_gives_the_documented_figures() {
         use {ComputeClass::*, Unit::*};

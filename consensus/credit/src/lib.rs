@@ -1,4 +1,4 @@
-//! Sans-IO credit scores of members and partners. `docs/credit.md` publishes the formula.
+//! Sans-IO credit scores of members and partners. `docs/sell/credit.md` publishes the formula.
 //!
 //! ```text
 //! negotiator's records -> Observer --+

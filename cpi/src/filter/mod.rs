@@ -1,7 +1,7 @@
 //! The filter language that search, watch, placement and policy share. It covers identifier fields, measures and pool
 //! status.
 //!
-//! `filter.pest` is the published grammar and `docs/filter.md` the reference. Size limits are enforced at parse time,
+//! `filter.pest` is the published grammar and `docs/reference/filters.md` the reference. Size limits are enforced at parse time,
 //! so evaluation takes bounded time. A filter can also report which clauses failed and derive index hints.
 
 mod ast;

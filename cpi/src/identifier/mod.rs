@@ -1,7 +1,7 @@
 //! The Computing Power Identifier: text form, check characters, identity, binary form.
 //!
 //! The format is `cpi:1:X.Y.Y'/Z~extensions~check`. X gives the resource's owner and location, Y describes what it
-//! offers, Y' describes one of its servers, and Z is the path to a node or chip. See `docs/identifier.md` for the
+//! offers, Y' describes one of its servers, and Z is the path to a node or chip. See `docs/reference/identifiers.md` for the
 //! grammar and rules. This module checks only the syntax of codes; the [dictionary](crate::dictionary) checks that they
 //! exist.
 

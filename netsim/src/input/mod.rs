@@ -1,4 +1,4 @@
-//! Input files of a simulation: sites, links, servers, tasks as CSV, the policy as TOML. See `docs/netsim.md`.
+//! Input files of a simulation: sites, links, servers, tasks as CSV, the policy as TOML. See `docs/internals/simulator.md`.
 
 mod links;
 mod servers;

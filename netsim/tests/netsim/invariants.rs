@@ -160,7 +160,7 @@ fn the_sweep_reaches_every_scenario() {
 #[test]
 fn every_simulated_failure_mode_has_a_scenario() {
     let covered: BTreeSet<String> = catalogue::all().into_iter().map(|s| s.story).collect();
-    // A5, A8, A11, B14 to B17, B19, B25 and B26 concern components that the simulator does not model. docs/netsim.md
+    // A5, A8, A11, B14 to B17, B19, B25 and B26 concern components that the simulator does not model. docs/internals/simulator.md
     // lists the node and registry tests that cover them.
     for failure_mode in
         ["A1", "A2", "A3", "A4", "A6", "A7", "A9", "A10", "A12", "A17", "B13", "B18", "B20", "B21", "B22", "B23", "B24"]

@@ -85,8 +85,7 @@ impl HealthMonitor {
         let is_planned = lost.is_empty() && !absent.is_empty();
         let is_stale = self.registry.freshness().age_ms.is_none_or(|age| age > QUORUM_AGE_MS_MAX);
         let summary = "the registry has no quorum that this node can reach, so registrations and votes wait";
-        let next_step =
-            "`causeway member list` shows the unreachable voters. If they are lost for good, see docs/recovery.md.";
+        let next_step = "`causeway member list` shows the unreachable voters. If they are lost for good, see docs/operate/backup.md.";
         let fault = (is_stale && !is_planned).then(|| {
             let service = self.placement.tasks.service();
             Fault::new("registry", summary.to_owned(), next_step, service.affected(service.tasks_without_quorum()))
@@ -169,7 +168,8 @@ impl HealthMonitor {
         let tables: BTreeSet<_> =
             self.records.damaged_rows().iter().map(|row| node_storage::tables::name(row.table)).collect();
         let damaged = tables.into_iter().map(|table| {
-            let next_step = "`causeway doctor` names the rows. Check the disk, and see docs/backup.md to restore.";
+            let next_step =
+                "`causeway doctor` names the rows. Check the disk, and see docs/operate/backup.md to restore.";
             Fault::new(
                 table,
                 format!("the table {table} of the node's records has a damaged row"),

@@ -168,7 +168,7 @@ fn faults(standby: &Standby) -> Vec<Fault> {
     let cause = status.last_error.map(|error| format!(": {error:.300}")).unwrap_or_default();
     let state = status.state.replace('_', " ");
     let summary = format!("the standby at {} is {state}, so new writes are on one disk only{cause}", peer.address);
-    let next_step = "See `causeway standby status`. Start the standby, or replace it: docs/standby.md.";
+    let next_step = "See `causeway standby status`. Start the standby, or replace it: docs/operate/standby.md.";
     vec![Fault::new("standby", summary, next_step, Vec::new())]
 }
 

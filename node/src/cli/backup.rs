@@ -1,4 +1,4 @@
-//! `causeway backup` and `causeway restore`. See `docs/backup.md`.
+//! `causeway backup` and `causeway restore`. See `docs/operate/backup.md`.
 
 use super::daemon::folder;
 use super::registry::state_in;

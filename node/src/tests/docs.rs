@@ -35,7 +35,7 @@ fn every_reason_has_its_page_and_every_page_its_reason() {
     }
 }
 
-/// `docs/problems.md`, generated from the API's table of error codes.
+/// `docs/reference/problems.md`, generated from the API's table of error codes.
 fn problems() -> String {
     let mut page = "# API errors\n\n\
         Every error of the [HTTP API](api.md) is an RFC 9457 problem with one of these codes in `code` and at the end of `type`. The codes\n\
@@ -50,7 +50,7 @@ fn problems() -> String {
     page
 }
 
-/// `docs/routes.md`, generated from the OpenAPI document.
+/// `docs/reference/routes.md`, generated from the OpenAPI document.
 fn routes() -> String {
     let mut by_need: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (path, methods) in crate::http::document()["paths"].as_object().expect("paths") {
@@ -73,7 +73,7 @@ fn routes() -> String {
     page
 }
 
-/// `docs/cli.md`, generated from the definitions that parse the command line.
+/// `docs/reference/cli.md`, generated from the definitions that parse the command line.
 fn commands() -> String {
     fn verbs(command: &clap::Command, prefix: &str) -> Vec<String> {
         let of = |verb: &clap::Command| {

@@ -50,7 +50,7 @@ export function helpFor(pathname: string): string {
   return manualPath(TOPICS[prefixes.sort().at(-1) ?? '']);
 }
 
-/** The page that a message of the node names, as in `see docs/mail.md`. */
+/** The page that a message of the node names, as in `see docs/operate/monitoring.md`. */
 export function pageNamedIn(text: string): string | undefined {
   return /(?:^|\s)docs\/([\w/-]+)\.md\b/.exec(text)?.[1];
 }

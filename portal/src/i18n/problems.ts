@@ -1,4 +1,4 @@
-/** Titles of the API's error codes (docs/problems.md). */
+/** Titles of the API's error codes (docs/reference/problems.md). */
 
 import type { Schema } from '@/api/client';
 import { duration } from '@/ui/format';

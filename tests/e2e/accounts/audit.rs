@@ -1,4 +1,4 @@
-//! Runs the procedures of `docs/audit.md` on real processes.
+//! Runs the procedures of `docs/operate/security.md` on real processes.
 
 use consensus::store::{RecordBatch, Records, Table};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, items, shell_task, submit, timers, until};

@@ -1,6 +1,6 @@
 //! Every role on every route of the OpenAPI document, for its own project and for another.
 //!
-//! The expected permissions of the roles come from the table in `docs/access.md`.
+//! The expected permissions of the roles come from the table in `docs/operate/users.md`.
 
 use super::user;
 use e2e::openapi::{Api, Operation};
@@ -53,7 +53,7 @@ impl Holder {
 
 /// The built-in roles as documented.
 fn documented_roles(all: &BTreeSet<String>) -> BTreeMap<String, BTreeSet<String>> {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/access.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/users.md")).unwrap();
     let table = page.lines().skip_while(|line| !line.starts_with("| role |")).skip(2);
     let row = |line: &str| {
         let mut words = line.split('`').skip(1).step_by(2).map(str::to_owned);
@@ -144,7 +144,7 @@ async fn every_role_gets_exactly_its_permissions_on_every_route() {
     let served = served["items"].as_array().unwrap().iter().map(|role| {
         (role["name"].as_str().unwrap().to_owned(), serde_json::from_value(role["permissions"].clone()).unwrap())
     });
-    assert_eq!(served.collect::<BTreeMap<_, _>>(), roles, "docs/access.md");
+    assert_eq!(served.collect::<BTreeMap<_, _>>(), roles, "docs/operate/users.md");
 
     let token = user(&admin, "nobody", "", None).await;
     let mut holders = vec![Holder { name: "nobody".to_owned(), token, permissions: BTreeSet::new(), project: None }];

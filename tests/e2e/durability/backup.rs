@@ -1,4 +1,4 @@
-//! Runs the procedures of `docs/backup.md` on real processes.
+//! Runs the procedures of `docs/operate/backup.md` on real processes.
 
 use e2e::registry::{arrives, commit, status, voters};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until};

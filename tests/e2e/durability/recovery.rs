@@ -1,4 +1,4 @@
-//! Runs the procedures of `docs/recovery.md` on real processes, after the registry has permanently lost its quorum.
+//! Runs the procedures of `docs/operate/backup.md` on real processes, after the registry has permanently lost its quorum.
 
 use e2e::registry::{arrives, commit, status, voters};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, items, shell_task, submit, until};

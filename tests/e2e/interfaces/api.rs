@@ -140,10 +140,10 @@ async fn a_drained_region_takes_no_tasks_until_it_is_uncordoned() {
     run(&folder, &["pool", "uncordon", "main"]);
 }
 
-/// The metrics of `docs/metrics.md` with their labels.
+/// The metrics of `docs/reference/metrics.md` with their labels.
 fn documented() -> BTreeMap<String, BTreeSet<String>> {
-    let page =
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md")).expect("a page");
+    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md"))
+        .expect("a page");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `causeway_")?.split('`').next());
     rows.map(|metric| {
         let (name, labels) = metric.trim_end_matches('}').split_once('{').unwrap_or((metric, ""));

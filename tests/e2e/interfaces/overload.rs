@@ -1,4 +1,4 @@
-//! Admission control on real nodes (docs/overload.md). Rates and delays are left to `bench overload`.
+//! Admission control on real nodes (docs/operate/monitoring.md). Rates and delays are left to `bench overload`.
 
 use e2e::bench::h2::{Answer, Connection};
 use e2e::bench::place::{all_ended, all_tasks, empty_task};

@@ -17,7 +17,7 @@ fn queries() -> Vec<String> {
 
 #[test]
 fn rules_and_dashboard_use_only_documented_metrics() {
-    let page = read("docs/metrics.md");
+    let page = read("docs/reference/metrics.md");
     let documented: Vec<_> =
         page.lines().filter_map(|line| line.strip_prefix("| `")?.split(['`', '{']).next()).collect();
     for text in [read("configs/monitoring/alerts.yml"), queries().join("\n")] {
@@ -25,7 +25,10 @@ fn rules_and_dashboard_use_only_documented_metrics() {
         let used: Vec<_> = words.filter(|word| word.starts_with("causeway_")).collect();
         assert!(used.len() > 10, "{text}");
         for metric in used {
-            assert!(documented.contains(&metric.trim_end_matches("_bucket")), "{metric} is not in docs/metrics.md");
+            assert!(
+                documented.contains(&metric.trim_end_matches("_bucket")),
+                "{metric} is not in docs/reference/metrics.md"
+            );
         }
     }
 }

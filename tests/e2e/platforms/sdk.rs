@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/write-an-adapter.md` verbatim and checks that they produce a working adapter.
+//! Runs the commands of `docs/internals/write-an-adapter.md` verbatim and checks that they produce a working adapter.
 //!
 //! The Rust skeleton is also a workspace member, so every test run checks it against the first part of the conformance
 //! suite. The guide's Rust commands compile several hundred crates, so only `make sdk` runs them.
@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 
 /// The guide's commands for one language.
 fn commands(language: &str) -> String {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/write-an-adapter.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/write-an-adapter.md");
     let text = std::fs::read_to_string(page).expect("the guide");
     let (_, rest) = text.split_once(&format!("```sh {language}\n")).expect("its commands");
     rest.split("```").next().unwrap_or_default().to_owned()

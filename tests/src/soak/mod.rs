@@ -1,4 +1,4 @@
-//! The soak test: five nodes under mixed load, with one seeded fault after another. `docs/soak.md` describes it.
+//! The soak test: five nodes under mixed load, with one seeded fault after another. `docs/internals/trials.md` describes it.
 //!
 //! ```text
 //! isolation  the namespaces that contain a whole run

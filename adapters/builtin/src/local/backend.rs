@@ -97,7 +97,7 @@ impl Backend for LocalBackend {
                     "description": "Dictionary codes for detected chips, each as NAME=CODE." },
                 "chip_tools_dir": { "type": "string", "description": "Folder of nvidia-smi and the like." },
                 "chip_devices_dir": { "type": "string", "default": "/dev" },
-                "devices": { "type": "object", "description": "Further chips, the fabric and a check; see docs/accelerators.md." },
+                "devices": { "type": "object", "description": "Further chips, the fabric and a check; see docs/operate/accelerators.md." },
                 "image_engine": { "type": "string", "default": "auto",
                     "description": "auto, off, podman, docker, or the absolute path of such a program." },
                 "image_auth_file": { "type": "string", "description": "Registry logins for all tasks." },

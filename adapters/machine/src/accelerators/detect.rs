@@ -181,8 +181,9 @@ fn device(vendor: Vendor, dies: &[Listed], dev: &Path, chip: ChipModel) -> Resul
     let listed = &dies[0];
     let Listed { name, id, .. } = listed;
     if listed.is_partitioned {
-        let fix =
-            format!("list its slices as in docs/accelerators.md, or turn MIG off with `nvidia-smi -i {id} -mig 0`");
+        let fix = format!(
+            "list its slices as in docs/operate/accelerators.md, or turn MIG off with `nvidia-smi -i {id} -mig 0`"
+        );
         return Err(Warning::new(format!("{name} {id} is in MIG mode and is not used as a whole"), fix));
     }
     let mut own = Passthrough::default();

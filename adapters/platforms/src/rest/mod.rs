@@ -2,7 +2,7 @@
 //!
 //! The file's `south` sections build requests (`path`, `query`, `headers`, `body`) and its `north` sections parse
 //! responses. `[http]` sets the base URL, authentication, each verb's method, pagination, error mapping and timeouts.
-//! `docs/adapters/rest.md` explains how to write one.
+//! `docs/platforms/rest.md` explains how to write one.
 //!
 //! `file` defines the syntax and `api` the compiled rules. `auth` authenticates, and `client` sends requests with
 //! retries and backoff. `model` defines the rules' inputs and outputs, and `runs` finds runs by tag and broadcasts

@@ -175,7 +175,7 @@ impl Site {
             "registry_auth_file": { "type": "string", "x-privileged": true,
                 "description": "File with registries' logins, as docker login or apptainer registry login writes it. With it, pin_images covers private images." },
             "volumes_dir": text("An existing folder of the jobs' user on a file system that all nodes share. It holds projects' lasting volumes; without it, the cluster keeps none."),
-            "fabric": { "type": "object", "description": "The interfaces, variables and files for NCCL and HCCL: see docs/fabric.md." },
+            "fabric": { "type": "object", "description": "The interfaces, variables and files for NCCL and HCCL: see docs/operate/accelerators.md." },
             "limit_signal": { "type": "string", "enum": ["URG", "TERM"],
                 "description": "The signal before a job's time limit. URG spares launchers and data loaders, and needs a runner of 0.4.0. Default URG if jobs download the runner." },
             "list_timeout_ms": { "type": "integer", "minimum": 1000, "maximum": 3_600_000, "default": 120_000,

@@ -2,7 +2,7 @@
 //!
 //! The tail is a count of one byte, then for each field its number, its critical flag and its length-prefixed value, in
 //! ascending order. Without fields there is no tail. A reader keeps the fields that it does not know, and declines the
-//! whole value if one of those is critical. `docs/formats.md` shows how to add one.
+//! whole value if one of those is critical. `docs/internals/formats.md` shows how to add one.
 
 pub mod tags;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `netsim goodput --faults`: replays server faults and weekly reboots on a full pool of gangs.
 //!
 //! `cluster` models the servers and the jobs' progress, and `real` and `ideal` decide where jobs run.
-//! `docs/netsim-benchmarks.md` has the method.
+//! `docs/internals/simulator.md` has the method.
 
 mod cluster;
 mod ideal;

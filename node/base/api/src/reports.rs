@@ -1,4 +1,4 @@
-//! Statistics over time. docs/reports.md defines every figure.
+//! Statistics over time. docs/sell/reports.md defines every figure.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

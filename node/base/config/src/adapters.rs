@@ -70,7 +70,7 @@ section! {
         /// Directories that runs may read in addition to system libraries and programs, such as a model directory.
         pub readable: Vec<PathBuf> = Vec::new(),
         /// Whether to detect NVIDIA, Ascend and AMD accelerators, offer them and assign them to runs. If false, runs
-        /// get no device, whatever chips the pools declare. See docs/accelerators.md.
+        /// get no device, whatever chips the pools declare. See docs/operate/accelerators.md.
         pub detect_chips: bool = true,
         /// Dictionary codes for detected chips, each as "NAME=CODE" with the name that the vendor's tool reports.
         pub chip_models: Vec<String> = Vec::new(),
@@ -79,7 +79,7 @@ section! {
         /// Directory of the accelerators' device nodes. Empty: `/dev`.
         pub chip_devices_dir: PathBuf = PathBuf::new(),
         /// The program that pulls container images: `podman`, `docker`, or the absolute path of either. `auto`: podman
-        /// if it is installed, otherwise Docker. `off`: tasks with an image are refused. See docs/containers.md.
+        /// if it is installed, otherwise Docker. `off`: tasks with an image are refused. See docs/jobs/images.md.
         pub image_engine: String = "auto".to_owned(),
         /// File with registry logins, as `podman login` or `docker login` writes it. Every task that runs here may
         /// use them. Empty: only a task's `image_pull_secret` is used.
@@ -103,7 +103,7 @@ section! {
 }
 
 section! {
-    /// The plugin host runs backends as separate processes, listed in `[[adapters.plugin]]` below. See docs/plugins.md.
+    /// The plugin host runs backends as separate processes, listed in `[[adapters.plugin]]` below. See docs/platforms/plugins.md.
     pub struct HostSection {
         /// Directory with one subdirectory per plugin, each with a `plugin.toml`. An `[[adapters.plugin]]` entry
         /// without `path` takes its program from here. Empty: no plugin directory.
@@ -177,7 +177,7 @@ section! {
         pub output_bytes_max: u64 = 1 << 44,
         /// Milliseconds that a runner keeps trying to report after its command ended, 1000 to 86400000.
         pub linger_ms: u64 = 600_000,
-        /// Milliseconds after which a disconnected runner may count as lost (docs/endings.md), 1000 to 86400000.
+        /// Milliseconds after which a disconnected runner may count as lost (docs/jobs/several-servers.md), 1000 to 86400000.
         pub lost_ms: u64 = 60_000,
         /// Folder with static runners for jobs that download theirs, named `causeway-runner-MACHINE` after `uname -m`.
         /// Empty: only the runner that is installed with the node is served, to machines of the node's type.

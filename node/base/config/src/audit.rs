@@ -5,7 +5,7 @@ use crate::section::section;
 use crate::validate::Check;
 
 section! {
-    /// Retention of the audit log, and its checkpoints. See docs/audit.md.
+    /// Retention of the audit log, and its checkpoints. See docs/operate/security.md.
     pub struct AuditSection {
         /// Bytes at which `audit.log` is rotated, 4096 to 4294967296. A record takes about 550 bytes.
         pub file_bytes_max: u64 = 32 << 20,

@@ -5,7 +5,7 @@ use crate::validate::Check;
 use std::path::{Path, PathBuf};
 
 section! {
-    /// Scheduled backups, and what other members keep for a restore. See docs/backup.md.
+    /// Scheduled backups, and what other members keep for a restore. See docs/operate/backup.md.
     pub struct BackupSection {
         /// Folder for scheduled backups, on another machine or disk. It must exist. Empty: no schedule.
         pub dir: PathBuf = PathBuf::new(),

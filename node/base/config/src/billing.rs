@@ -6,7 +6,7 @@ use crate::validate::Check;
 use jiff::tz::TimeZone;
 
 section! {
-    /// Metering, receipts and the ledger. See docs/billing.md.
+    /// Metering, receipts and the ledger. See docs/sell/billing.md.
     pub struct BillingSection {
         /// Whether the node meters runs and signs receipts. If not, its partners show its runs as unconfirmed.
         pub enabled: bool = true,

@@ -5,7 +5,7 @@ use crate::validate::Check;
 use std::net::SocketAddr;
 
 section! {
-    /// How the node serves requests to services. See docs/gateway.md.
+    /// How the node serves requests to services. See docs/services/services.md.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ServiceGatewaySection {

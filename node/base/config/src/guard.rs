@@ -8,11 +8,11 @@ use ipnet::IpNet;
 use std::net::IpAddr;
 
 section! {
-    /// Reverse proxies and load balancers in front of the HTTP API. See docs/alerts.md.
+    /// Reverse proxies and load balancers in front of the HTTP API. See docs/operate/monitoring.md.
     pub struct ProxySection {
         /// Addresses or networks of the proxies, as in ["10.0.0.5", "fd00::/64"]. Only from these is `X-Forwarded-For`
         /// accepted as the client's address, which rate limits, alerts and the audit log use, and `X-Forwarded-Proto` as
-        /// its scheme. See docs/tls-proxy.md.
+        /// its scheme. See docs/operate/install.md.
         pub trusted: Vec<String> = Vec::new(),
     }
 }
@@ -30,7 +30,7 @@ fn network(text: &str) -> Option<IpNet> {
 
 section! {
     /// Limits on each user and client address of the HTTP API. Further requests get 429 with `Retry-After`. Rates are 0
-    /// to 1000000, and 0 means no limit. An IPv6 /64 counts as one address. See docs/alerts.md.
+    /// to 1000000, and 0 means no limit. An IPv6 /64 counts as one address. See docs/operate/monitoring.md.
     pub struct RateLimitsSection {
         /// Requests per second of one user, over all its tokens and sessions.
         pub user_per_second: u32 = 5_000,
@@ -57,10 +57,10 @@ section! {
 }
 
 section! {
-    /// When alerts are raised, and where they are sent. Thresholds are 1 to 1000000. See docs/alerts.md.
+    /// When alerts are raised, and where they are sent. Thresholds are 1 to 1000000. See docs/operate/monitoring.md.
     pub struct AlertsSection {
         /// URL to which each new alert is posted: https, or http to this machine. It may be that of a DingTalk, WeCom,
-        /// Feishu or Slack robot; see docs/notifications.md. Empty: none.
+        /// Feishu or Slack robot; see docs/jobs/logs.md. Empty: none.
         pub webhook_url: String = String::new(),
         /// Name of the vault secret that signs these requests. It must begin with `webhook/`.
         pub webhook_secret: String = "webhook/alerts".to_owned(),

@@ -6,7 +6,7 @@ use crate::validate::Check;
 use cpi::identifier::check_enterprise;
 
 section! {
-    /// Automatic identifiers for this region's pools. See docs/identifier.md.
+    /// Automatic identifiers for this region's pools. See docs/reference/identifiers.md.
     pub struct IdentifiersSection {
         /// Whether the node registers and revises its pools' identifiers. A pool without `identifiers` then gets one
         /// for each server class, derived from its inventory. `causeway setup` turns this on.

@@ -3,7 +3,7 @@
 use crate::section::{KeyDoc, SectionDoc};
 
 pub(crate) const REFERENCE: SectionDoc = SectionDoc {
-    doc: &[" The devices that runs get. See docs/accelerators.md."],
+    doc: &[" The devices that runs get. See docs/operate/accelerators.md."],
     keys: &[
         KeyDoc {
             name: "required",
@@ -27,7 +27,9 @@ pub(crate) const REFERENCE: SectionDoc = SectionDoc {
         KeyDoc { name: "check_timeout_ms", doc: &[" Milliseconds after which that check has failed."] },
         KeyDoc {
             name: "fabric",
-            doc: &[" The interfaces, adapters, variables and files for NCCL and HCCL. See docs/fabric.md."],
+            doc: &[
+                " The interfaces, adapters, variables and files for NCCL and HCCL. See docs/operate/accelerators.md.",
+            ],
         },
     ],
 };

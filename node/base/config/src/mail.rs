@@ -20,7 +20,7 @@ pub enum MailSecurity {
 }
 
 section! {
-    /// The SMTP relay for mail about tasks, work orders and partners. See docs/mail.md.
+    /// The SMTP relay for mail about tasks, work orders and partners. See docs/operate/monitoring.md.
     pub struct MailSection {
         /// The relay's host name or address. Empty: no mail is sent.
         pub relay: String = String::new(),
@@ -40,7 +40,7 @@ section! {
 }
 
 section! {
-    /// Work orders. Their deadlines and recipients are set with `causeway order template`. See docs/work-orders.md.
+    /// Work orders. Their deadlines and recipients are set with `causeway order template`. See docs/sell/work-orders.md.
     pub struct OrdersSection {
         /// URL to which each event of an order is posted: https, or http to this machine. Empty: none.
         pub webhook_url: String = String::new(),

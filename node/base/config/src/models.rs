@@ -7,7 +7,7 @@ use cpi::task::job::Hub;
 const OFF: &str = "off";
 
 section! {
-    /// Where this region gets `hf://` and `modelscope://` inputs. See docs/models.md.
+    /// Where this region gets `hf://` and `modelscope://` inputs. See docs/data/datasets.md.
     #[derive(Eq)]
     pub struct ModelsSection {
         /// The URL of Hugging Face or of a mirror, which also gets projects' tokens. "off" declines such tasks.

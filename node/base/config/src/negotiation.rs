@@ -92,7 +92,7 @@ section! {
         pub leases_max: usize = 100_000,
         /// The longest that an outage is waited out, in milliseconds, 0 to 86400000. It bounds how long this node keeps
         /// a run whose origin is unreachable, how long it waits for a run's provider, and any planned stop. Within it,
-        /// the waits follow the work at stake; see docs/task-durability.md.
+        /// the waits follow the work at stake; see docs/jobs/durability.md.
         pub frozen_ms_max: u64 = 43_200_000,
         /// Largest score difference from the best region that counts as a tie, in permille of the score range, 0 to
         /// 1000. Tied regions share work in proportion to their free capacity. 0 always picks the best: regions are

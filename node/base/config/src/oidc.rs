@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 section! {
-    /// Single sign-on through an OpenID Connect provider. See docs/sign-in.md.
+    /// Single sign-on through an OpenID Connect provider. See docs/start/sign-in.md.
     pub struct OidcSection {
         /// The provider's issuer URL, exactly as its tokens state it; https unless it is loopback. Empty: no single
         /// sign-on. Accounts are tied to this value: after a change, users get new accounts.

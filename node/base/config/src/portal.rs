@@ -3,7 +3,7 @@
 use crate::section::section;
 
 section! {
-    /// The web portal. See docs/portal.md.
+    /// The web portal. See docs/start/portal.md.
     pub struct PortalSection {
         /// Serve the portal at `http.listen`. If false, the node serves only the API.
         pub enabled: bool = true,

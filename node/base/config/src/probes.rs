@@ -6,7 +6,7 @@ use crate::validate::Check;
 
 section! {
     /// Verification probes: short tasks that check the capacity of other regions and of partners. They are billed like
-    /// any task. See docs/verification.md.
+    /// any task. See docs/sell/credit.md.
     pub struct ProbesSection {
         /// Each server class is probed at most once in this many seconds, at a random moment. 0: only on request.
         pub interval_s: u64 = 21_600,

@@ -161,7 +161,7 @@ section! {
 
 section! {
     /// Content-addressed storage for task inputs and outputs. Artifacts are encrypted with the key in
-    /// `keys/artifacts.key` and cannot be read without it. `docs/security.md` explains how to rotate the key.
+    /// `keys/artifacts.key` and cannot be read without it. `docs/operate/security.md` explains how to rotate the key.
     pub struct ArtifactsConfig {
         /// Largest single artifact in bytes. The default, 1 PiB, leaves the limit to the disk.
         pub object_bytes_max: u64 = 1 << 50,

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 section! {
-    /// How the two nodes of a region reach each other. See docs/standby.md.
+    /// How the two nodes of a region reach each other. See docs/operate/standby.md.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct StandbySection {

@@ -6,7 +6,7 @@ use crate::validate::Check;
 use std::path::Path;
 
 section! {
-    /// Where this region keeps the chunks of large files. See docs/storage-engines.md.
+    /// Where this region keeps the chunks of large files. See docs/operate/storage.md.
     #[derive(Eq)]
     pub struct StorageSection {
         /// `s3://BUCKET/PREFIX`, or the absolute path of a folder on a shared file system. Empty: the node's disk.

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 section! {
     /// Tickets, with which a submitter reaches a task at its custodians if the origin is down. See
-    /// docs/task-durability.md.
+    /// docs/jobs/durability.md.
     pub struct TicketsSection {
         /// Seconds for which this region's tickets are valid, 1 to 7776000. While this node is down, a revoked user's
         /// tickets can work for that long.

@@ -5,7 +5,7 @@ use crate::validate::Check;
 use std::path::PathBuf;
 
 section! {
-    /// OpenTelemetry traces of tasks. The OTEL_EXPORTER_OTLP_* variables override these keys. See docs/observability.md.
+    /// OpenTelemetry traces of tasks. The OTEL_EXPORTER_OTLP_* variables override these keys. See docs/operate/monitoring.md.
     pub struct TracesSection {
         /// Base URL of a collector's OTLP/HTTP receiver, such as http://127.0.0.1:4318. Empty: no traces.
         pub endpoint: String = String::new(),

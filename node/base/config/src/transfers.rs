@@ -4,7 +4,7 @@ use crate::section::section;
 use crate::validate::Check;
 
 section! {
-    /// How files travel between regions. See docs/transfers.md.
+    /// How files travel between regions. See docs/data/transfers.md.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct TransfersSection {

@@ -317,7 +317,7 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
             check_engine(findings, engine);
         }
         for (table, count) in &store.damaged_rows {
-            let fix = "the node's log names each row; see \"A row is damaged\" in docs/recovery.md";
+            let fix = "the node's log names each row; see \"A row is damaged\" in docs/operate/backup.md";
             findings.add("records", Some(false), format!("damaged rows in table {table}: {count}"), fix);
         }
     }

@@ -430,7 +430,9 @@ pub(super) fn unmatched(filter: &str, registered: u64) -> String {
     } else {
         "`causeway id decode` shows the fields of an identifier"
     };
-    format!("the search matches none of {registered} registered identifiers; {why}; docs/filter.md lists all fields")
+    format!(
+        "the search matches none of {registered} registered identifiers; {why}; docs/reference/filters.md lists all fields"
+    )
 }
 
 /// The response to a batch registration. The API's `RegisterResults` cannot be deserialized: its codes are `&'static str`.

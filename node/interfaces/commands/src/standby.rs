@@ -100,7 +100,7 @@ pub async fn run(command: StandbyCommand, context: &Context) -> Result<Exit, Cli
                 output.next("causeway standby invite");
             } else if status.in_sync && !status.automatic {
                 output.say(
-                    "the standby takes over by itself only while the registry has three voters; see docs/standby.md",
+                    "the standby takes over by itself only while the registry has three voters; see docs/operate/standby.md",
                 );
             }
         }

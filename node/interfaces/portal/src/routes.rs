@@ -12,7 +12,7 @@ use tower::ServiceExt as _;
 
 /// The folder of files whose names contain a hash of their content.
 const ASSETS: &str = "/assets/";
-/// The manual: `docs/task.md` below it is a page's source, and `docs/task` the portal's view of it.
+/// The manual: `docs/reference/task.md` below it is a page's source, and `docs/task` the portal's view of it.
 const MANUAL: &str = "/manual/";
 const NONCE_PLACEHOLDER: &str = "__CSP_NONCE__";
 /// The content security policy, without the sources of styles.

@@ -1,4 +1,4 @@
-//! Statistics over time: hourly, daily and monthly rollups of capacity, tasks, usage and cost. See docs/reports.md.
+//! Statistics over time: hourly, daily and monthly rollups of capacity, tasks, usage and cost. See docs/sell/reports.md.
 //!
 //! ```text
 //! capacity digests, registry --sample--> Sites --\

@@ -69,7 +69,7 @@ impl Alerts {
 
     /// Sends a test message once, and returns the name of its format.
     pub(crate) async fn test(&self, webhook: &Webhook, user: &str) -> Result<&'static str, ApiError> {
-        let hint = "Check the URL, the signing secret and the robot's security settings; see docs/notifications.md.";
+        let hint = "Check the URL, the signing secret and the robot's security settings; see docs/jobs/logs.md.";
         let (sender, receiver) = self.resolve(webhook).map_err(|why| ApiError::new(Code::Conflict, why).hint(hint))?;
         let summary = format!("{user} sent this message to test the webhook");
         let json = serde_json::json!({ "kind": "test", "region": self.0.region, "summary": summary }).to_string();

@@ -261,7 +261,7 @@ fn old_backups(status: &BackupStatus) -> Vec<Fault> {
         None if status.is_old => "the region has no backup".to_owned(),
         _ => return Vec::new(),
     };
-    let next_step = "Run `causeway backup FILE`, or set `backup.dir` for a schedule: docs/backup.md.";
+    let next_step = "Run `causeway backup FILE`, or set `backup.dir` for a schedule: docs/operate/backup.md.";
     vec![Fault::new("backup", summary, next_step, Vec::new())]
 }
 

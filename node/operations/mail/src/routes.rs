@@ -26,7 +26,7 @@ async fn test(
         return Err(ApiError::field(FieldError::new("to", "expected one mail address, such as ann@example.com")));
     }
     node_http::audited::note("to", &to);
-    let hint = "Check the `[mail]` section of the node's configuration; see docs/mail.md.";
+    let hint = "Check the `[mail]` section of the node's configuration; see docs/operate/monitoring.md.";
     let relay = mailer?.0.relay.ok_or_else(|| ApiError::new(Code::Conflict, "`mail.relay` is not set").hint(hint))?;
     let body = format!("{} sent this mail to check that a Causeway node can reach you.\n", caller.user());
     let reply = relay.send(&Queued::new(&to, "Test mail from Causeway", &body)).await.map_err(|error| {

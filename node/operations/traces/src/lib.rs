@@ -1,4 +1,4 @@
-//! OpenTelemetry traces of tasks, exported over OTLP/HTTP. See docs/observability.md.
+//! OpenTelemetry traces of tasks, exported over OTLP/HTTP. See docs/operate/monitoring.md.
 //!
 //! Trace and span ids are hashes of the task id and the attempt, so the spans of all regions form one trace although no
 //! trace context is sent or stored. The origin derives its spans from the task's history (`origin`), and a provider from

@@ -1,4 +1,4 @@
-//! `registry restore` and `registry recover`, which replace a stopped node's registry. See `docs/recovery.md`.
+//! `registry restore` and `registry recover`, which replace a stopped node's registry. See `docs/operate/backup.md`.
 
 use super::files;
 use crate::cli::daemon::{NodeArgs, folder};

@@ -1,4 +1,4 @@
-/** The reports, with the figures and dimensions of each (docs/reports.md). */
+/** The reports, with the figures and dimensions of each (docs/sell/reports.md). */
 
 import { http, type Schema } from '@/api/client';
 import { allPages } from '@/api/lists';

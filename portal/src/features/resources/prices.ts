@@ -48,7 +48,7 @@ export function unitPrice(pool: Pool, serverClass: ServerClass): number {
 
 const GIB = 2 ** 30;
 
-/** What comes with one chip by default: its smallest share of the `servers` with that model (docs/default-amounts.md). */
+/** What comes with one chip by default: its smallest share of the `servers` with that model (docs/jobs/run.md). */
 export function defaultSize(servers: Quantity[]): Quantity {
   const amount = (field: keyof Quantity, step: number): number => {
     const share = Math.min(...servers.map((each) => (each[field] * 1000) / Math.max(1000, each.chip_milli)));

@@ -1,4 +1,4 @@
-"""Selects the entries of an input folder or pattern, with the rules of docs/files.md."""
+"""Selects the entries of an input folder or pattern, with the rules of docs/data/files.md."""
 
 import os
 import stat

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2016
-# The client reaches the origin through a forward proxy, and then nginx with the configuration in docs/tls-proxy.md.
+# The client reaches the origin through a forward proxy, and then nginx with the configuration in docs/operate/install.md.
 here=$(dirname "${BASH_SOURCE[0]}")
 start job
 port=$(python3 -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])')
@@ -8,7 +8,7 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout tls
 {
   echo "daemon off; master_process off; pid $PWD/nginx.pid; events {} http { access_log off;"
   for kind in client_body proxy fastcgi uwsgi scgi; do echo "${kind}_temp_path $PWD/$kind;"; done
-  sed -n '/^server {/,/^}/p' "$here/../../../../docs/tls-proxy.md" | sed -e "s|listen 443|listen 127.0.0.1:$port|" \
+  sed -n '/^server {/,/^}/p' "$here/../../../../docs/operate/install.md" | sed -e "s|listen 443|listen 127.0.0.1:$port|" \
     -e "s|/etc/ssl/.*[.]|$PWD/tls.|" -e "s|http://127.0.0.1:7480|$URL|"
   echo '}'
 } > nginx.conf

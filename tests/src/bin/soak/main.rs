@@ -1,4 +1,4 @@
-//! Runs the soak test: `soak --minutes 30 --seed 1`. See `docs/soak.md`, and `docs/mix.md` for `--mix`.
+//! Runs the soak test: `soak --minutes 30 --seed 1`. See `docs/internals/trials.md`, and `docs/internals/trials.md` for `--mix`.
 
 mod mix;
 

@@ -169,7 +169,7 @@ impl Sandbox {
                     user's Unix sockets{signals} and exceed their storage limit"
                 ),
                 "run the node as root, or allow user namespaces (sysctl user.max_user_namespaces above 0; on Ubuntu, the \
-                AppArmor profile of docs/packages.md)",
+                AppArmor profile of docs/operate/install.md)",
             )
         })
     }

@@ -91,7 +91,7 @@ impl EpochAnnouncements {
         if self.is_registry_healthy() {
             tracing::error!(
                 %from, founder = %first.founder, epoch = first.epoch,
-                "the registry was recovered elsewhere but is still healthy here; not following, see docs/recovery.md"
+                "the registry was recovered elsewhere but is still healthy here; not following, see docs/operate/backup.md"
             );
             return Err("the registry is still healthy at this member".to_owned());
         }

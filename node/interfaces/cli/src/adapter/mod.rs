@@ -127,7 +127,7 @@ pub enum AdapterCommand {
     },
     /// Generates a working skeleton of a new adapter.
     #[command(after_help = "Example:\n  causeway adapter new orchard --language python\n\n\
-        docs/write-an-adapter.md explains how to complete it.")]
+        docs/internals/write-an-adapter.md explains how to complete it.")]
     New(NewArgs),
     /// Runs the conformance suite in one of an adapter's pools and waits for the result. The suite starts and stops
     /// real runs.

@@ -30,7 +30,7 @@ pub(super) async fn check(findings: &mut Findings, client: &Client, image: Optio
     let classes = pools.iter().flat_map(|it| it.pool.classes.iter().map(move |class| (&it.pool, class)));
     let classes: Vec<_> = classes.filter(|(_, class)| class.per_server.chip_milli > 0).collect();
     if classes.is_empty() {
-        findings.add("chips", None, "no pool of this region offers chips", "see docs/accelerators.md");
+        findings.add("chips", None, "no pool of this region offers chips", "see docs/operate/accelerators.md");
     }
     for (pool, class) in classes {
         let name = format!("chips {}/{}", pool.name, class.name);
@@ -127,7 +127,7 @@ fn judge(findings: &mut Findings, name: &str, log: &str) -> Option<String> {
         let fix = "give the run the node's group; on Kubernetes, set supplementalGroups in `pod_template`";
         findings.add(&name, Some(false), format!("cannot open {}", denied.join("; ")), fix);
     } else if opened.is_empty() {
-        let fix = "the chips are only declared, or their nodes have other names; see docs/accelerators.md";
+        let fix = "the chips are only declared, or their nodes have other names; see docs/operate/accelerators.md";
         findings.add(&name, Some(false), "the run found no chip's device node", fix);
     }
     findings.add(&name, Some(true), [values("system"), values("variable"), values("tool")].concat().join("; "), "");

@@ -114,7 +114,7 @@ fn check_volumes(findings: &mut Findings, volumes: &[VolumeView]) {
     let count = volumes.iter().filter(|volume| volume.state == VolumeState::Ready && !volume.shared).count();
     if count > 0 {
         let facts = format!("survived only as far as it has a snapshot; volumes on one disk: {count}");
-        findings.add("loss of a volume's disk", None, facts, "see docs/lasting-volumes.md");
+        findings.add("loss of a volume's disk", None, facts, "see docs/data/volumes.md");
     }
 }
 

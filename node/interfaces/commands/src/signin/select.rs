@@ -1,4 +1,4 @@
-//! Combines flags, the environment and the saved contexts into a node and a credential. docs/sign-in.md has the rules.
+//! Combines flags, the environment and the saved contexts into a node and a credential. docs/start/sign-in.md has the rules.
 //!
 //! Two of them protect the user. A saved token goes only to its saved address. And once there is a context for a region,
 //! the key file of that region's local node is used only on request.

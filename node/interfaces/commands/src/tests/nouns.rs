@@ -30,7 +30,10 @@ fn identifiers() {
 #[test]
 fn an_empty_search_reports_the_total_and_where_fields_are_documented() {
     let plain = id::unmatched("class = IC", 12);
-    assert!(plain.contains("none of 12") && plain.contains("docs/filter.md") && !plain.contains("status"), "{plain}");
+    assert!(
+        plain.contains("none of 12") && plain.contains("docs/reference/filters.md") && !plain.contains("status"),
+        "{plain}"
+    );
     let status = id::unmatched("class = IC and free_chips > 1", 12);
     assert!(status.contains("status of pools") && status.contains("causeway pool list"), "{status}");
 }

@@ -1,4 +1,4 @@
-//! Admission control: a node accepts tasks only as fast as it decides them. See docs/overload.md.
+//! Admission control: a node accepts tasks only as fast as it decides them. See docs/operate/monitoring.md.
 //!
 //! A submission needs a [`Slot`], which it holds until its task is placed or found to wait. Without a free slot it
 //! queues, projects taking turns, and it is refused if the queue is full. `limiter` has the policy.

@@ -1,4 +1,4 @@
-/** Splits an identifier's canonical text into its fields, for display. The node does all checking (docs/cpi.abnf). */
+/** Splits an identifier's canonical text into its fields, for display. The node does all checking (docs/reference/cpi.abnf). */
 
 import { labels } from '@/i18n';
 

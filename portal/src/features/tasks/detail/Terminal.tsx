@@ -1,4 +1,4 @@
-/** A shell inside a running task. It speaks the frames of docs/exec.md. */
+/** A shell inside a running task. It speaks the frames of docs/workspaces/workspaces.md. */
 
 import { FitAddon } from '@xterm/addon-fit';
 import { Terminal as Xterm } from '@xterm/xterm';

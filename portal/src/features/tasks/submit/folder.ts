@@ -1,4 +1,4 @@
-/** Packs a folder that the user chose as a tar archive, with the ignore rules of docs/files.md. */
+/** Packs a folder that the user chose as a tar archive, with the ignore rules of docs/data/files.md. */
 
 import ignore, { type Ignore } from 'ignore';
 

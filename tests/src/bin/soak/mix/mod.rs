@@ -1,5 +1,5 @@
 //! The soak's mix: users' actions on every kind of object, and one seeded event after another, in regions that `setup`
-//! made. `docs/mix.md` describes it.
+//! made. `docs/internals/trials.md` describes it.
 //!
 //! ```text
 //! shell     the programs under test, and the journal of commands

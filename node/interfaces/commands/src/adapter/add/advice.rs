@@ -74,7 +74,7 @@ pub(super) fn cause(step: AdditionStep, failure: &str) -> Cause {
 pub(super) fn of(request: &AddAdapter, view: &AdditionView, failure: &str) -> Advice {
     use PlatformKind::{Kubernetes, Openstack, Slurm, Vsphere};
     let cause = cause(view.step, failure);
-    let page = format!("docs/adapters/{}.md", serde_json::json!(request.kind).as_str().unwrap_or_default());
+    let page = format!("docs/platforms/{}.md", serde_json::json!(request.kind).as_str().unwrap_or_default());
     let gateway = view.gateway.as_ref().unwrap_or(&request.gateway);
     let hint = match (cause, request.kind) {
         (Cause::PluginMissing, _) => "install the plugin from Causeway's package in the same folder as `causeway`".to_owned(),

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 
 const DEFAULT_IMAGE: &str = "docker.io/library/debian:12-slim";
 const LASTING_TOKEN: &str = "for a lasting credential, create a service account and its token Secret as in \
-    docs/adapters/kubernetes.md, and repeat this command with --token-from FILE";
+    docs/platforms/kubernetes.md, and repeat this command with --token-from FILE";
 /// The variables that credential plugins usually need. None is a secret.
 const EXEC_VARIABLES: &[&str] = &[
     "HOME",

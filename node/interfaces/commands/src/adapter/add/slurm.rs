@@ -44,7 +44,7 @@ impl Flags {
         let url = self.url.as_deref().or_else(|| environment.get("SLURMRESTD_URL")).ok_or_else(|| {
             usage(
                 "found no address of slurmrestd",
-                "pass --url or set SLURMRESTD_URL; docs/adapters/slurm.md shows how to start it",
+                "pass --url or set SLURMRESTD_URL; docs/platforms/slurm.md shows how to start it",
             )
         })?;
         let mut access =
