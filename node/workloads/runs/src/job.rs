@@ -2,6 +2,7 @@
 
 use crate::channel::{RunLease, RunReportState};
 use crate::custodians::{BoundInputs, Saver};
+use adapter_contract::chunks::StoreLink;
 use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState, RunStatus};
 use adapter_files::limits::SAVING_GRACE_MS;
 use adapter_files::outputs::is_result_of;
@@ -11,6 +12,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{JobFeatures, TaskDocument};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +41,7 @@ pub(super) struct Job {
     pub spec: Arc<TaskDocument>,
     pub adapter: Arc<dyn Adapter>,
     /// Its runners can call the store while this exists.
-    pub _link: Arc<dyn adapter_contract::chunks::StoreLink>,
+    pub _link: Arc<dyn StoreLink>,
     pub phase: Phase,
     pub admitted: std::time::Instant,
     /// When the lease expires.
@@ -69,6 +71,37 @@ pub(super) struct Job {
 }
 
 impl Job {
+    pub fn new(
+        lease: RunLease,
+        spec: TaskDocument,
+        adapter: Arc<dyn Adapter>,
+        link: Arc<dyn StoreLink>,
+        phase: Phase,
+    ) -> Self {
+        Self {
+            _link: link,
+            adapter,
+            spec: Arc::new(spec),
+            lease_until: Instant::now() + Duration::from_millis(lease.lease_ttl_ms),
+            lease,
+            phase,
+            admitted: std::time::Instant::now(),
+            start: false,
+            is_waiting: false,
+            is_restaged: false,
+            cancel: false,
+            release: false,
+            stop: CancellationToken::new(),
+            bound: None,
+            folders: Vec::new(),
+            saver: None,
+            pinning: None,
+            activity: Default::default(),
+            freezes: Default::default(),
+            stall: Default::default(),
+        }
+    }
+
     /// The grace period of a cancellation. The default is longer if the run has work to save, unless its backend may
     /// wait that time out without delivering the signal.
     pub fn grace_ms(&self, default_ms: u64) -> u64 {

@@ -1,23 +1,19 @@
 //! Judges the end of a run on any backend, from the backend's account, the machines' health and the run's freezes.
 
 use crate::backends::Backends;
-use crate::executor::RunExecutor;
-use crate::job::{Done, Job, Phase};
+use crate::job::Job;
 use crate::review::RunEnding;
-use adapter_contract::contract::{Adapter, RunKey, RunState};
+use adapter_contract::contract::{Adapter, RunKey};
 use adapter_contract::sync::lock;
 use consensus_core::negotiation::HostInput;
 use consensus_gang::internal::{EndCause, Verdict, judge};
 use cpi::reason::Reason;
-use node_telemetry::internal::spawn_task;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// A shorter freeze trips no watchdog.
 const FREEZE_MIN: Duration = Duration::from_secs(5);
-/// How long the first renewal after a restart waits to learn whether the run is frozen.
-const STATUS_WITHIN: Duration = Duration::from_secs(5);
 
 /// When a run was last frozen for long enough to harm it.
 #[derive(Default)]
@@ -104,30 +100,5 @@ impl Judging {
             tracing::info!(task_id = %task, %fence, cause = ?verdict.cause, rank = verdict.rank, host = verdict.host, "run failed");
         }
         verdict
-    }
-}
-
-impl RunExecutor {
-    /// Renews a reattached run whose state is not known yet. Asks for that first, because the renewal would hide a freeze.
-    /// Returns false for any other run.
-    pub(super) fn renew_reattached(&self, job: &Job, until: Instant) -> bool {
-        if job.phase != Phase::Starting || job.start {
-            return false;
-        }
-
-        let key = job.lease.key;
-        let adapter = Arc::clone(&job.adapter);
-        let done = self.done.clone();
-        spawn_task(async move {
-            if let Ok(Ok(Some(status))) = tokio::time::timeout(STATUS_WITHIN, adapter.status(key)).await
-                && status.state == RunState::Frozen
-            {
-                let _ = done.send(Done::Found(key, Ok(Some(RunState::Frozen))));
-            }
-            for (_, error) in adapter.renew_all(vec![key], until).await {
-                tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to renew the lease of a run");
-            }
-        });
-        true
     }
 }

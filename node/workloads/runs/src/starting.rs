@@ -1,0 +1,170 @@
+//! Takes a run from its lease to its backend: admits, stages and submits it, or finds it again after a restart.
+
+use crate::channel::{RunLease, RunReportState};
+use crate::custodians::BoundInputs;
+use crate::executor::RunExecutor;
+use crate::images::TaggedImage;
+use crate::job::{Done, Job, Phase};
+use crate::judging::Judging;
+use crate::stage;
+use crate::submission::{Submission, with_retries};
+use crate::table::RunSnapshot;
+use adapter_contract::contract::{AdapterError, RunKey};
+use consensus_core::negotiation::start_failure;
+use cpi::reason::{Reason, ReasonCode};
+use node_telemetry::internal::spawn_task;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::time::Instant;
+
+/// Milliseconds from now, at least 1.
+fn millis_left(until: Instant) -> u64 {
+    (until.saturating_duration_since(Instant::now()).as_millis() as u64).max(1)
+}
+
+impl RunExecutor {
+    /// Creates the job for a lease. If the job exists or cannot run here, reports its state or the failure and returns
+    /// `None`.
+    fn admit(&mut self, lease: RunLease, phase: Phase) -> Option<RunKey> {
+        let key = lease.key;
+        if self.jobs.contains_key(&key) {
+            self.repeat(key);
+            return None;
+        }
+        let failure = match (self.backends.of_pool(&lease.pool), stage::read_document(&lease)) {
+            (Some(adapter), Ok(spec)) => {
+                self.table.set_pool(key, &lease.pool);
+                self.table.set(key, RunSnapshot { readers: lease.readers(), adapter: Some(Arc::clone(&adapter)) });
+                let link = self.fetcher.store().link_for(key);
+                if let Some(backend) = adapter.chunks() {
+                    backend.attach_store(key, &link);
+                }
+
+                self.jobs.insert(key, Job::new(lease, spec, adapter, link, phase));
+                return Some(key);
+            }
+            (None, _) => {
+                Reason::new(ReasonCode::AdapterDown, format!("pool {:?} currently has no backend", lease.pool))
+            }
+            (_, Err(reason)) => reason,
+        };
+        self.report(key, RunReportState::Failed(failure));
+        None
+    }
+
+    pub(super) fn prepare(&mut self, lease: RunLease) {
+        let Some(key) = self.admit(lease, Phase::Staging) else { return };
+        let Some(job) = self.jobs.get_mut(&key) else { return };
+        let trace = job.lease.trace;
+        tracing::debug!(%trace, task_id = %key.task, fence = %key.fence, origin = %job.lease.origin, "preparing run");
+        let sources = self.backends.folder_sources_of(&job.spec);
+        if job.spec.inputs.is_empty() && job.spec.job.folders.is_empty() && sources.is_empty() {
+            job.phase = Phase::Staged;
+            self.report(key, RunReportState::Staged);
+            return;
+        }
+        let (lease, spec, stop) = (job.lease.clone(), Arc::clone(&job.spec), job.stop.clone());
+        let (fetcher, done, bytes_max) =
+            (self.fetcher.clone(), self.done.clone(), self.input_bytes_max.load(Ordering::Relaxed));
+        let run = crate::shared::StagingRun {
+            lease: lease.clone(),
+            spec: Arc::clone(&spec),
+            adapter: Arc::clone(&job.adapter),
+            done: done.clone(),
+        };
+        let judging = Judging::of(job, &self.backends);
+        spawn_task(async move {
+            let staging = trace.scope(async {
+                stage::stage(&lease, &spec, &fetcher, bytes_max).await?;
+                crate::shared::stage(&sources, &run, fetcher.store()).await
+            });
+            let staged = stop.run_until_cancelled(staging).await;
+            if let Some(Err(reason)) = &staged {
+                judging.conclude_staging(reason.clone()).await;
+            }
+            if let Some(staged) = staged {
+                let _ = done.send(Done::Staged(key, staged));
+            }
+        });
+    }
+
+    pub(super) fn start(&mut self, key: RunKey, until: Instant) {
+        let Some(job) = self.jobs.get_mut(&key) else {
+            let reason =
+                Reason::new(ReasonCode::RunLost, "received a start command for a run that was not prepared here");
+            return self.report(key, RunReportState::Lost(reason));
+        };
+        job.start = true;
+        job.lease_until = job.lease_until.max(until);
+        match job.phase {
+            Phase::Staged => self.submit(key),
+            Phase::Staging => {}
+            _ => self.repeat(key),
+        }
+    }
+
+    pub(super) fn submit(&mut self, key: RunKey) {
+        let Some(job) = self.jobs.get_mut(&key) else { return };
+        let has_tag = TaggedImage::of(job, self.backends.image_pins()).is_some();
+        if job.bound.is_none() && (has_tag || BoundInputs::are_needed(&job.spec)) {
+            return self.stage_bound(key);
+        }
+
+        // Staging may have been slow. The run gets the rest of its lease, and freezes immediately if none is left.
+        job.lease.lease_ttl_ms = millis_left(job.lease_until);
+        let origin = (self.settings.region_of)(job.lease.origin);
+        let submission = match Submission::of(job, origin, self.fetcher.store()) {
+            Ok(submission) => submission,
+            Err(reason) => return self.fail(key, reason),
+        };
+
+        job.phase = Phase::Starting;
+        let trace = job.lease.trace;
+        tracing::info!(%trace, task_id = %key.task, fence = %key.fence, pool = job.lease.pool, "starting run");
+
+        let judging = Judging::of(job, &self.backends);
+        let done = self.done.clone();
+        spawn_task(async move {
+            let submitted = submission.send(judging).await;
+            let _ = done.send(Done::Submitted(key, submitted));
+        });
+    }
+
+    pub(super) fn fail_start(&mut self, key: RunKey, error: AdapterError) {
+        let Some(job) = self.jobs.get(&key).filter(|job| job.phase == Phase::Starting) else { return };
+        // An unanswered submission may have started the command, unless that takes a runner, which would have reported.
+        let is_unanswered = error.reason.code == ReasonCode::AdapterDown;
+        let may_have_run = is_unanswered && !job.adapter.capabilities().by_runner;
+        if (is_unanswered && !may_have_run) || job.spec.ranks > 1 {
+            // Turn away a runner that connects before the run is released, and stop the ranks that were submitted.
+            self.cancel_run(key);
+        }
+        let reason = if may_have_run { error.reason } else { start_failure(&job.lease.pool, error.reason) };
+        self.fail(key, reason);
+    }
+
+    pub(super) fn reattach(&mut self, lease: RunLease) {
+        let key = lease.key;
+        if !self.jobs.contains_key(&key) && self.fetcher.store().is_unsubmitted(key) {
+            self.prepare(lease);
+            if let Some(job) = self.jobs.get_mut(&key) {
+                job.is_restaged = true;
+                job.lease_until = Instant::now();
+            }
+        } else if self.admit(lease, Phase::Starting).is_some() {
+            self.find(key);
+            self.resupply_secrets(key);
+        }
+    }
+
+    /// Queries a run's status in the background.
+    pub(super) fn find(&self, key: RunKey) {
+        let Some(job) = self.jobs.get(&key) else { return };
+        let (adapter, done) = (Arc::clone(&job.adapter), self.done.clone());
+        spawn_task(async move {
+            let status = with_retries(|| adapter.status(key)).await;
+            let found = status.map(|status| status.map(|status| status.state));
+            let _ = done.send(Done::Found(key, found));
+        });
+    }
+}
