@@ -30,12 +30,13 @@ pub(crate) fn dependants(entries: &[Entry], targets: &[Id]) -> Vec<Dependant> {
     let mut removed: BTreeSet<&Id> = named.iter().map(|entry| &entry.object.id).chain(targets).collect();
     removed.extend(named.iter().flat_map(|entry| &entry.object.parts));
 
-    // What ends takes its own dependants with it.
+    // What ends takes its parts and its own dependants with it.
     loop {
         let known = removed.len();
         for entry in &others {
             if effect_on(&entry.object, &removed, &existing).is_some_and(Effect::is_end) {
                 removed.insert(&entry.object.id);
+                removed.extend(&entry.object.parts);
             }
         }
         if removed.len() == known {

@@ -92,6 +92,23 @@ async fn the_last_of_several_pools_is_refused_with_its_indirect_dependants() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_dependants_of_a_dependants_parts_are_listed() {
+    let adapter = Kind::Adapter.named("cloud");
+    let worker = Kind::Worker.named("w1");
+    let mut machine = Object::new(Kind::Machine.named("w1"));
+    machine.uses(adapter.clone(), Effect::Ends);
+    machine.parts.push(worker.clone());
+    let mut run = Object::new(Kind::Task.named("train"));
+    run.uses(worker.clone(), Effect::Evacuates);
+
+    let region = Region::new();
+    region.0.lock().unwrap().objects = vec![Object::new(adapter.clone()), Object::new(worker), machine, run];
+
+    let refusal = region.remove(adapter, Mode::Refuse).await.unwrap_err();
+    assert_eq!(refusal.detail, "adapter cloud has dependants: task train (moves), machine w1 (ends)");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cascade_spares_what_can_wait_and_notifies_the_owner() {
     let region = Region::new();
     region.remove(Kind::Pool.named("a"), Mode::Cascade).await.unwrap();

@@ -24,6 +24,7 @@ pub(super) async fn record(app: &mut App) -> anyhow::Result<()> {
         placement.tasks.service(),
         placement.datasets.0.clone(),
         placement.plugins.clone(),
+        app.get::<Arc<node_supply::elastic::Elastic>>()?,
         Arc::new(placement.members.clone()),
         Arc::new(app.get::<node_secrets::Secrets>()?),
         Arc::new(app.get::<node_gateway::Gateway>()?),

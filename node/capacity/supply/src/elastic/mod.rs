@@ -4,11 +4,12 @@
 //! the tasks in its calendar need. Machines are made and deleted by the durable operations on machines.
 //!
 //! `controller` decides, `driver` observes and acts, `offline` handles lost machines, `state` is what is stored,
-//! `settings` checks changes, `boot` writes the script with which a machine joins, and `view` shows it all. This file
-//! is the service that the routes call.
+//! `settings` checks changes, `boot` writes the script with which a machine joins, `dependants` declares what the
+//! machines need, and `view` shows it all. This file is the service that the routes call.
 
 mod boot;
 mod controller;
+mod dependants;
 mod driver;
 mod offline;
 mod settings;

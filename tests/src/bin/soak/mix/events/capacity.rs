@@ -167,13 +167,17 @@ pub fn preempt(world: &World, findings: &mut Findings) -> anyhow::Result<()> {
     seller.act(&format!("task cancel {urgent} --yes")).map(drop)
 }
 
-/// Has the elastic pool replace its busy machines.
+/// Has the elastic pool replace its busy machines. Each must keep its adapter from being removed.
 pub fn release_machines(world: &World) -> anyhow::Result<()> {
     let seller = &world.regions[world.seller];
     let pool = seller.get("pools/burst/elastic")?;
 
     for machine in elements(&pool, "machines").iter().filter(|machine| machine["state"] == "busy") {
         let name = text(machine, "name");
+        let dependants = seller.list(None, "dependants", &[("kind", "adapter"), ("name", "cloud")])?;
+        let blocks = dependants.iter().any(|view| view["name"] == name && view["blocks"] == true);
+        ensure!(blocks, "{name} would outlast its adapter, whose dependants are {dependants:?}");
+
         seller.operate(&format!("worker drain {name} --no-wait --deadline now"))?;
         world.shell.eventually(|| {
             ensure!(seller.find(None, &format!("workers/{name}"))?.is_none(), "the drained {name} is not released");
