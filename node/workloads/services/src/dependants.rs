@@ -60,6 +60,7 @@ impl Services {
 #[async_trait]
 impl Source for Services {
     async fn objects(&self) -> Result<Vec<Object>, ApiError> {
+        let here = self.tasks.this_member();
         let mut objects = Vec::new();
         for ((project, name), entry) in self.all.lock().await.iter() {
             let mut object = Object::owned(Kind::Service, owner_of(entry), name);
@@ -68,7 +69,7 @@ impl Source for Services {
             let state = entry.controller.state();
             for (version, template) in &entry.templates {
                 if *version == state.current || state.replicas.values().any(|replica| replica.version == *version) {
-                    declare_uses(&mut object, project, &template.pinned_document().map_err(unreadable)?);
+                    declare_uses(&mut object, &here, project, &template.pinned_document().map_err(unreadable)?);
                 }
             }
             objects.push(object);

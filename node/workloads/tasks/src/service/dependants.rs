@@ -15,8 +15,8 @@ use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Declares what a task, or the template of one, needs for each of its runs.
-pub fn declare_uses(object: &mut Object, project: &str, task: &TaskDocument) {
+/// Declares what a task, or the template of one, needs for each of its runs. `here` is the member that owns it.
+pub fn declare_uses(object: &mut Object, here: &Id, project: &str, task: &TaskDocument) {
     let job = &task.job;
 
     for name in node_secrets::names_used_by(task) {
@@ -31,16 +31,22 @@ pub fn declare_uses(object: &mut Object, project: &str, task: &TaskDocument) {
     if let Some(name) = &job.booking {
         object.uses(Kind::Booking.in_project(project, name), Effect::Waits);
     }
-    object.uses_any(task.placement.regions.iter().map(|region| Kind::Member.named(region)).collect(), Effect::Ends);
+
+    // A region that has left runs its own tasks, and reaches no other provider.
+    let regions: Vec<Id> = task.placement.regions.iter().map(|region| Kind::Member.named(region)).collect();
+    if !regions.is_empty() && !regions.contains(here) {
+        object.uses(here.clone(), Effect::Ends);
+        object.uses_any(regions, Effect::Ends);
+    }
 }
 
-fn own_task(id: TaskId, principal: &str, document: &[u8]) -> Object {
+fn own_task(id: TaskId, here: &Id, principal: &str, document: &[u8]) -> Object {
     let owner = Owner::parse(principal);
     let mut object = Object::owned(Kind::Task, owner, id);
 
     // A task with an unreadable document cannot run, so it needs nothing.
     if let Ok(task) = read_document(document) {
-        declare_uses(&mut object, owner.project, &task);
+        declare_uses(&mut object, here, owner.project, &task);
         object.alias = Some(task.spec.name);
     }
     object
@@ -84,8 +90,10 @@ impl TaskObjects {
             let row = &task.row;
             deferred.push((row.id, row.principal.clone(), row.prepared.as_ref().unwrap_or(&row.document).clone()));
         });
+
+        let here = self.member(self.me);
         for (id, principal, document) in deferred {
-            self.all.insert(id, own_task(id, &principal, &document));
+            self.all.insert(id, own_task(id, &here, &principal, &document));
         }
 
         for task in tasks.tasks_before(|state| !state.is_ended(), None, usize::MAX).map_err(unreadable)? {
@@ -98,7 +106,8 @@ impl TaskObjects {
     }
 
     fn add_submitted(&mut self, task: &TaskEntry) {
-        let mut object = own_task(task.record.task, &task.record.principal, &task.record.document);
+        let here = self.member(self.me);
+        let mut object = own_task(task.record.task, &here, &task.record.principal, &task.record.document);
         let provider = task.custody.binding.as_ref().map(|binding| binding.provider).filter(|it| *it != self.me);
 
         if let Some(provider) = provider {
@@ -106,7 +115,7 @@ impl TaskObjects {
         }
         // Outside the federation, this region reaches neither providers nor custodians.
         if provider.is_some() || task.custody.seats().any(|member| member != self.me) {
-            object.uses(self.member(self.me), Effect::Ends);
+            object.uses(here, Effect::Ends);
         }
         self.all.insert(task.record.task, object);
     }
@@ -144,6 +153,14 @@ impl TaskObjects {
             object.uses_any(targets.iter().map(|it| Kind::Pool.named(&it.pool)).collect(), Effect::Waits);
             object.uses_any(targets.iter().map(|it| Id::class(&it.pool, &it.class)).collect(), Effect::Waits);
         }
+    }
+}
+
+impl TaskService {
+    /// This region, as the record of dependencies names it.
+    #[doc(hidden)]
+    pub fn this_member(&self) -> Id {
+        Kind::Member.named(self.parts.members.region(self.parts.mesh.me()))
     }
 }
 
