@@ -43,6 +43,14 @@ impl Transfers {
 }
 
 impl CopyState {
+    pub(crate) fn note_newest(&mut self, checkpoint: Checkpoint) {
+        let earlier = self.newest.filter(|it| it.fence == checkpoint.fence && it.sequence < checkpoint.sequence);
+        let gap_ms = earlier.map(|earlier| checkpoint.at.0.saturating_sub(earlier.at.0));
+
+        self.longest_gap_ms = self.longest_gap_ms.max(gap_ms);
+        advance(&mut self.newest, checkpoint);
+    }
+
     pub(crate) fn note_copy(&mut self, checkpoint: Checkpoint, region: MemberId) {
         let known = self.copied.map(|(known, _)| known);
         if region != checkpoint.provider && position(checkpoint) >= position(known) {
@@ -149,7 +157,7 @@ impl TaskCheckpoints {
         }
 
         let noted = self.change_copies(task, |state| {
-            advance(&mut state.newest, offer.newest);
+            state.note_newest(offer.newest);
             if let Some(region) = offer.stored_at {
                 state.note_copy(checkpoint, region);
             }

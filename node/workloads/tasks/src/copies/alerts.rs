@@ -2,6 +2,7 @@
 
 use super::{RepairError, expiry, wants_second_copy};
 use crate::negotiation::TaskEntry;
+use crate::records::copies::CopyState;
 use crate::service::TaskService;
 use consensus_core::negotiation::read_document;
 use node_alerts::{Alerts, Fault};
@@ -27,6 +28,8 @@ const CLOSE_AFTER: Duration = Duration::from_secs(120);
 const COPIED_WITHIN: Duration = Duration::from_secs(6 * 3600);
 /// A backend also warns about the empty folder of a program that has yet to save. That is a fault after this time.
 const UNSAVED_MS_MAX: u64 = 2 * 3_600_000;
+/// A program has stopped saving once it has also let this many of its longest intervals pass.
+const MISSED_SAVES_MAX: u64 = 3;
 
 /// Starts raising the alerts.
 pub fn watch(service: Arc<TaskService>, alerts: Alerts, stop: &CancellationToken) {
@@ -104,8 +107,56 @@ fn why_not_saving(service: &TaskService, task: &TaskEntry) -> Result<Option<Stri
         return Ok(Some(format!("its last {} hours have not reached another region", lag.as_secs() / 3600)));
     }
 
-    if now_ms().saturating_sub(newest_ms) < UNSAVED_MS_MAX {
+    let unsaved_ms = now_ms().saturating_sub(newest_ms);
+    if unsaved_ms < UNSAVED_MS_MAX {
         return Ok(None);
     }
-    Ok(service.list_checkpoints(id).ok().and_then(|list| list.warning))
+    let warning = service.list_checkpoints(id).ok().and_then(|list| list.warning);
+    Ok(warning.or_else(|| missed_saves(&state, unsaved_ms)))
+}
+
+/// A backend does not warn about a folder that is whole and no longer changes, so the task's own pace decides.
+fn missed_saves(state: &CopyState, unsaved_ms: u64) -> Option<String> {
+    let gap_ms = state.longest_gap_ms.filter(|gap_ms| unsaved_ms / MISSED_SAVES_MAX > *gap_ms)?;
+    let hours = unsaved_ms / 3_600_000;
+    let minutes = gap_ms.div_ceil(60_000);
+    Some(format!("it has saved nothing for {hours} hours, and used to save at least every {minutes} minutes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use consensus_core::time::Timestamp;
+    use cpi::ids::{ContentDigest, Epoch, Fence, MemberId};
+    use node_runs::custodians::Checkpoint;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    fn save(attempt: u32, sequence: u64, hour: u64) -> Checkpoint {
+        Checkpoint {
+            fence: Fence { epoch: Epoch { counter: 1, member: MemberId(1) }, attempt },
+            sequence,
+            provider: MemberId(1),
+            digest: ContentDigest::of(b""),
+            size_bytes: 0,
+            at: Timestamp(hour * HOUR_MS),
+        }
+    }
+
+    #[test]
+    fn a_program_has_stopped_saving_after_three_of_its_longest_intervals() {
+        let mut state = CopyState::default();
+        state.note_newest(save(1, 1, 10));
+        assert_eq!(missed_saves(&state, 100 * HOUR_MS), None);
+
+        // Neither a repeated offer nor the wait between two runs is an interval.
+        for checkpoint in [save(1, 2, 12), save(1, 3, 13), save(1, 3, 13), save(2, 4, 50)] {
+            state.note_newest(checkpoint);
+        }
+        assert_eq!(missed_saves(&state, 6 * HOUR_MS), None);
+        assert_eq!(
+            missed_saves(&state, 7 * HOUR_MS).unwrap(),
+            "it has saved nothing for 7 hours, and used to save at least every 120 minutes"
+        );
+    }
 }

@@ -23,6 +23,8 @@ pub(crate) const SCRUB: Table<(), ScrubState> =
 pub(crate) struct CopyState {
     /// The newest checkpoint in a provider's store.
     pub newest: Option<Checkpoint>,
+    /// The longest time between two consecutive values of `newest` from one run, in ms.
+    pub longest_gap_ms: Option<u64>,
     /// The newest that has left its provider's region, and the region that got it.
     pub copied: Option<(Checkpoint, MemberId)>,
     /// The last one of a run that ended before it was copied.
