@@ -124,6 +124,20 @@ groups:
           severity: critical
         annotations:
           summary: "Calls are missing from the audit log, because the disk is too slow or full."
+      - alert: CausewayUsersAffected
+        expr: causeway_faults{kind=~"volume_lost|dataset_lost|results_lost|service_down|booking_unserved|task_not_saving"} > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Users are losing work, data or money ({{ $labels.kind }}). `causeway alert list` names the objects."
+      - alert: CausewayBackupMissing
+        expr: causeway_faults{kind=~"backup_old|backup_failed"} > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The region has no current backup ({{ $labels.kind }}). See `causeway doctor`."
       - alert: CausewayAlertsOpen
         expr: causeway_alerts_open > 0
         for: 15m

@@ -187,3 +187,21 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="CausewaySpansLost",alertstate="firing"})
         eval_time: 1h
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'causeway_faults{job="causeway",instance="bad",kind="volume_lost"}', values: 1x60 }
+      - { series: 'causeway_faults{job="causeway",instance="good",kind="volume_lost"}', values: 0x60 }
+      - { series: 'causeway_faults{job="causeway",instance="good",kind="one_copy"}', values: 1x60 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="CausewayUsersAffected",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'causeway_faults{job="causeway",instance="bad",kind="backup_old"}', values: 1x60 }
+      - { series: 'causeway_faults{job="causeway",instance="good",kind="backup_old"}', values: 0x60 }
+      - { series: 'causeway_faults{job="causeway",instance="good",kind="one_copy"}', values: 1x60 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="CausewayBackupMissing",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
