@@ -1,7 +1,7 @@
 //! The file index: the modification time and digest of everything that a client sent with a task.
 //!
 //! It is a folder input of its own, so that the digests of the other folders depend only on their contents. Its tar
-//! archive consists of pax global headers, which older releases skip. docs/data/files.md specifies it.
+//! archive consists of pax global headers, which older releases skip. docs/internals/folder-format.md specifies it.
 
 use crate::archive::header;
 use cpi::ids::ContentDigest;

@@ -1,4 +1,4 @@
-//! The manifest of an uploaded folder: a JSON artifact that lists the folder's parts. docs/data/files.md specifies it.
+//! The manifest of an uploaded folder: a JSON artifact that lists the folder's parts. docs/internals/folder-format.md specifies it.
 
 use cpi::ids::ContentDigest;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-"""The file index: the modification time and digest of everything that was sent with a task. See docs/data/files.md."""
+"""The file index: the modification time and digest of everything that was sent with a task. See docs/internals/folder-format.md."""
 
 import hashlib
 import os

@@ -1,4 +1,4 @@
-/** A shell inside a running task. It speaks the frames of docs/workspaces/workspaces.md. */
+/** A shell inside a running task. It speaks the frames of docs/internals/stream-protocol.md. */
 
 import { FitAddon } from '@xterm/addon-fit';
 import { Terminal as Xterm } from '@xterm/xterm';
