@@ -79,8 +79,7 @@ impl Removal {
 
         if mode == Mode::Refuse && !blocking.is_empty() {
             let detail = format!("{target} has dependants: {}", self.describe(&blocking));
-            let hint = "Remove them first, or accept these effects with --cascade. --dry-run lists all dependants.";
-            return Err(ApiError::new(Code::Conflict, detail).hint(hint));
+            return Err(ApiError::new(Code::Conflict, detail).hint(advice(&target, &blocking)));
         }
         if mode == Mode::Cascade {
             self.authorize(&blocking)?;
@@ -116,6 +115,18 @@ impl Removal {
             }
         }
         Ok(())
+    }
+}
+
+/// What to do about a refusal. Only its owner moves a volume, because a move is charged and needs its tasks to end.
+fn advice(target: &Id, blocking: &[Dependant]) -> String {
+    let general = "Remove them first, or accept these effects with --cascade. --dry-run lists all dependants.";
+    let has_volume = blocking.iter().any(|it| it.object.id.kind == Kind::Volume);
+
+    if has_volume && target.kind != Kind::Project {
+        format!("{general} A cascade deletes volumes, unless their owners first run `causeway volume move`.")
+    } else {
+        general.to_owned()
     }
 }
 
