@@ -179,14 +179,22 @@ pub fn finish(result: Result<Exit, CliError>, context: &Context, is_plan: bool) 
 /// The page that explains an error: the one that its text names, or else that of its reason code.
 fn manual_page(error: &CliError) -> Option<String> {
     let text = format!("{error} {}", error.hint().unwrap_or_default());
-    let pages = text.split(' ').filter_map(|word| Some(word.split_once(".md")?.0));
-    let named = pages.rev().find(|page| page.starts_with("docs/")).map(str::to_owned);
+    let named = text.split(' ').rev().find_map(page_address);
     match error {
         // These may quote the path of a user's own file.
         CliError::Usage { .. } | CliError::NotFound(_) | CliError::Other(_) => None,
-        CliError::Problem(problem) => named.or_else(|| Some(format!("docs/reasons/{}", problem.reason.as_ref()?))),
+        CliError::Problem(problem) => {
+            named.or_else(|| Some(format!("docs/reference/reasons#{}", problem.reason.as_ref()?)))
+        }
         _ => named,
     }
+}
+
+/// The address below `/manual/` of a word that names a page, and perhaps its section. Punctuation may follow.
+fn page_address(word: &str) -> Option<String> {
+    let (page, rest) = word.split_once(".md").filter(|(page, _)| page.starts_with("docs/"))?;
+    let anchor = if rest.starts_with('#') { rest.trim_end_matches(|last: char| !last.is_alphanumeric()) } else { "" };
+    Some(format!("{page}{anchor}"))
 }
 
 #[cfg(test)]
@@ -195,8 +203,9 @@ mod tests {
 
     #[test]
     fn an_error_links_to_the_page_that_it_names() {
-        let failed = CliError::TaskFailed("docs/mine.md is missing. See docs/reasons/oom.md.".to_owned());
-        assert_eq!(manual_page(&failed).as_deref(), Some("docs/reasons/oom"));
+        let failed = CliError::TaskFailed("docs/mine.md is missing. See docs/reference/reasons.md#oom.".to_owned());
+        assert_eq!(manual_page(&failed).as_deref(), Some("docs/reference/reasons#oom"));
+        assert_eq!(page_address("docs/jobs/run.md).").as_deref(), Some("docs/jobs/run"));
         assert_eq!(manual_page(&CliError::usage("docs/mine.md: no such file")), None);
     }
 }

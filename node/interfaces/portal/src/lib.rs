@@ -7,4 +7,5 @@
 mod files;
 #[doc(hidden)]
 pub mod internal;
+mod moved;
 pub mod routes;

@@ -1,6 +1,7 @@
 //! Decides which requests belong to the portal, and serves its page and assets.
 
 use crate::files::{File, PAGE, manual};
+use crate::moved;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
@@ -12,7 +13,7 @@ use tower::ServiceExt as _;
 
 /// The folder of files whose names contain a hash of their content.
 const ASSETS: &str = "/assets/";
-/// The manual: `docs/reference/task.md` below it is a page's source, and `docs/task` the portal's view of it.
+/// The manual: `docs/jobs/run.md` below it is a page's source, and `docs/jobs/run` the portal's view of it.
 const MANUAL: &str = "/manual/";
 const NONCE_PLACEHOLDER: &str = "__CSP_NONCE__";
 /// The content security policy, without the sources of styles.
@@ -101,6 +102,12 @@ fn asset(file: &'static File, as_gzip: bool) -> Response {
 
 /// Serves a file of the manual. For a page's address, a browser gets the application, and other clients the source.
 fn manual_file(path: &str, headers: &HeaderMap) -> Option<Response> {
+    if let Some(address) = moved::new_address(path) {
+        // Browsers would remember a permanent redirect, and the page may move again.
+        let location = [(header::LOCATION, format!("{MANUAL}{address}"))];
+        return Some((StatusCode::TEMPORARY_REDIRECT, location).into_response());
+    }
+
     let file = manual(path);
     if file.is_none() && accepts(headers, header::ACCEPT, "text/html") {
         return Some(page(File::find(PAGE)?));
@@ -121,6 +128,23 @@ mod tests {
     fn only_whole_segments_are_api_paths() {
         assert!(["/v1", "/v1/", "/v1/nothing", "/metrics", "/readyz/x"].into_iter().all(is_api));
         assert!(!["/", "/v10", "/versions", "/tasks/v1"].into_iter().any(is_api));
+    }
+
+    #[test]
+    fn the_old_address_of_a_page_redirects_to_its_section() {
+        let location = |path: &str| {
+            let response = respond(&Method::GET, &format!("/manual/docs/{path}"), &HeaderMap::new())?;
+            let location = response.headers().get(header::LOCATION)?.to_str().ok()?;
+            assert_eq!(response.status(), StatusCode::TEMPORARY_REDIRECT);
+            location.strip_prefix("/manual/docs/").map(str::to_owned)
+        };
+
+        assert_eq!(location("reasons/oom").as_deref(), Some("reference/reasons#oom"));
+        assert_eq!(location("reasons/oom.md").as_deref(), Some("reference/reasons.md#oom"));
+        assert_eq!(location("task").as_deref(), Some("reference/task"));
+        for path in ["README", "reference/task", "reference/task.md", "reasons/nothing"] {
+            assert_eq!(location(path), None, "{path}");
+        }
     }
 
     #[test]

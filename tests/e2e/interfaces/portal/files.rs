@@ -43,12 +43,13 @@ async fn browsers_get_the_portal_without_credentials_and_other_clients_the_api()
     let head = request(&node, Method::HEAD, script).send().await.unwrap();
     assert_eq!(header(&head, "content-length"), length.to_string());
 
-    for path in ["/manual/docs/reasons/oom.md", "/manual/docs/reasons/oom"] {
+    for path in ["/manual/docs/reference/reasons.md", "/manual/docs/reference/reasons"] {
         let source = get(path, "accept", "*/*").await;
         assert_eq!(header(&source, "content-type"), "text/plain; charset=utf-8");
-        assert!(source.text().await.unwrap().starts_with("# oom\n"), "{path}");
+        assert!(source.text().await.unwrap().starts_with("# Reason codes\n"), "{path}");
     }
-    assert!(header(&get("/manual/docs/task", "accept", HTML).await, "content-type").starts_with("text/html"));
+    let view = get("/manual/docs/reference/task", "accept", HTML).await;
+    assert!(header(&view, "content-type").starts_with("text/html"));
     assert_eq!(header(&get("/manual/docs/images/overview.png", "accept", "*/*").await, "content-type"), "image/png");
     assert_eq!(get("/manual/Cargo.toml", "accept", "*/*").await.status(), 404);
 

@@ -501,7 +501,7 @@ fn verdict(task: &TaskView) -> Result<Exit, CliError> {
     let retry = retry::command_for(task).map(|command| format!(" To continue from its checkpoint: {command}"));
     let is_redundant = retry.is_some() && task.reason.as_ref().is_some_and(|reason| reason.code == "cancelled");
     let explained = task.reason.as_ref().filter(|reason| reason.code != "cancelled" && reason.code != "exit_nonzero");
-    let page = explained.map(|reason| format!(" See docs/reasons/{}.md.", reason.code)).unwrap_or_default();
+    let page = explained.map(|reason| format!(" See docs/reference/reasons.md#{}.", reason.code)).unwrap_or_default();
     let advice = format!("{}{page}{}", if is_redundant { "" } else { next_step }, retry.unwrap_or_default());
     Err(CliError::TaskFailed(format!("{} {}", end_text(task), advice.trim_start())))
 }
