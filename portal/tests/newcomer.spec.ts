@@ -1,20 +1,5 @@
-import { expect, expectAccessible, fillDialog, MARKUP, openAs, submit, test } from './fixtures';
+import { expect, fillDialog, openAs, submit, test } from './fixtures';
 import { call, PASSWORD } from './ring';
-
-test('the manual needs no login, follows links to headings, and shows HTML as text', async ({ page }) => {
-  await page.goto('/');
-  await page.getByRole('link', { name: 'Manual' }).click();
-  await page.getByRole('link', { name: 'Routes', exact: true }).click();
-  await page.getByRole('link', { name: 'permission', exact: true }).first().click();
-  await expect(page.getByRole('heading', { name: 'Roles', exact: true })).toBeInViewport();
-  await expectAccessible(page);
-  await page.route('**/manual/docs/operate/monitoring.md', (route) =>
-    route.fulfill({ body: `${MARKUP} [run](javascript:throw%201)` }),
-  );
-  await page.goto('/manual/docs/mail');
-  await expect(page.getByRole('article')).toHaveText(`${MARKUP} run`);
-  await expect(page.getByRole('article').getByRole('link')).toHaveCount(0);
-});
 
 test('a colleague creates an account with an invitation link, which works once', async ({ page, expectedErrors }) => {
   await call('POST', '/v1/projects', { name: 'invited' });

@@ -1,47 +1,66 @@
-/** Addresses of the manual, which the node serves. */
+/**
+ * Addresses of the manual, which the node serves. Name a page by its whole path in the repository, with an optional
+ * anchor: `make quick` checks that such names exist.
+ */
+
+import { language } from '@/i18n';
+
+export const INDEX = 'docs/README.md';
+
+/** The pages that also exist in Chinese. */
+export const TRANSLATIONS: Record<string, { page: string; title: string }> = {
+  'README.md': { page: 'README.zh.md', title: '简介' },
+  'docs/start/quickstart.md': { page: 'docs/start/quickstart.zh.md', title: '用户快速入门' },
+  'docs/start/operator-quickstart.md': { page: 'docs/start/operator-quickstart.zh.md', title: '运维快速入门' },
+};
 
 /** The page of the manual for each part of the portal. The longest matching prefix counts. */
 const TOPICS: Record<string, string> = {
-  '/account': 'sign-in',
-  '/admin': 'access',
-  '/admin/adapters': 'adapters',
-  '/admin/alerts': 'alerts',
-  '/admin/audit': 'audit',
-  '/admin/hosts': 'host-health',
-  '/admin/maintenance': 'maintenance',
-  '/admin/members': 'membership',
-  '/admin/scheduling': 'placement-policy',
-  '/analysis': 'reports',
-  '/billing': 'billing',
-  '/billing/bookings': 'bookings',
-  '/billing/budgets': 'budgets',
-  '/billing/credit-notes': 'credit-notes',
-  '/billing/invoices': 'invoices',
-  '/billing/payments': 'settlement',
-  '/billing/prepaid': 'prepaid',
-  '/billing/statements': 'invoices',
-  '/billing/tariffs': 'tariffs',
-  '/resources': 'pools',
-  '/resources/dictionary': 'identifier',
-  '/resources/identifiers': 'identifier',
-  '/resources/machines': 'adapters/machines',
-  '/supply': 'collection',
-  '/supply/credit': 'credit',
-  '/supply/import': 'import',
-  '/supply/orders': 'work-orders',
-  '/supply/partners': 'partners',
-  '/tasks': 'portal#running-a-task',
-  '/tasks/datasets': 'datasets',
-  '/tasks/new': 'write-a-task',
-  '/tasks/services': 'services',
-  '/tasks/storage': 'storage',
-  '/tasks/workspaces': 'workspaces',
-  '/tasks/volumes': 'lasting-volumes',
+  '/account': 'docs/start/sign-in.md',
+  '/admin': 'docs/operate/users.md',
+  '/admin/adapters': 'docs/operate/platforms.md#adapters',
+  '/admin/alerts': 'docs/operate/monitoring.md',
+  '/admin/audit': 'docs/operate/security.md#audit-log',
+  '/admin/hosts': 'docs/operate/maintenance.md#faulty-machines-disks-and-chips',
+  '/admin/maintenance': 'docs/operate/maintenance.md',
+  '/admin/members': 'docs/operate/members.md',
+  '/admin/scheduling': 'docs/operate/members.md#placement-policy',
+  '/analysis': 'docs/sell/reports.md',
+  '/billing': 'docs/sell/billing.md',
+  '/billing/bookings': 'docs/jobs/capacity.md#bookings',
+  '/billing/budgets': 'docs/jobs/costs.md',
+  '/billing/credit-notes': 'docs/sell/invoices.md#credit-notes',
+  '/billing/invoices': 'docs/sell/invoices.md',
+  '/billing/payments': 'docs/sell/invoices.md#how-months-are-closed',
+  '/billing/prepaid': 'docs/jobs/costs.md#prepaid-balances-and-vouchers',
+  '/billing/statements': 'docs/sell/invoices.md',
+  '/billing/tariffs': 'docs/sell/tariffs.md',
+  '/resources': 'docs/operate/pools.md',
+  '/resources/dictionary': 'docs/reference/identifiers.md',
+  '/resources/identifiers': 'docs/reference/identifiers.md',
+  '/resources/machines': 'docs/operate/platforms.md#machines-and-reservations',
+  '/supply': 'docs/sell/partners.md#collecting-resource-data',
+  '/supply/credit': 'docs/sell/credit.md',
+  '/supply/import': 'docs/sell/partners.md#importing-pools-from-a-spreadsheet',
+  '/supply/orders': 'docs/sell/work-orders.md',
+  '/supply/partners': 'docs/sell/partners.md',
+  '/tasks': 'docs/start/portal.md#running-a-task',
+  '/tasks/datasets': 'docs/data/datasets.md',
+  '/tasks/new': 'docs/jobs/run.md#write-a-task',
+  '/tasks/services': 'docs/services/services.md',
+  '/tasks/storage': 'docs/data/files.md#stored-results',
+  '/tasks/workspaces': 'docs/workspaces/workspaces.md',
+  '/tasks/volumes': 'docs/data/volumes.md',
 };
 
-/** The address of `docs/NAME.md`. */
-export function manualPath(name = 'README'): string {
-  return `/manual/docs/${name}`;
+/** The address at which the portal shows a page. */
+export function manualPath(page = INDEX): string {
+  return `/manual/${page.replace(/\.md(?=#|$)/, '')}`;
+}
+
+/** The translation of a page into the user's language, if there is one. */
+export function translationOf(page: string): { page: string; title: string } | undefined {
+  return language.get() === 'zh' ? TRANSLATIONS[page] : undefined;
 }
 
 /** The address of the page that explains a page of the portal. */
@@ -50,7 +69,11 @@ export function helpFor(pathname: string): string {
   return manualPath(TOPICS[prefixes.sort().at(-1) ?? '']);
 }
 
+export function reasonPage(code: string): string {
+  return `docs/reference/reasons.md#${code}`;
+}
+
 /** The page that a message of the node names, as in `see docs/operate/monitoring.md`. */
 export function pageNamedIn(text: string): string | undefined {
-  return /(?:^|\s)docs\/([\w/-]+)\.md\b/.exec(text)?.[1];
+  return /(?:^|\s)(docs\/[\w/-]+\.md\b(?:#[\w-]+)?)/.exec(text)?.[1];
 }

@@ -1,4 +1,4 @@
-/** What each reason code means (docs/reasons). */
+/** What each reason code means (docs/reference/reasons.md). */
 
 import { labels } from '.';
 

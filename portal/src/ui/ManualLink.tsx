@@ -4,7 +4,7 @@ import { texts } from '@/i18n';
 
 const t = texts({ more: ['Read more in the manual', '查看手册（英文）'] });
 
-/** A link to `docs/PAGE.md`. It opens a new tab, so that an open form is kept. */
+/** A link to a page such as `docs/jobs/run.md`. It opens a new tab, so that an open form is kept. */
 export function ManualLink({ page }: { page: string }): ReactNode {
   return (
     <small>

@@ -5,7 +5,7 @@ import { Alert, Button, Skeleton } from 'antd';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { ApiError } from '@/api/error';
-import { pageNamedIn } from '@/app/manual';
+import { pageNamedIn, reasonPage } from '@/app/manual';
 import { language, texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { advice } from '@/i18n/advice';
@@ -87,7 +87,7 @@ export function ErrorDetail({ error }: { error: unknown }): ReactNode {
   const problem = error instanceof ApiError ? error.problem : {};
   const detail = error instanceof Error ? error.message : String(error);
   const fields = problem.field_errors?.filter(({ message }) => !detail.includes(message)) ?? [];
-  const page = pageNamedIn(problem.hint ?? '') ?? (problem.reason && `reasons/${problem.reason}`);
+  const page = pageNamedIn(problem.hint ?? '') ?? (problem.reason && reasonPage(problem.reason));
   const next = advice(problem.reason ?? '') ?? (language.get() === 'zh' && chineseHint(problem.code ?? ''));
   return (
     <div className="error-detail">

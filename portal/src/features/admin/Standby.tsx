@@ -64,7 +64,7 @@ function Pair({ status }: { status: Schema['StandbyStatus'] }): ReactNode {
 export function Standby(): ReactNode {
   const query = api.useQuery('get', '/v1/standby', {}, POLL);
   return (
-    <Panel title={t.title} actions={<ManualLink page="standby" />}>
+    <Panel title={t.title} actions={<ManualLink page="docs/operate/standby.md" />}>
       <Loaded query={query}>
         {(status) =>
           status.state === 'none' ? (

@@ -1,15 +1,10 @@
-/** Renders Markdown as React elements. HTML in it stays text, and links lead only to the manual or the web. */
+/** Renders Markdown as React elements. HTML other than comments stays text, and links lead only to the manual or the web. */
 
 import { lexer, type MarkedToken, type Token } from 'marked';
 import { createElement, Fragment, useMemo, type ReactNode } from 'react';
 import { Link } from 'react-router';
 import { CodeBlock } from '@/ui/Copy';
-
-/** A heading's anchor, as GitHub makes it. */
-function anchor(heading: string): string {
-  const text = heading.replace(/\]\([^)]*\)/g, '').toLowerCase();
-  return text.replace(/[^\p{L}\p{N} _-]/gu, '').replaceAll(' ', '-');
-}
+import { anchor } from './pages';
 
 function link(href: string, base: string, children: ReactNode): ReactNode {
   if (/^https?:\/\//.test(href)) return <a href={href}>{children}</a>;
@@ -78,6 +73,8 @@ function one(token: MarkedToken, base: string): ReactNode {
       return token.text;
     case 'space':
       return null;
+    case 'html':
+      return /^<!--((?!-->)[^])*-->\s*$/.test(token.raw) ? null : token.raw;
     default:
       return token.raw;
   }

@@ -1,6 +1,7 @@
 import { Alert } from 'antd';
 import type { ReactNode } from 'react';
 import type { Schema } from '@/api/client';
+import { reasonPage } from '@/app/manual';
 import { language } from '@/i18n';
 import { advice } from '@/i18n/advice';
 import { reasonTitle } from '@/i18n/reasons';
@@ -31,7 +32,7 @@ export function ReasonAlert({ reason, task, failed, children }: ReasonAlertProps
           <NodeDetail>{detailOf(reason)}</NodeDetail>
           {advice(reason.code)} {children}
           <div>
-            <ManualLink page={`reasons/${reason.code}`} />
+            <ManualLink page={reasonPage(reason.code)} />
           </div>
         </div>
       }
