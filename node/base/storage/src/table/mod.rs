@@ -108,8 +108,8 @@ impl<K: Key, V> Table<K, V> {
 
     /// Watches for writes to the table, under any prefix.
     #[doc(hidden)]
-    pub fn watch(&self, records: &Records) -> Arc<TableWatch> {
-        records.watch(&[self.id])
+    pub fn watch(&'static self, records: &Records) -> Arc<TableWatch> {
+        records.watch(std::slice::from_ref(&self.id))
     }
 
     /// Lets scans report a damaged row and continue. Only for rows whose absence cannot lose money, grant access or break
