@@ -122,7 +122,7 @@ impl Listing {
         };
         let mut path_bytes_left = PATH_BYTES_MAX;
         walk(&folder, Path::new(""), writers, &mut entries, &mut path_bytes_left)?;
-        entries.sort_by(|a, b| a.path.cmp(&b.path));
+        entries.sort_unstable_by(|a, b| a.path.cmp(&b.path));
         Ok(Self { folder: Some(folder), entries })
     }
 

@@ -104,7 +104,12 @@ impl Sender<'_> {
 
     fn read_spooled(&self, chunk: &Chunk) -> Option<Vec<u8>> {
         let location = self.spooled.get(chunk)?;
-        read_verified(&File::open(self.spool.data(location.file)).ok()?, location.offset, chunk)
+        let file = File::open(self.spool.data(location.file)).ok()?;
+
+        match location.copy_crc {
+            Some(crc) => read_at(&file, location.offset, chunk).filter(|bytes| crc32c::crc32c(bytes) == crc),
+            None => read_verified(&file, location.offset, chunk),
+        }
     }
 
     /// The store may have lost a chunk that the snapshot left out as unchanged.
@@ -132,7 +137,11 @@ impl Sender<'_> {
 
 /// The chunk's content, if the file has it at `offset`.
 pub(super) fn read_verified(file: &File, offset: u64, chunk: &Chunk) -> Option<Vec<u8>> {
+    read_at(file, offset, chunk).filter(|bytes| chunk.verify(bytes).is_ok())
+}
+
+fn read_at(file: &File, offset: u64, chunk: &Chunk) -> Option<Vec<u8>> {
     let mut bytes = vec![0; chunk.size_bytes as usize];
     file.read_exact_at(&mut bytes, offset).ok()?;
-    chunk.verify(&bytes).is_ok().then_some(bytes)
+    Some(bytes)
 }

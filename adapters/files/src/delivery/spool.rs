@@ -3,7 +3,8 @@
 //! ```text
 //! descriptor    the part's manifest
 //! origin.json   where and when its files were written
-//! index         for each chunk here: its list entry, then its file in `data` (u32) and its offset (u64); locked while it is sent
+//! index         for each chunk here: its list entry, its file in `data` (u32), its offset (u64) and, for a copy, its
+//!               CRC-32C; locked while it is sent
 //! data/0        copied chunks
 //! data/N        a clone of a large file, or a link to one that no longer changes
 //! delivered     the store has the part, and `data` is deleted
@@ -29,7 +30,9 @@ const ORIGIN: &str = "origin.json";
 const INDEX: &str = "index";
 const DATA: &str = "data";
 const DELIVERED: &str = "delivered";
-const RECORD_BYTES: usize = ENTRY_BYTES + 12;
+const RECORD_BYTES: usize = ENTRY_BYTES + 16;
+/// The file in `data` that has the copied chunks.
+const COPIES: u32 = 0;
 
 /// Where a part comes from.
 #[derive(Serialize, Deserialize)]
@@ -54,6 +57,8 @@ impl Origin {
 pub(super) struct Location {
     pub file: u32,
     pub offset: u64,
+    /// Only a disk can change a copy, so this replaces its SHA-256 as the check before it is sent.
+    pub copy_crc: Option<u32>,
 }
 
 #[derive(Debug, Clone)]
@@ -134,8 +139,9 @@ impl Spool {
         let records = bytes.as_chunks::<RECORD_BYTES>().0.iter().filter_map(|record| {
             let (entry, rest) = record.split_first_chunk::<ENTRY_BYTES>()?;
             let file = u32::from_be_bytes(*rest.first_chunk()?);
-            let offset = u64::from_be_bytes(*rest.last_chunk()?);
-            Some((Chunk::of_entry(entry), Location { file, offset }))
+            let offset = u64::from_be_bytes(*rest[4..].first_chunk()?);
+            let crc = u32::from_be_bytes(*rest.last_chunk()?);
+            Some((Chunk::of_entry(entry), Location { file, offset, copy_crc: (file == COPIES).then_some(crc) }))
         });
         Ok(records.collect())
     }
@@ -165,6 +171,7 @@ impl Index {
         self.records.extend_from_slice(&chunk.to_entry());
         self.records.extend_from_slice(&location.file.to_be_bytes());
         self.records.extend_from_slice(&location.offset.to_be_bytes());
+        self.records.extend_from_slice(&location.copy_crc.unwrap_or(0).to_be_bytes());
     }
 }
 
@@ -176,7 +183,7 @@ impl SpoolWriter {
 
         Ok(Self {
             spool: spool.clone(),
-            copies: File::create(spool.data(0))?,
+            copies: File::create(spool.data(COPIES))?,
             claim,
             index: Mutex::new(Index { known: stored, records: Vec::new(), copied_bytes: 0 }),
         })
@@ -187,7 +194,7 @@ impl SpoolWriter {
         let mut index = lock(&self.index);
         let mut offset = 0;
         for chunk in chunks {
-            index.push(chunk, Location { file, offset });
+            index.push(chunk, Location { file, offset, copy_crc: None });
             offset += chunk.size_bytes;
         }
     }
@@ -202,13 +209,15 @@ impl SpoolWriter {
 
 impl ChunkSink for SpoolWriter {
     fn put(&self, chunk: &Chunk, bytes: &[u8]) -> io::Result<()> {
+        let copy_crc = Some(crc32c::crc32c(bytes));
+
         let mut index = lock(&self.index);
         if !index.known.insert(*chunk) {
             return Ok(());
         }
         let offset = index.copied_bytes;
         index.copied_bytes += chunk.size_bytes;
-        index.push(chunk, Location { file: 0, offset });
+        index.push(chunk, Location { file: COPIES, offset, copy_crc });
         drop(index);
 
         let Some(claim) = &self.claim else { return self.copies.write_all_at(bytes, offset) };

@@ -183,6 +183,19 @@ fn chunks_that_the_store_has_lost_are_sent_again() {
 }
 
 #[test]
+fn a_damaged_copy_in_the_spool_is_not_sent() {
+    let store = Store::default();
+    let server = Server::new();
+    server.write("weights", random(1 << 20));
+    let snapshot = server.snapshot();
+
+    let copies = server.path("checkpoint-1.spool/data/0");
+    fs::write(&copies, vec![0; copies.metadata().unwrap().len() as usize]).unwrap();
+    store.receive(server.folder.path(), &snapshot);
+    assert!(Server::new().restore(&store, 0, 1).read("weights") == random(1 << 20));
+}
+
+#[test]
 fn ranks_get_their_own_shards_and_carry_them_into_the_next_checkpoint() {
     let store = Store::default();
     let save = |servers: &[Server; 2]| {
