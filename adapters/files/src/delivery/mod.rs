@@ -12,6 +12,7 @@
 mod descriptor;
 mod link;
 mod merge;
+mod outage;
 pub mod restore;
 mod send;
 mod shards;
@@ -25,6 +26,7 @@ pub(crate) use descriptor::MAGIC;
 pub use descriptor::{Descriptor, Header, Kind, content_bytes};
 pub use link::{Address, Interruptible, MANIFEST_PIECE_BYTES, Request, Response, respond};
 pub(crate) use merge::merge;
+pub use outage::Outage;
 pub use send::send;
 pub use shards::writers_of;
 

@@ -5,7 +5,7 @@ use crate::proto;
 use adapter_contract::chunks::{Part, PartName, Restore, STORE_MESSAGE_BYTES_MAX, StoreLink, StoreMessage};
 use adapter_contract::job::CheckpointFound;
 use adapter_contract::sync::lock;
-use adapter_files::delivery::{self, Header, Interruptible, restore};
+use adapter_files::delivery::{self, Header, Interruptible, Outage, restore};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,13 +71,15 @@ impl GatewayStore {
         let staging = folder.join("restored");
         let link = Interruptible { link: self.clone(), is_cancelled: Arc::clone(is_cancelled) };
 
-        let mut first_failure = None;
+        let mut outage = Outage::default();
+        let mut began = Instant::now();
         while let Err(error) = restore::stage(&staging, self.rank, checkpoint, &link) {
-            let is_late = first_failure.get_or_insert_with(Instant::now).elapsed() > super::ORDER_WITHIN;
+            let is_late = outage.note_failure(began, Instant::now(), super::ORDER_WITHIN) > super::ORDER_WITHIN;
             if is_late || delivery::is_lasting(&error) || is_cancelled.load(Ordering::Relaxed) {
                 return Err(error);
             }
             std::thread::sleep(RETRY_PAUSE);
+            began = Instant::now();
         }
         restore::adopt(&staging, &folder.join("work"), into, folder, None).map(drop)
     }

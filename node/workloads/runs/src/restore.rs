@@ -4,7 +4,7 @@ use crate::delivery::{blocking, moves_chunks, transfer_all};
 use adapter_contract::chunks::{Restore, Transfer};
 use adapter_contract::contract::{Adapter, AdapterError, RunInput, RunKey};
 use adapter_files::checkpoint::RESTORED_INPUT;
-use adapter_files::delivery::{Descriptor, Header, Kind, writers_of};
+use adapter_files::delivery::{Descriptor, Header, Kind, Outage, writers_of};
 use adapter_files::store::{Content, Entry, FolderManifest, FolderWriter, Naming};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
@@ -40,13 +40,15 @@ pub(super) async fn stage(
     let Some(restore) = restore else { return Ok(input) };
 
     let transfers: Vec<Transfer> = (0..restore.ranks).map(|rank| Transfer::Restore(rank, restore)).collect();
-    let mut first_failure = None;
+    let mut outage = Outage::default();
+    let mut began = Instant::now();
     while let Err(error) = transfer_all(store, adapter, key, transfers.clone()).await {
         let limit = if error.reason.code == ReasonCode::TransferFailed { STORE_OUTAGE_MAX } else { WORKER_OUTAGE_MAX };
-        if !error.retryable || first_failure.get_or_insert_with(Instant::now).elapsed() > limit {
+        if !error.retryable || outage.note_failure(began.into_std(), Instant::now().into_std(), limit) > limit {
             return Err(failed(error.reason.code, error));
         }
         tokio::time::sleep(RETRY_PAUSE).await;
+        began = Instant::now();
     }
     Ok(input)
 }

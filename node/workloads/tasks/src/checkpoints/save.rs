@@ -7,6 +7,7 @@ use crate::records::copies::RunSaves;
 use crate::service::now_ms;
 use adapter_contract::contract::AdapterError;
 use adapter_contract::job::CheckpointFound;
+use adapter_files::delivery::Outage;
 use consensus_core::time::Timestamp;
 use cpi::reason::ReasonCode;
 use node_runs::custodians::{Checkpoint, SavingRun};
@@ -65,12 +66,14 @@ pub(super) async fn save(service: &TaskCheckpoints, run: SavingRun, latest: &Ato
     }
 }
 
-fn outage_max(error: &AdapterError) -> Duration {
-    match error.reason.code {
+/// Records the failure of the attempt that `began`, and returns whether to wait for the outage's end.
+fn may_pass(outage: &mut Outage, began: Instant, error: &AdapterError) -> bool {
+    let limit = match error.reason.code {
         _ if !error.retryable => Duration::ZERO,
         ReasonCode::TransferFailed => STORE_OUTAGE_MAX,
         _ => WORKER_OUTAGE_MAX,
-    }
+    };
+    outage.note_failure(began.into_std(), Instant::now().into_std(), limit) < limit
 }
 
 /// The time up to which a checkpoint has the run's work, and up to which an interrupted run is charged.
@@ -136,7 +139,7 @@ impl Driver<'_> {
     /// Takes the backend's next checkpoint, if it has one.
     async fn poll_backend(&mut self) {
         let (run, key) = (self.run, self.run.lease.key);
-        let mut failing_since = None;
+        let mut outage = Outage::default();
         for attempt in 1.. {
             let found = match run.adapter.checkpoint(key, self.sequence).await {
                 Ok(Some(found)) => found,
@@ -170,13 +173,14 @@ impl Driver<'_> {
             };
             self.mismatched_at = None;
             let sequence = found.sequence;
+            let began = Instant::now();
             match self.take(found).await {
                 Ok(()) => {
                     self.failed_at = None;
                     self.noted.clear();
                 }
                 Err(_) if attempt < TRIES => continue,
-                Err(error) if failing_since.get_or_insert_with(Instant::now).elapsed() < outage_max(&error) => {
+                Err(error) if may_pass(&mut outage, began, &error) => {
                     tokio::time::sleep(OUTAGE_PAUSE).await;
                     continue;
                 }
