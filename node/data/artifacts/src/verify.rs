@@ -24,7 +24,13 @@ impl ArtifactStore {
     /// Like [`Self::verify`], and calls `pace` with the length of each read. That may sleep, or fail to end the check.
     #[doc(hidden)]
     pub fn verify_paced(&self, digest: &ContentDigest, pace: Pace<'_>) -> io::Result<bool> {
-        match self.read_through(digest, pace) {
+        // A slow reader would keep the space of a deleted artifact for hours.
+        let mut while_stored = |bytes: u64| -> io::Result<()> {
+            self.find(digest).ok_or(io::ErrorKind::NotFound)?;
+            pace(bytes)
+        };
+
+        match self.read_through(digest, &mut while_stored) {
             Ok(()) => Ok(self.has(digest)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error)

@@ -111,6 +111,24 @@ impl ChunkSink for DirectRank<'_> {
     }
 }
 
+#[test]
+fn the_verification_of_a_replaced_checkpoint_ends_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let kept = store(&dir, "a");
+    let (digest, _) = save(&kept, 1);
+
+    let mut reads = 0;
+    let mut replace = |_| {
+        reads += 1;
+        kept.release(PinOwner::Run(run(1)), &digest)
+    };
+    assert!(!kept.verify_paced(&digest, &mut replace).unwrap());
+    assert_eq!(reads, 1);
+
+    kept.objects().purge();
+    assert!(object_files(&kept).is_empty());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_save_stores_and_sends_only_what_changed() {
     let dir = tempfile::tempdir().unwrap();

@@ -56,7 +56,9 @@ async fn pass(service: &TaskService, is_requested: bool, stop: &CancellationToke
         let store = service.parts.store.clone();
         let stop = stop.clone();
         let verify = move || -> io::Result<bool> {
-            Ok(!store.has(&digest) || store.verify_paced(&digest, &mut |bytes| pace(bytes, &stop))?)
+            let is_fine = !store.has(&digest) || store.verify_paced(&digest, &mut |bytes| pace(bytes, &stop))?;
+            // A later checkpoint may have replaced it meanwhile.
+            Ok(is_fine || store.size(&digest).is_none())
         };
         match spawn_blocking(verify).await? {
             Ok(true) => {}
