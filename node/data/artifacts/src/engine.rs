@@ -244,8 +244,11 @@ impl ObjectStore for Engine {
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
-        // An unreachable earlier store must not keep the current one full.
-        self.all().iter().rev().try_for_each(|store| self.with(&store.settings, |backend| backend.delete(name)))
+        // An unreachable earlier store must not keep the current one full. If it returns, a survey finds what it has left.
+        let is_stuck = !self.is_retiring() && lock(&self.health).has_failed_to_move();
+        let stores = if is_stuck { vec![self.current()?] } else { self.all() };
+
+        stores.iter().rev().try_for_each(|store| self.with(&store.settings, |backend| backend.delete(name)))
     }
 
     fn list(&self, folder: &str) -> io::Result<Vec<String>> {

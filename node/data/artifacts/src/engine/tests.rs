@@ -77,6 +77,21 @@ fn an_unmounted_store_loses_nothing_and_takes_nothing_until_it_returns() {
 }
 
 #[test]
+fn a_broken_earlier_store_holds_up_no_deletion() {
+    let site = site_with_an_object();
+    fs::rename(site.path().join("a"), site.path().join("away")).unwrap();
+    fs::write(site.path().join("a"), "").unwrap();
+
+    let engine = start(&site, "b", &[]);
+    engine.put("ab/2", b"two".to_vec()).unwrap();
+    assert!(engine.delete("ab/1").is_err());
+
+    engine.empty_earlier_stores(&|| false);
+    engine.delete("ab/2").unwrap();
+    assert!(!site.path().join("b/causeway-region/ab/2").exists());
+}
+
+#[test]
 fn a_store_that_is_declared_lost_starts_empty() {
     let site = site_with_an_object();
     fs::remove_dir_all(site.path().join("a")).unwrap();

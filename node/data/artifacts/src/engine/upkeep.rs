@@ -36,6 +36,10 @@ impl Health {
         self.write_failure = Some(copy_of(error));
     }
 
+    pub fn has_failed_to_move(&self) -> bool {
+        self.move_failure.is_some()
+    }
+
     pub fn check_writable(&self) -> io::Result<()> {
         match &self.write_failure {
             Some(error) => Err(copy_of(error)),
