@@ -1,6 +1,7 @@
 //! Runs one end-to-end benchmark and prints its results as a JSON object. See `USAGE` for the list.
 
 use cpi::task::Durability;
+use e2e::bench::checkpoint::Part;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
     access, array, available, billing, checkpoint, etcd, fifty, files, flood, gossip, idle, inventory, lists, memory,
@@ -27,6 +28,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench folder [FILES]                   staging of a folder of small files in another region
        bench dataset [FILES] [KIB] [DISTINCT]  the upload of a dataset, its first run in another region, and cached runs
        bench checkpoint [MIB] [FILES]         saves of four ranks on disk and in S3, compared with restic; needs root
+       bench checkpoint-costs|checkpoint-disk|checkpoint-s3 [MIB] [FILES]  one of its three parts
        bench distance [MIB] [RTT_MS]          one input through the lab's relay, compared with loopback
        bench rsync [MIB] [RTT_MS] [LOSS_PER_MILLION]  one input on a long link, compared with rsync over ssh; needs root
        bench change [MIB]                     bytes sent again after an insertion; needs root
@@ -95,6 +97,7 @@ fn main() -> ExitCode {
         let (rate, seconds) = (or(1, rate) as f64, or(2, seconds));
         PlacementParams { rate, seconds, backend, only_elsewhere, durability }
     };
+    let saving = |parts: &'static [Part]| checkpoint::run(or(1, 2048), or(2, 4), parts);
     let result = runtime.block_on(async {
         match arguments.first().map(String::as_str) {
             Some("resolve") => resolve::run(or(1, 100_000), or(2, 20), or(3, 32) as usize).await.map(Some),
@@ -116,7 +119,10 @@ fn main() -> ExitCode {
             Some("input") => files::large(or(1, 2048)).await.map(Some),
             Some("folder") => files::small(or(1, 10_000).max(1)).await.map(Some),
             Some("dataset") => files::dataset(or(1, 160).max(1), or(2, 65_536), or(3, u64::MAX).max(1)).await.map(Some),
-            Some("checkpoint") => checkpoint::run(or(1, 2048), or(2, 4)).await.map(Some),
+            Some("checkpoint") => saving(&[Part::ThreeRegions, Part::Disk, Part::S3]).await.map(Some),
+            Some("checkpoint-costs") => saving(&[Part::ThreeRegions]).await.map(Some),
+            Some("checkpoint-disk") => saving(&[Part::Disk]).await.map(Some),
+            Some("checkpoint-s3") => saving(&[Part::S3]).await.map(Some),
             Some("distance") => transfers::distance(or(1, 2048), or(2, 117)).await.map(Some),
             Some("rsync") => transfers::rsync(or(1, 1024), or(2, 117), or(3, 0)).await.map(Some),
             Some("change") => transfers::change(or(1, 1024)).await.map(Some),

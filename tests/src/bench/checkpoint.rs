@@ -20,23 +20,38 @@ const SAVES: u64 = 3;
 /// Copying has ended once all processes together write less than a MiB in this time.
 const QUIET: Duration = Duration::from_secs(5);
 
+/// A measurement with a federation of its own.
+#[derive(Debug, Clone, Copy)]
+pub enum Part {
+    /// Bytes written, kept and sent again.
+    ThreeRegions,
+    /// Rates on the node's disk.
+    Disk,
+    /// Rates with SeaweedFS.
+    S3,
+}
+
 /// Each save has `mib` MiB of fresh random bytes in `files` files.
-pub async fn run(mib: u64, files: u64) -> anyhow::Result<Value> {
+pub async fn run(mib: u64, files: u64, parts: &[Part]) -> anyhow::Result<Value> {
     ensure!(nix::unistd::geteuid().is_root(), "this benchmark needs root");
     let shape = Shape { ranks: RANKS, bytes: mib << 20, files: files.max(RANKS) };
     ensure!(shape.bytes >= shape.files, "{mib} MiB are too little for {} files", shape.files);
-    let restic = provided_by("restic.sh")?;
 
-    let three_regions = costs(shape).await?;
-    eprintln!("three regions: {three_regions}");
-    let disk = rates(shape, &restic, None).await?;
-    eprintln!("disk: {disk}");
-
-    let server = S3Server::start()?;
-    server.create_bucket("chunks").await?;
-    let s3 = rates(shape, &restic, Some(&server)).await?;
-
-    Ok(json!({ "mib": mib, "files": shape.files, "three_regions": three_regions, "disk": disk, "s3": s3 }))
+    let mut result = json!({ "mib": mib, "files": shape.files });
+    for part in parts {
+        let (name, figures) = match part {
+            Part::ThreeRegions => ("three_regions", costs(shape).await?),
+            Part::Disk => ("disk", rates(shape, &provided_by("restic.sh")?, None).await?),
+            Part::S3 => {
+                let server = S3Server::start()?;
+                server.create_bucket("chunks").await?;
+                ("s3", rates(shape, &provided_by("restic.sh")?, Some(&server)).await?)
+            }
+        };
+        eprintln!("{name}: {figures}");
+        result[name] = figures;
+    }
+    Ok(result)
 }
 
 /// Three saves and a small change, for an origin in another region.
