@@ -4,4 +4,5 @@ mod api;
 mod lab;
 mod overload;
 mod portal;
+mod quickstart;
 mod terminal;
