@@ -22,7 +22,7 @@ def confirmed_receipts(region: Region, task: str) -> dict[str, Any]:
 
 
 def check(federation: Federation, task: Task, journal: dict[str, Any], slack_s: float) -> None:
-    """A run may differ by `slack_s`, because a checkpoint is dated when it is packed, not when it was written."""
+    """A run may differ by `slack_s`, because the journal lacks the time to start the shell and to write a save."""
     bought = confirmed_receipts(federation.origin, task.id)
     sold = confirmed_receipts(federation.provider, task.id)
     exits_s = task.exit_seconds()

@@ -52,8 +52,7 @@ class Task:
             "outputs": ["result/"],
         }
         if "hang" in site.planned:
-            # The hung ranks handle SIGTERM, so they use their whole grace period.
-            document |= {"stall_timeout": "2m" if site.pytorch else "1m", "grace_period": "30s"}
+            document["stall_timeout"] = "2m" if site.pytorch else "1m"
 
         file = self.folder / "task.json"
         file.write_text(json.dumps(document | site.task_fields()))
