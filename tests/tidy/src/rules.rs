@@ -1,7 +1,7 @@
 //! Structural rules of the repository: which crate may depend on which, where large libraries may be used, what the pure
 //! crates may not touch, and how long a file may be. ARCHITECTURE.md gives the reasons.
 
-use crate::root;
+use crate::{fail_on, root};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -168,10 +168,6 @@ fn sources() -> Vec<Source> {
     out.sort_by(|a, b| a.path.cmp(&b.path));
     assert!(out.len() > 50, "the sources were not found");
     out
-}
-
-fn fail_on(problems: Vec<String>) {
-    assert!(problems.is_empty(), "\n  {}\n", problems.join("\n  "));
 }
 
 /// Whether `code` names the crate `library`: as a path or in a `use`.

@@ -8,3 +8,7 @@ use std::path::{Path, PathBuf};
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the workspace is there")
 }
+
+fn fail_on(problems: Vec<String>) {
+    assert!(problems.is_empty(), "\n  {}\n", problems.join("\n  "));
+}
