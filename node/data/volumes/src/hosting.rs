@@ -224,11 +224,16 @@ impl Hosting {
         Ok(())
     }
 
+    fn has_pool_of(&self, order: &Order) -> bool {
+        order.pool.as_ref().is_none_or(|name| self.parts.backends.pools().iter().any(|pool| pool.name == *name))
+    }
+
     async fn keep(&self, from: MemberId, order: &Order) -> Result<Status, Reason> {
         let (id, _turn) = (order.id, self.turns.take(order.id).await);
         let mut hosted = match self.find(Some(from), id)? {
             Some(hosted) if !hosted.status.is_kept() => return Ok(hosted.status),
             Some(hosted) => hosted,
+            None if order.periods > 0 && !self.has_pool_of(order) => return Ok(without_pool(order)),
             None => {
                 let _admitting = self.admitting.lock().await;
                 let mut hosted = self.admit(from, order).await?;
@@ -308,7 +313,8 @@ impl Hosting {
         let due: Vec<TaskId> = self.all()?.into_iter().filter(|(_, it)| is_due(it)).map(|(id, _)| id).collect();
         for id in due {
             let _turn = self.turns.take(id).await;
-            let Some(mut hosted) = self.find(None, id)? else { continue };
+            // A cascade's round may have dealt with it meanwhile.
+            let Some(mut hosted) = self.find(None, id)?.filter(is_due) else { continue };
             hosted.rent.is_due |= is_first;
             if hosted.status.state == VolumeState::Deleted && !hosted.rent.is_due {
                 HOSTED_VOLUMES.remove(&self.parts.records, &id).await.map_err(failed)?;
@@ -325,6 +331,18 @@ impl Hosting {
             self.store(id, &mut hosted).await?;
         }
         Ok(())
+    }
+}
+
+/// The status of a volume that has no row here and no pool to look in. A refusal would leave it `ready` at its owner.
+fn without_pool(order: &Order) -> Status {
+    Status {
+        state: VolumeState::Lost,
+        size_bytes: order.size_bytes,
+        pool: order.pool.clone().unwrap_or_default(),
+        host: order.host.clone(),
+        problem: Some("its pool no longer exists".to_owned()),
+        ..Status::default()
     }
 }
 

@@ -2,10 +2,12 @@
 
 mod snapshots;
 
+use crate::hosting::HOSTED_VOLUMES;
 use crate::owned::VOLUMES;
 use crate::quotas::Holder;
 use crate::{VolumeParts, Volumes};
 use consensus_store::RecordBatch;
+use cpi::ids::TaskId;
 use cpi::resource::GIB;
 use node_api::access::Owner;
 use node_api::backups::RESTORED_PROJECT;
@@ -228,6 +230,31 @@ async fn a_host_remembers_its_operators_deletion_for_thirty_days() {
     home.delete().await;
     skip(DAY).await;
     assert_eq!(host.volumes.hosting.all().unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_rounds_of_maintenance_at_once_keep_the_record_of_a_deletion() {
+    let (_network, home, host) = regions().await;
+    let id = home.create().await.id.parse().unwrap();
+
+    let hosting = &host.volumes.hosting;
+    hosting.delete(None, id).await.unwrap();
+    tokio::try_join!(hosting.maintain(false), hosting.maintain(false)).unwrap();
+    assert_eq!(home.volumes.get(PROJECT, NAME).await.unwrap().state, VolumeState::Deleted);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_is_lost_if_its_host_knows_neither_it_nor_its_pool() {
+    let (_network, home, host) = regions().await;
+    let id: TaskId = home.create().await.id.parse().unwrap();
+    HOSTED_VOLUMES.remove(&host.node.records, &id).await.unwrap();
+
+    let key = (PROJECT.to_owned(), NAME.to_owned());
+    let mut owned = VOLUMES.get(&home.node.records, &key).unwrap().unwrap();
+    owned.status.pool = "retired".to_owned();
+    VOLUMES.store(&home.node.records, &key, &owned).await.unwrap();
+
+    assert_eq!(home.volumes.get(PROJECT, NAME).await.unwrap().state, VolumeState::Lost);
 }
 
 #[tokio::test(start_paused = true)]
