@@ -58,9 +58,12 @@ impl KnownNodes {
     }
 
     /// The addresses in the order in which to dial them.
+    ///
+    /// That of the latest connection is always among them. A node that has taken over announces none once its
+    /// predecessor is removed, and only that predecessor may be configured.
     pub fn addresses(&self) -> Vec<String> {
         let mut addresses = Vec::new();
-        for address in self.configured.iter().chain(&self.latest.addresses) {
+        for address in self.configured.iter().chain(&self.latest.addresses).chain(&self.used) {
             if !addresses.contains(address) {
                 addresses.push(address.clone());
             }
@@ -154,6 +157,7 @@ mod tests {
         assert_eq!(nodes.addresses(), ["b", "a"]);
         nodes.connected("b");
         assert_eq!(nodes.addresses(), ["a", "b"]);
+        nodes.connected("a");
         nodes.accept(announcement(1, &[])).unwrap();
         assert_eq!(nodes.addresses(), ["a"]);
     }

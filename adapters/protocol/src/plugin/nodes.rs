@@ -42,7 +42,8 @@ impl NodeRecord {
             format!("{old}; if that node is gone for good, delete {} and restart this program", self.path.display())
         })?;
         if is_new {
-            let Announcement { generation, addresses } = nodes.latest();
+            let generation = nodes.latest().generation;
+            let addresses = nodes.addresses();
             let saved =
                 json!({ "authority": self.authority.to_string(), "generation": generation, "addresses": addresses });
             if let Err(error) = replace_file(&self.path, saved.to_string().as_bytes()) {
@@ -107,5 +108,22 @@ mod tests {
         let moved = open(b"another");
         assert_eq!(lock(&moved.nodes).addresses(), ["a:1"]);
         moved.accept(announcement(1)).unwrap();
+    }
+
+    #[test]
+    fn a_node_that_took_over_is_still_dialled_after_its_predecessor_is_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || NodeRecord::open(&folder.path().join("cert.pem"), ContentDigest::of(b"ours"), "a:1");
+
+        let mut record = open();
+        record.accept(Announcement { generation: 1, addresses: vec!["a:1".to_owned(), "b:1".to_owned()] }).unwrap();
+        for _ in 0..2 {
+            lock(&record.nodes).connected("b:1");
+            record.accept(Announcement { generation: 2, addresses: Vec::new() }).unwrap();
+            assert_eq!(lock(&record.nodes).addresses(), ["a:1", "b:1"]);
+
+            record = open();
+            assert_eq!(lock(&record.nodes).addresses(), ["a:1", "b:1"]);
+        }
     }
 }
