@@ -1,4 +1,4 @@
-//! Runs the soak test: `soak --minutes 30 --seed 1`. See `docs/internals/trials.md`, and `docs/internals/trials.md` for `--mix`.
+//! Runs the soak test: `soak --minutes 30 --seed 1`. See `docs/internals/trials.md`, also for `--mix`.
 
 mod mix;
 
@@ -63,7 +63,11 @@ async fn supervise(arguments: Arguments) -> anyhow::Result<ExitCode> {
     std::fs::create_dir_all(&parent).with_context(|| format!("creating {}", parent.display()))?;
     let prefix = format!("soak-{}-seed-{seed}-", jiff::Timestamp::now().strftime("%Y%m%d-%H%M"));
     let folder = tempfile::Builder::new().prefix(&prefix).tempdir_in(parent)?.keep();
-    println!("soak: {} minutes with seed {seed}", arguments.minutes);
+    if arguments.mix {
+        println!("soak: the mix with seed {seed}");
+    } else {
+        println!("soak: {} minutes with seed {seed}", arguments.minutes);
+    }
     let (verdict, code) = match isolation::enter(&["--folder".as_ref(), folder.as_os_str()]).await? {
         Some(status) if status.success() => ("passed", 0),
         Some(_) => ("FAILED", 1),

@@ -39,6 +39,14 @@ pub fn delete_the_rest(world: &World, region: &Region) -> anyhow::Result<()> {
         }
     }
 
+    // A former member's datasets would stay for a month too.
+    for item in elements(&region.get("dataset-cache")?, "items") {
+        let home = text(item, "label").rsplit(' ').next().unwrap_or_default();
+        if item["place"] == "stored" && world.has_left(&home.into()) {
+            region.operate(&format!("data cache --drop-guest {home} --yes"))?;
+        }
+    }
+
     let stored = region.list(None, "storage/tasks", &[])?;
     let ids: Vec<&str> = stored.iter().map(|task| text(task, "id")).collect();
     if !ids.is_empty() {
