@@ -47,7 +47,7 @@ PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby mix sdk backends \
 	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
-	test-build test-docs test-nodes test-rust test-simulator test-soak test-marathon test-browser release-tools profiling e2e quick check-slow check-scripts \
+	test-build test-docs test-nodes test-rust test-simulator test-mix test-marathon test-browser release-tools profiling e2e quick check-slow check-scripts \
 	check-portal
 
 FIRST_TARGETS := ring build unit test check package
@@ -100,23 +100,24 @@ ring: setup ## five regions on this machine, three tasks placed across them, and
 	$(CARGO) build --workspace --bin causeway --bin causeway-demo
 	$(BIN)/causeway lab up --data $(DATA) --delay $(DELAY) --keep $(KEEP)
 
-test: setup ## all tests, the simulator's fault scenarios, a two-minute soak and marathon, and the portal's browser tests
+test: setup ## all tests, the simulator's fault scenarios, a two-minute mix and marathon, and the portal's browser tests
 	@$(MAKE) --jobs 2 tools test-build
 	@$(MAKE) --jobs 6 --keep-going test-nodes test-simulator test-docs $(BESIDE); code=$$?; $(NEEDS) report $(MISSING); exit $$code
 
-# The stages of `make test`. The simulator fills idle time; the soak, the marathon and the browser mostly wait, so they run together.
+# The stages of `make test`. The simulator fills idle time; the mix, the marathon and the browser mostly wait, so they run together.
 test-build: setup
 	$(STAGE) "compiling" $(CARGO) build --workspace --all-targets
 test-docs:
 	$(STAGE) "doc tests" $(IDLE) $(CARGO) test --workspace --doc
 test-nodes:
-	@$(MAKE) test-rust; code=$$?; $(MAKE) test-soak test-marathon test-browser && exit $$code
+	@$(MAKE) test-rust; code=$$?; $(MAKE) test-mix test-marathon test-browser && exit $$code
 test-rust:
 	$(STAGE) "Rust tests" $(NEXTEST) --filterset "$$($(NEEDS) filter $(MISSING))"
 test-simulator:
 	$(STAGE) "simulator" $(IDLE) $(SWEEP) 20
-test-soak:
-	$(NEEDS) left-out $(MISSING) soak || $(STAGE) "soak" $(BIN)/soak --minutes 2 --rate 3 --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
+test-mix:
+	$(NEEDS) left-out $(MISSING) mix || $(STAGE) "mix" $(BIN)/soak --mix --seed $(SEED) --regions 2 \
+		--events kill,provider-restored,project-removed --output $(CARGO_TARGET_DIR)/soak
 test-marathon:
 	$(NEEDS) left-out $(MISSING) marathon || $(STAGE) "marathon" $(MARATHON) --only die drain replace --seed $(SEED) --slack 20
 test-browser:

@@ -32,13 +32,13 @@ NEEDS = [
         "archives::jail:: every_seed_is_accepted stored_findings_stay_fixed "
         # These look for a run's PIDs from outside, but an ordinary user's runs have a PID namespace.
         "local_runs::a_cancel_ends_the_whole_tree local_runs::a_run_whose_supervisor local_runs::leftover_children",
-        "soak marathon",
+        "mix marathon",
     ),
     Need(
         "nftables, iproute2 and slirp4netns",
         "[ -x /usr/sbin/nft ] && hash ip slirp4netns",
         "local_sandbox:: federation::relaying:: jobs::gangs::",
-        "soak marathon",
+        "mix marathon",
     ),
     Need(
         "Python 3.11, and a kernel with bridges",

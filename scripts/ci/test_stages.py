@@ -39,6 +39,6 @@ class Stages(unittest.TestCase):
 
         self.assertEqual(self.script("needs.py", "filter", record).stdout, "all() - test(signin::sso::)\n")
         self.assertEqual(self.script("needs.py", "left-out", record, "browser").returncode, 0)
-        self.assertEqual(self.script("needs.py", "left-out", record, "soak").returncode, 1)
+        self.assertEqual(self.script("needs.py", "left-out", record, "mix").returncode, 1)
         self.assertIn("browser", self.script("needs.py", "report", record).stdout)
         self.assertEqual(self.script("needs.py", "filter", record, ci="true").returncode, 1)
