@@ -1,14 +1,27 @@
 // Every test fails on a console error that it did not announce, and can check a page with axe.
+import { readFileSync } from 'node:fs';
 import { expect, test as base } from '@playwright/test';
-import axe from 'axe-core';
 import { call, HOME, node, PASSWORD } from './ring';
 
 export { expect };
 
+const AXE = readFileSync('node_modules/axe-core/axe.min.js', 'utf8');
+
 /** Markup that throws, and so fails the test, if a page ever treats it as HTML. */
 export const MARKUP = '<img src=x onerror="throw 1"><b>bold</b>';
 
+/** Runs in the page. Without a GPU, each frame of a loading page's shimmer is painted by the processor. */
+function stopShimmer() {
+  const sheet = new CSSStyleSheet();
+  sheet.replaceSync('.ant-skeleton * { animation: none !important; }');
+  document.adoptedStyleSheets.push(sheet);
+}
+
 export const test = base.extend({
+  page: async ({ page }, use) => {
+    await page.addInitScript(stopShimmer);
+    await use(page);
+  },
   // eslint-disable-next-line no-empty-pattern -- Playwright reads a fixture's dependencies from this pattern.
   baseURL: ({}, use) => use(node().url),
   /** Push a pattern here for each kind of console error that the test provokes. */
@@ -41,15 +54,21 @@ export async function loaded(page) {
   await expect(page.locator('.loading')).toHaveCount(0);
 }
 
-export async function expectAccessible(page) {
-  await loaded(page);
-  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
-  const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ['violations'] }));
-  const serious = violations.filter(({ impact }) => impact === 'serious' || impact === 'critical');
-  const found = serious.flatMap(({ id, nodes }) =>
+/** Runs in the page, and returns only text: copying axe's whole report out of the browser is slow. */
+async function seriousViolations() {
+  // A violation has its rule's impact, so the other rules need not run. Only axe's own table has the impacts.
+  const lesser = window.axe._audit.rules.filter(({ impact }) => impact === 'minor' || impact === 'moderate');
+  const rules = Object.fromEntries(lesser.map(({ id }) => [id, { enabled: false }]));
+  const { violations } = await window.axe.run({ resultTypes: ['violations'], rules });
+  return violations.flatMap(({ id, nodes }) =>
     nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary}`),
   );
-  expect.soft(found, page.url()).toEqual([]);
+}
+
+export async function expectAccessible(page) {
+  await loaded(page);
+  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(AXE);
+  expect.soft(await page.evaluate(seriousViolations), page.url()).toEqual([]);
 }
 
 /** Fills the open dialog's fields by their labels, presses its button, and waits until it has closed. */
