@@ -83,10 +83,10 @@ class Disruptor:
             raise Failure(f"run {progress.fence} lost a checkpoint: it resumed from step {progress.first_step}")
         self.progress = progress
 
-    def interrupt(self, disruption: Disruption) -> float:
+    def interrupt(self, disruption: Disruption, due_in_s: float = 0) -> float:
         began_at = time.time()
         with disruption:
-            self.advance(self.task.wait_for_step(began_at, not_in=self.progress.fence))
+            self.advance(self.task.wait_for_step(began_at, not_in=self.progress.fence, due_in_s=due_in_s))
         return self.progress.first_at - began_at
 
     def kill(self, outage_s: int, *regions: Region) -> float:
@@ -104,4 +104,4 @@ class Disruptor:
         """A limit applies to new runs, so a drain begins one. The result includes the run's time up to the limit."""
         with self.site.time_limit():
             self.interrupt(self.site.drain(self.host_of(rank)))
-        return self.interrupt(nullcontext())
+        return self.interrupt(nullcontext(), due_in_s=60 * self.site.time_limit_minutes())

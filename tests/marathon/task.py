@@ -69,8 +69,11 @@ class Task:
             raise Failure(f"the task ended as {status['state']}: {status['reason']}")
         return bool(status["state"] == "succeeded")
 
-    def wait_for_step(self, after: float, not_in: str = "") -> Progress:
-        """Waits for a step later than `after`, in another run than that with the fence `not_in`."""
+    def wait_for_step(self, after: float, not_in: str = "", due_in_s: float = 0) -> Progress:
+        """Waits for a step later than `after`, in another run than that with the fence `not_in`.
+
+        The time for recovery counts from the disruption, which is `due_in_s` away at most.
+        """
 
         def new_step() -> Progress | None:
             if self.has_succeeded():
@@ -81,7 +84,7 @@ class Task:
             last = Progress(**json.loads(lines[-1])) if lines else None
             return last if last and last.at > after and last.fence != not_in else None
 
-        return wait_for("the next training step", new_step, self.site.recovery_timeout_s)
+        return wait_for("the next training step", new_step, due_in_s + self.site.recovery_timeout_s)
 
     def wait_for_checkpoint(self, progress: Progress) -> None:
         def is_saved() -> bool:

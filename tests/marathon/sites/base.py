@@ -75,8 +75,12 @@ class Site(ABC):
     def preempt(self) -> Disruption:
         """A short, more important job takes all servers."""
 
+    def time_limit_minutes(self) -> int:
+        """The limit that `time_limit` sets."""
+        return 3
+
     def time_limit(self) -> Disruption:
-        """Runs that start inside the block reach a time limit of the site within minutes."""
+        """Runs that start inside the block reach a time limit of the site."""
         raise NotImplementedError("leave time_limit out of the site's disruptions")
 
     def registry_down(self) -> Disruption | None:

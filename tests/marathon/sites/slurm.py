@@ -133,7 +133,7 @@ class Slurm(Site):
 
     @contextmanager
     def time_limit(self) -> Iterator[None]:
-        run("scontrol", "update", "partition=train", "MaxTime=3")
+        run("scontrol", "update", "partition=train", f"MaxTime={self.time_limit_minutes()}")
         time.sleep(DISCOVERY_S)
         yield
         run("scontrol", "update", "partition=train", "MaxTime=UNLIMITED")

@@ -44,7 +44,7 @@ class Workers(Site):
         fields: dict[str, Any] = {}
         if "time_limit" in self.planned:
             # A pool of workers has no time limit, so the task continues after its own.
-            fields["max_runtime"] = "8m" if self.pytorch else "5m"
+            fields["max_runtime"] = f"{self.time_limit_minutes()}m"
             fields["retry"] = {"on_exit": [75], "max_attempts": 20}
         if "preempt" in self.planned:
             fields["capacity"] = "spot"
@@ -120,6 +120,10 @@ class Workers(Site):
     def preempt(self) -> Iterator[None]:
         self.provider.run("run", "--no-workdir", "--name", "urgent", "--ranks", len(self.machines), "--", "sleep", 5)
         yield
+
+    def time_limit_minutes(self) -> int:
+        """It applies to every run, so it must outlast the other disruptions."""
+        return 8 if self.pytorch else 5
 
     def time_limit(self) -> Disruption:
         return nullcontext()
