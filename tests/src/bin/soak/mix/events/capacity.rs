@@ -1,13 +1,13 @@
 //! Events at the seller's workers and pools.
 
 use crate::mix::findings::{Check, Findings};
-use crate::mix::objects::{Kind, spot_resources, task};
+use crate::mix::objects::{Kind, is_booked, spot_resources, task};
 use crate::mix::region::{DISK_MIB, RACK_SIZE, Region};
 use crate::mix::world::World;
 use crate::mix::{elements, text};
 use anyhow::{Context as _, ensure};
 use rand::seq::IndexedRandom as _;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -140,8 +140,12 @@ pub fn move_volumes(world: &mut World, findings: &mut Findings) -> anyhow::Resul
         let view = volume.view(home)?.context("the volume is gone")?;
         let mut workers = seller.list(None, "workers", &[])?;
         workers.retain(|worker| worker["pool"] == seller.rack && worker["name"] != view["host"]);
-        let busiest = workers.iter().max_by_key(|worker| worker["runs"].as_u64());
-        let host = text(busiest.context("the rack has one worker")?, "name");
+
+        // A move to a booked worker would wait until the booking ends.
+        let booked = booked_workers(world)?;
+        workers.retain(|worker| !booked.contains(&worker["name"]));
+        let Some(busiest) = workers.iter().max_by_key(|worker| worker["runs"].as_u64()) else { continue };
+        let host = text(busiest, "name");
 
         let place = format!("--in {} --pool {} --host {host}", seller.name, seller.rack);
         match home.act(&format!("volume move {} {place} --yes", volume.name)) {
@@ -150,6 +154,16 @@ pub fn move_volumes(world: &mut World, findings: &mut Findings) -> anyhow::Resul
         }
     }
     Ok(())
+}
+
+fn booked_workers(world: &World) -> anyhow::Result<Vec<Value>> {
+    let mut workers = Vec::new();
+    for region in &world.regions {
+        for booking in region.list_owned("bookings")?.into_iter().filter(is_booked) {
+            workers.extend(elements(&booking, "workers").iter().cloned());
+        }
+    }
+    Ok(workers)
 }
 
 /// A guaranteed task takes the spot pool. The spot task must say that it waits for room.
