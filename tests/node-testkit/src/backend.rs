@@ -23,7 +23,8 @@ pub const POOL: &str = "main";
 /// The price of a run, and of each started GiB of storage: one millionth for each millisecond.
 pub const PRICE_HOUR_MICRO: u64 = 3_600_000;
 
-pub(crate) fn pool() -> OwnPool {
+/// The pool with which each region starts.
+pub fn pool() -> OwnPool {
     let per_server = Quantity { cpu_milli: 8_000, memory_bytes: 32 * GIB, storage_bytes: 100 * GIB, chip_milli: 0 };
     let spec = PoolSpec {
         name: POOL.into(),

@@ -12,7 +12,7 @@ mod network;
 mod node;
 mod receipts;
 
-pub use backend::{Backend, POOL, PRICE_HOUR_MICRO};
+pub use backend::{Backend, POOL, PRICE_HOUR_MICRO, pool};
 pub use clock::{DAY, HOUR, MINUTE, MONTH_END, SECOND, run_for, skip};
 pub use network::{HOME, HOST, Network, THIRD};
 pub use node::{FEDERATION, Node, PROJECT, RUN};

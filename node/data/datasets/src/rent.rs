@@ -37,6 +37,34 @@ fn egress_id(version: TaskId) -> TaskId {
     crate::id_of(&format!("dataset egress {version}"))
 }
 
+/// The lowest hourly price above zero with its currency, and its pool.
+///
+/// A pool without a price for storage does not make storage free. A rental keeps its first price, so it is free only if
+/// no other pool is closed for a reason that can pass, such as a cordon.
+fn lowest_price(
+    machine: &Negotiator,
+    home: MemberId,
+    pools: Vec<String>,
+    size_bytes: u64,
+) -> Result<((u64, String), String), Reason> {
+    let mut offers = Vec::new();
+    let mut refusal = None;
+    for pool in pools {
+        match machine.provider().volume_price(home, &pool, size_bytes, now()) {
+            Ok(price) => offers.push((price, pool)),
+            Err(reason) if reason.code == ReasonCode::PolicyRefused => {}
+            Err(reason) => refusal = Some(format!("pool {pool} names no price now: {reason}")),
+        }
+    }
+
+    let lowest = offers.into_iter().min_by_key(|((price, _), _)| (*price == 0, *price));
+    match (lowest, refusal) {
+        (Some(((0, _), _)) | None, Some(detail)) => Err(Reason::new(ReasonCode::Busy, detail)),
+        (Some(lowest), _) => Ok(lowest),
+        (None, None) => Err(Reason::new(ReasonCode::Busy, "no pool is on offer")),
+    }
+}
+
 impl Purchase {
     fn new(dataset: VersionKey) -> Self {
         let (mut id, asked_at) = (TaskId(rand::random()), now());
@@ -66,15 +94,8 @@ impl Datasets {
     /// The period that a copy of `home` would have, at the lowest price for storage among this region's pools.
     pub(crate) async fn price(&self, home: MemberId, size_bytes: u64) -> Result<RentalPeriod, Reason> {
         let pools: Vec<String> = self.parts.backends.pools().iter().map(|pool| pool.name.to_string()).collect();
-        let lowest = move |machine: &Negotiator| {
-            let price =
-                |pool: String| Some((machine.provider().volume_price(home, &pool, size_bytes, now()).ok()?, pool));
-            // A pool whose tariff has no such price does not make storage free.
-            pools.into_iter().filter_map(price).min_by_key(|((price, _), _)| (*price == 0, *price))
-        };
-        let lowest = self.parts.negotiation.inspect(lowest).await.map_err(failed)?;
-        let ((price_hour_micro, currency), pool) =
-            lowest.ok_or_else(|| Reason::new(ReasonCode::Busy, "no pool is on offer"))?;
+        let lowest = move |machine: &Negotiator| lowest_price(machine, home, pools, size_bytes);
+        let ((price_hour_micro, currency), pool) = self.parts.negotiation.inspect(lowest).await.map_err(failed)??;
         let mut period = RentalPeriod::default();
         (period.number, period.began_at, period.pool, period.size_bytes) = (1, now(), pool, size_bytes);
         (period.price_hour_micro, period.currency) = (price_hour_micro, currency);

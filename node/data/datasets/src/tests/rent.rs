@@ -2,7 +2,10 @@
 
 use super::{NAME, regions};
 use crate::rows::{DROPS, PURCHASES};
-use node_testkit::{DAY, HOME, HOST, HOUR, MINUTE, MONTH_END, SECOND, agreed_receipts, assert_charged, run_for, skip};
+use consensus_core::negotiation::Input;
+use node_testkit::{
+    DAY, HOME, HOST, HOUR, MINUTE, MONTH_END, POOL, SECOND, agreed_receipts, assert_charged, run_for, skip,
+};
 
 #[tokio::test(start_paused = true)]
 async fn two_weeks_are_charged_by_month_through_restarts_of_both_regions() {
@@ -51,6 +54,24 @@ async fn a_region_that_names_no_price_is_asked_again_with_back_off() {
 
     host.node.backends.set_pools(pools);
     skip(MINUTE + 5 * SECOND).await;
+    assert_eq!(home.view().charges.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_arrives_while_the_priced_pool_is_cordoned_does_not_stay_free() {
+    let (_network, home, host) = regions().await;
+    let mut unpriced = node_testkit::pool();
+    unpriced.spec.name = "unpriced".into();
+    let pools = vec![node_testkit::pool(), unpriced];
+    host.node.backends.set_pools(pools.iter().map(|pool| pool.spec.clone()).collect());
+    host.node.negotiation.feed(Input::Pools(pools)).await.unwrap();
+
+    host.node.negotiation.feed(Input::Cordon { pool: POOL.into(), cordoned: true }).await.unwrap();
+    home.put(NAME).await;
+    home.copy_to(HOST).await;
+
+    host.node.negotiation.feed(Input::Cordon { pool: POOL.into(), cordoned: false }).await.unwrap();
+    run_for(2 * MINUTE).await;
     assert_eq!(home.view().charges.len(), 1);
 }
 
