@@ -298,7 +298,14 @@ impl Datasets {
         Ok(Opened::Granted(access))
     }
 
-    pub(crate) fn view(&self, (key, version): &Entry) -> Result<DatasetView, Reason> {
+    pub(crate) fn view(&self, (key, listed): &Entry) -> Result<DatasetView, Reason> {
+        // One batch moves a finished copy from the orders to the version. Read them in that order, so that it
+        // is in at least one.
+        let orders: Vec<_> =
+            ORDERS.rows(self.records()).within(&listed.id).collect::<Result<_, _>>().map_err(failed)?;
+        let current = VERSIONS.get(self.records(), key).map_err(failed)?;
+        let version = current.as_ref().filter(|current| current.id == listed.id).unwrap_or(listed);
+
         let mut view = DatasetView::default();
         (view.project, (view.name, view.version)) = key.clone();
         view.reference = reference(key);
@@ -320,8 +327,7 @@ impl Datasets {
         .to_owned();
         view.task = version.task.map(|task| task.to_string());
         (view.created_at, view.created_by) = (rfc3339(Timestamp(version.created_ms)), version.created_by.clone());
-        for row in ORDERS.rows(self.records()).within(&version.id) {
-            let ((id, member), order) = row.map_err(failed)?;
+        for ((id, member), order) in orders {
             let mut copy = DatasetCopyView::default();
             (copy.region, copy.failed, copy.detail) = (self.region(member), order.failure.is_some(), order.failure);
             match lock(&self.ordered).get(&(id, member)).filter(|_| !copy.failed) {

@@ -16,6 +16,18 @@ pub(super) fn lose_file(region: &Region) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_that_completes_while_it_is_being_listed_does_not_look_withdrawn() {
+    let (_network, home, _host) = regions().await;
+    home.put(NAME).await;
+    let listed = home.entry();
+    home.copy_to(HOST).await;
+
+    let view = home.datasets.view(&listed).unwrap();
+    assert!(view.copying.is_empty());
+    assert_eq!(view.stored_in, ["home", "host"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_order_waits_two_weeks_for_its_region_and_survives_a_restart() {
     let (network, home, host) = regions().await;
     let content = home.put(NAME).await;
