@@ -79,7 +79,8 @@ impl Drop for Machine {
 #[test]
 fn the_quickstarts_lead_from_a_bare_machine_to_a_trained_model() {
     let port = Port::take().unwrap();
-    let (server, laptop) = (Machine::with("causeway"), Machine::with("causeway-client"));
+    let server = Machine::with("causeway");
+    let laptop = Machine::with("causeway-client");
 
     // The only change to the operator's commands keeps the node in its folder and on loopback.
     let setup = format!("causeway setup --data-dir data --address 127.0.0.1 --port {} --http-port 0", port.number);

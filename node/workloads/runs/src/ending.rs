@@ -82,7 +82,8 @@ impl RunExecutor {
             // The run was superseded, so nobody will ask for its files.
             end.outputs.clear();
         }
-        let (done, waits) = (self.done.clone(), self.done.clone());
+        let done = self.done.clone();
+        let waits = self.done.clone();
         let finisher = Finisher {
             keepers: crate::shared::Keepers {
                 sources: self.backends.folder_sources_of(&job.spec),

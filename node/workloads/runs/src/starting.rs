@@ -63,7 +63,9 @@ impl RunExecutor {
             self.report(key, RunReportState::Staged);
             return;
         }
-        let (lease, spec, stop) = (job.lease.clone(), Arc::clone(&job.spec), job.stop.clone());
+        let lease = job.lease.clone();
+        let spec = Arc::clone(&job.spec);
+        let stop = job.stop.clone();
         let (fetcher, done, bytes_max) =
             (self.fetcher.clone(), self.done.clone(), self.input_bytes_max.load(Ordering::Relaxed));
         let run = crate::shared::StagingRun {
@@ -160,7 +162,8 @@ impl RunExecutor {
     /// Queries a run's status in the background.
     pub(super) fn find(&self, key: RunKey) {
         let Some(job) = self.jobs.get(&key) else { return };
-        let (adapter, done) = (Arc::clone(&job.adapter), self.done.clone());
+        let adapter = Arc::clone(&job.adapter);
+        let done = self.done.clone();
         spawn_task(async move {
             let status = with_retries(|| adapter.status(key)).await;
             let found = status.map(|status| status.map(|status| status.state));
