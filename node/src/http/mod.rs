@@ -19,7 +19,8 @@ pub fn document() -> serde_json::Value {
 pub fn router(state: AppState) -> Router {
     let api =
         node_portal::routes::add_to(node_http::server::lazy_router(features::routes, state.clone()), state.clone());
-    node_gateway::routes::add_to(api, state)
+    let api = node_gateway::routes::add_to(api, state.clone());
+    node_streams::internal::serve_apps(api, state)
 }
 
 /// Serves the API on the configured address until [`HttpServer::stop`].

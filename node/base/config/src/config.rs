@@ -1,6 +1,7 @@
 //! The type that has every key.
 
 use crate::adapters::AdaptersSection;
+use crate::apps::AppsSection;
 use crate::backup::BackupSection;
 use crate::paths::paths;
 use crate::pool::Pool;
@@ -77,6 +78,8 @@ pub struct Config {
     pub standby: StandbySection,
     /// Scheduled backups and the escrow.
     pub backup: BackupSection,
+    /// JupyterLab and TensorBoard in the portal.
+    pub apps: AppsSection,
     /// The resource pools that this region shares.
     pub pools: Vec<Pool>,
     /// The file that a running node read this from, which its runs must not see.

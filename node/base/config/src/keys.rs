@@ -61,6 +61,7 @@ pub(crate) const SECTIONS: &[(&str, SectionDoc)] = &[
     ("gateway", crate::ServiceGatewaySection::REFERENCE),
     ("standby", crate::StandbySection::REFERENCE),
     ("backup", crate::backup::BackupSection::REFERENCE),
+    ("apps", crate::apps::AppsSection::REFERENCE),
 ];
 
 impl KeyTree {

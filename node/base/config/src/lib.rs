@@ -9,6 +9,7 @@
 //! types that were succeeded.
 
 mod adapters;
+mod apps;
 mod audit;
 mod backup;
 mod billing;

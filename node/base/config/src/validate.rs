@@ -39,6 +39,7 @@ pub(crate) fn validate(config: &Config) -> Vec<ConfigProblem> {
     check.service_gateway(&config.gateway);
     check.standby(&config.standby);
     check.backup(&config.backup, &config.data.dir);
+    check.apps(&config.apps);
     check.problems
 }
 

@@ -194,7 +194,7 @@ fn limit_writes(state: &AppState, method: &Method, template: &str) -> Result<(),
 fn time_limit(state: &AppState, method: &Method, template: &str) -> Duration {
     let transfer = matches!(template, "/v1/artifacts" | "/v1/artifacts/{digest}" | "/v1/artifacts/{digest}/chunks")
         && matches!(*method, Method::PUT | Method::POST);
-    let is_slow = transfer || matches!(template, "/v1/audit:verify" | "/v1/tasks/{id}/results");
+    let is_slow = transfer || matches!(template, "/v1/audit:verify" | "/v1/tasks/{id}/results" | "/v1/tasks/{id}/apps");
     // A terabyte takes five days at 20 Mbit/s.
     if is_slow { Duration::from_secs(7 * 24 * 3600) } else { Duration::from_millis(state.limits().request_timeout_ms) }
 }

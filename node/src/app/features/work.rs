@@ -137,7 +137,8 @@ pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     let provider = app.provide(provider.context("reading the pools that refuse exec")?);
     let tasks = Arc::clone(placement.negotiation.read_model());
     let streams = node_streams::Streams::new(app.mesh.clone(), members, tasks, provider);
-    app.provide(streams.with_direct(app.config.transfers.direct));
+    let streams = app.provide(streams.with_direct(app.config.transfers.direct));
+    app.provide(node_streams::internal::Apps::new(streams, app.config.apps.domain.clone()));
     Ok(())
 }
 

@@ -8,6 +8,7 @@
 //! Other features call [`Streams::open`] directly. `adapter-stream` carries the bytes, and `adapter-entry` serves them.
 
 mod activity;
+mod apps;
 mod origin;
 mod provider;
 pub mod routes;
@@ -20,6 +21,12 @@ use serde::{Deserialize, Serialize};
 pub use activity::Activity;
 pub use origin::Streams;
 pub use provider::Provider;
+
+/// Plumbing for the node's program. This is no API: any release may change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::apps::{Apps, serve_apps};
+}
 
 /// What an origin sends at the beginning of a stream. It grows by fields with `#[serde(default)]`.
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! The routes that enter a run, and the one with which a pool refuses that.
 
+mod apps;
 mod files;
 mod pools;
 mod socket;
@@ -19,11 +20,16 @@ use utoipa_axum::router::OpenApiRouter;
 pub fn router() -> OpenApiRouter<AppState> {
     node_http::routes![
         socket::stream => Task(Submit),
+        apps::open => Task(Submit),
         files::folder => Task(Submit),
         files::file => Task(Submit),
         pools::get_exec => Region(Inspect),
         pools::set_exec => Region(Pools),
     ]
+}
+
+fn task_id(id: &str) -> Result<TaskId, ApiError> {
+    id.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("id", error.to_string()))
 }
 
 /// Opens a stream for `caller`, and has the call recorded. Also returns a future that completes when the caller loses the
@@ -36,8 +42,7 @@ async fn enter(
     rank: Option<u32>,
     target: Target,
 ) -> Result<(RunStream, BoxFuture<'static, ()>), ApiError> {
-    let id: TaskId =
-        id.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("id", error.to_string()))?;
+    let id = task_id(id)?;
     let rank = rank.unwrap_or(0);
     audited::note("target", describe(&target));
     audited::note("rank", rank);
