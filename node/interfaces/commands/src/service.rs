@@ -4,10 +4,10 @@ use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print, wide};
 use crate::task::document::{check_task, check_task_regions};
-use crate::task::env::EnvArgs;
 use crate::task::failover::TaskClient;
-use crate::task::files::{LinkArgs, read_inputs};
+use crate::task::files::read_inputs;
 use crate::task::logs::{LogOptions, print_logs};
+use crate::task::work::WorkArgs;
 use crate::{Client, Context, ListArgs, Reply, confirm, read_text, service_key};
 use clap::{Args, Subcommand};
 use cpi::task::DOCUMENT_BYTES_MAX;
@@ -143,9 +143,7 @@ pub struct UpArgs {
     /// The document, YAML or JSON, or `-`.
     file: String,
     #[command(flatten)]
-    env: EnvArgs,
-    #[command(flatten)]
-    links: LinkArgs,
+    work: Box<WorkArgs>,
     /// Wait until all replicas are ready and of this version; exit code 7 if it is given up.
     #[arg(long)]
     wait: bool,
@@ -200,10 +198,10 @@ async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {
     let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
     let parsed = parse_service(text.as_bytes(), cpi::task::Format::of_file(file));
     let (mut parsed, spec) = parsed.map_err(|error| CliError::usage(format!("{file}: {error}")))?;
-    parsed.document.env.extend(arguments.env.variables()?);
+    arguments.work.amend(&mut parsed, file)?;
     check_task_regions(file, &parsed, context).await?;
     let mut task = check_task(file, parsed, context).await?;
-    let inputs = read_inputs(&mut task, file, arguments.links, output)?;
+    let inputs = read_inputs(&mut task, file, arguments.work.links, output)?;
     if arguments.dry_run {
         output.say(format!("ok: service {:?}", task.name));
         return Ok(());

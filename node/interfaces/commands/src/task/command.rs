@@ -1,24 +1,19 @@
 //! `causeway run`: runs a command as a task, without a document.
 
 use super::document::check_task;
-use super::env::EnvArgs;
-use super::files::LinkArgs;
 use super::spread::Spread;
 use super::submit::{SubmitOptions, submit};
+use super::work::{WorkArgs, parse_fields, remove_empty_fields};
 use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::print;
 use clap::Args;
-use consensus_billing::money::{Currency, parse_micro};
 use cpi::dictionary::Dictionary;
-use cpi::task::{Budget, ChipRequest, Format, ParsedTask, Places, RANKS_MAX};
+use cpi::task::{ChipRequest, RANKS_MAX};
 use node_api::prices::PricedPool;
 use serde_json::{Value, json};
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
-
-/// Millionths in a cent or fen.
-const MINOR_MICRO: u64 = 10_000;
 
 /// Arguments of `causeway run`. Values are written as in a task document.
 #[derive(Debug, Args)]
@@ -31,30 +26,11 @@ pub struct CommandArgs {
     /// The task's name. Default: the program's, or the script's if the task is followed at a terminal.
     #[arg(long)]
     name: Option<String>,
-    /// Container image.
-    #[arg(long)]
-    image: Option<String>,
-    /// Accelerators: a number, a model, or both as in A100:8. More than a server has, as in H800:64, means several servers.
-    #[arg(long, visible_alias = "chips", alias = "gpu", value_name = "MODEL:N")]
-    gpus: Option<String>,
+    #[command(flatten)]
+    work: WorkArgs,
     /// Run the command on this many servers at once. --gpus, --cpu, --memory and --storage are then for each.
     #[arg(long, alias = "nodes", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(RANKS_MAX)))]
     ranks: Option<u32>,
-    /// Cores. Default: the accelerators' share of the server, or 1.
-    #[arg(long, alias = "cpus", value_name = "N")]
-    cpu: Option<String>,
-    /// Memory, as in 16G. Default: the accelerators' share of the server, or 256 MiB.
-    #[arg(long, alias = "mem", value_name = "SIZE")]
-    memory: Option<String>,
-    /// Scratch storage. Default: the accelerators' share of the server, or 1 GiB.
-    #[arg(long, value_name = "SIZE")]
-    storage: Option<String>,
-    /// Time limit, as in 30m or 1-00:00:00. Default 1h.
-    #[arg(long, visible_alias = "time", value_name = "TIME")]
-    max_runtime: Option<String>,
-    /// Time between SIGTERM and SIGKILL.
-    #[arg(long, value_name = "TIME")]
-    grace_period: Option<String>,
     /// Restart a run that neither logs nor saves a checkpoint for this long.
     #[arg(long, value_name = "TIME")]
     stall_timeout: Option<String>,
@@ -64,28 +40,6 @@ pub struct CommandArgs {
     /// Run again up to this many times if the program fails; 0 for never. Interruptions do not count.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=19))]
     retry: Option<u32>,
-    /// The most that all runs may cost together, with its currency, as in 500000CNY.
-    #[arg(long, value_name = "AMOUNT", value_parser = parse_budget)]
-    budget: Option<Budget>,
-    #[command(flatten)]
-    env: EnvArgs,
-    /// Pass this secret of the project as a variable.
-    #[arg(long, value_name = "NAME")]
-    secret: Vec<String>,
-    /// Send this folder as the run's directory, instead of the current one.
-    #[arg(long, value_name = "DIR")]
-    workdir: Option<String>,
-    /// Start in an empty directory.
-    #[arg(long, conflicts_with = "workdir")]
-    no_workdir: bool,
-    /// Another input: a file, folder, pattern, URL, `hf://OWNER/NAME` or `task:TASK/OUTPUT`.
-    #[arg(long, value_name = "SOURCE")]
-    input: Vec<String>,
-    /// Mount this lasting volume of the project at a path in the run's directory.
-    #[arg(long, value_name = "NAME:PATH")]
-    volume: Vec<String>,
-    #[command(flatten)]
-    links: LinkArgs,
     /// Bring back this file, folder or pattern of the run's directory.
     #[arg(long, value_name = "PATH")]
     fetch: Vec<String>,
@@ -100,9 +54,6 @@ pub struct CommandArgs {
     own_shards: bool,
     #[command(flatten)]
     resume: super::retry::ResumeArgs,
-    /// guaranteed, spot (cheaper, but may be preempted), or auto (spot where that is safe). Default: guaranteed.
-    #[arg(long, value_name = "KIND")]
-    capacity: Option<String>,
     /// now, best (when it costs or emits least), or a time with its offset. Default: now.
     #[arg(long, value_name = "WHEN")]
     start: Option<String>,
@@ -124,9 +75,6 @@ pub struct CommandArgs {
     /// Send it at these comma-separated events instead: start, interrupt, end, fail.
     #[arg(long, value_name = "EVENTS", value_delimiter = ',', requires = "notify")]
     notify_when: Vec<String>,
-    /// Run only in one of these comma-separated regions.
-    #[arg(long = "in", value_name = "REGIONS", value_delimiter = ',')]
-    regions: Vec<String>,
     /// Return once the task is accepted, instead of following it.
     #[arg(short, long)]
     detach: bool,
@@ -153,12 +101,8 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
     let mut document = arguments.document()?;
     arguments.spread_chips(&mut document, context).await?;
 
-    let mut parsed = ParsedTask::parse(document.to_string().as_bytes(), Format::Json)
-        .map_err(|error| CliError::usage(without_line(&error.to_string())))?;
-    // The user never saw the document, so its line numbers would only confuse.
-    parsed.places = Places::default();
-    parsed.warnings.iter_mut().for_each(|warning| *warning = without_line(warning).to_owned());
-    if let Some(number) = arguments.max_runtime.as_ref().filter(|time| time.bytes().all(|b| b.is_ascii_digit())) {
+    let mut parsed = parse_fields(&document)?;
+    if let Some(number) = arguments.work.max_runtime.as_ref().filter(|time| time.bytes().all(|b| b.is_ascii_digit())) {
         parsed.warnings.push(format!("the time limit is {number} seconds; for minutes, as in Slurm, write {number}m"));
     }
     let task = check_task("causeway run", parsed, context).await?;
@@ -174,9 +118,9 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
         logs: wait,
         output,
         dry_run,
-        links: arguments.links,
+        links: arguments.work.links,
         no_summary: true,
-        has_default_time_limit: arguments.max_runtime.is_none(),
+        has_default_time_limit: arguments.work.max_runtime.is_none(),
         resume: arguments.resume,
         ..SubmitOptions::default()
     };
@@ -188,44 +132,37 @@ impl CommandArgs {
     fn document(&self) -> Result<Value, CliError> {
         let mut document = json!({
             "name": self.name.clone().unwrap_or_else(|| self.default_name()),
-            "image": self.image,
             "command": self.command,
             "workdir": self.workdir()?,
-            "resources": { "gpus": self.gpus, "cpu": self.cpu, "memory": self.memory, "storage": self.storage },
             "ranks": self.ranks,
             "retry": self.retry.map(retry_policy),
-            "budget": self.budget,
-            "max_runtime": self.max_runtime,
-            "grace_period": self.grace_period,
             "stall_timeout": self.stall_timeout,
             "copies": self.copies,
-            "secrets": self.secret,
-            "inputs": self.input,
-            "volumes": self.volume,
             "outputs": self.fetch,
             "checkpoint": if self.own_shards {
                 json!({ "path": self.checkpoint, "own_shards": true })
             } else {
                 json!(self.checkpoint)
             },
-            "capacity": self.capacity,
             "start": self.start,
             "array": self.array,
             "after": self.after,
             "after_any": self.after_any,
             "max_failures": self.max_failures,
             "notify": { "to": self.notify, "when": self.notify_when },
-            "placement": { "regions": self.regions },
-            "env": self.env.variables()?,
         });
         remove_empty_fields(&mut document);
+
+        if let (Value::Object(fields), Value::Object(shared)) = (&mut document, self.work.fields()?) {
+            fields.extend(shared);
+        }
         Ok(document)
     }
 
     /// Without `--ranks`, turns a request for more chips than a server has into one for several servers.
     async fn spread_chips(&self, document: &mut Value, context: &Context) -> Result<(), CliError> {
         // Parsing the document reports an invalid request.
-        let request = self.gpus.as_deref().and_then(|text| ChipRequest::parse(text).ok());
+        let request = self.work.gpus.as_deref().and_then(|text| ChipRequest::parse(text).ok());
         let Some(request) = request.filter(|request| self.ranks.is_none() && Spread::may_apply(request)) else {
             return Ok(());
         };
@@ -238,7 +175,7 @@ impl CommandArgs {
             }
             Err(error) => return Err(error),
         };
-        let is_allowed = |it: &&PricedPool| self.regions.is_empty() || self.regions.contains(&it.pool.region);
+        let is_allowed = |it: &&PricedPool| self.work.regions.is_empty() || self.work.regions.contains(&it.pool.region);
         let allowed = pools.iter().filter(is_allowed).map(|it| &it.pool);
 
         if let Some(spread) = Spread::of(&request, allowed, &dictionary) {
@@ -254,7 +191,7 @@ impl CommandArgs {
     fn default_name(&self) -> String {
         // Shell scripts may refer to a task by its program's name.
         let script = script_in(&self.command).filter(|_| !self.detach && std::io::stdout().is_terminal());
-        let path = script.or(self.command.first()).or(self.image.as_ref()).map_or("", String::as_str);
+        let path = script.or(self.command.first()).or(self.work.image.as_ref()).map_or("", String::as_str);
         let last = path.rsplit('/').next().unwrap_or_default();
         let name: String = last.chars().filter(|c| !c.is_control()).take(64).collect();
         if name.is_empty() { "run".to_owned() } else { name }
@@ -262,8 +199,8 @@ impl CommandArgs {
 
     /// The folder to send. A home folder holds keys, so it is sent only if it is named.
     fn workdir(&self) -> Result<Option<&str>, CliError> {
-        if self.no_workdir || self.workdir.is_some() {
-            return Ok(self.workdir.as_deref());
+        if self.work.no_workdir || self.work.workdir.is_some() {
+            return Ok(self.work.workdir.as_deref());
         }
         let current = std::env::current_dir()?;
         let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
@@ -281,18 +218,6 @@ fn retry_policy(retries: u32) -> Value {
     json!({ "max_attempts": retries + 1, "on_exit": (retries > 0).then_some("any") })
 }
 
-/// Reads `200CNY`, `199.50 CNY` or `CNY 200`.
-fn parse_budget(text: &str) -> Result<Budget, &'static str> {
-    const EXPECTED: &str = "write an amount with at most two decimals and its currency, as in 200CNY";
-
-    let amount = text.trim_matches(|c: char| c.is_ascii_alphabetic() || c == ' ');
-    let micro = parse_micro(amount).ok().filter(|micro| micro.is_multiple_of(MINOR_MICRO)).ok_or(EXPECTED)?;
-
-    let code = text.strip_prefix(amount).or_else(|| text.strip_suffix(amount));
-    let currency = Currency::parse(code.map(str::trim).filter(|code| !code.is_empty()).ok_or(EXPECTED)?)?;
-    Ok(Budget { amount_minor: micro / MINOR_MICRO, currency: currency.as_str().to_owned() })
-}
-
 /// The script or module that an interpreter or launcher is asked to run.
 fn script_in(command: &[String]) -> Option<&String> {
     const LAUNCHERS: [&str; 11] =
@@ -305,17 +230,6 @@ fn script_in(command: &[String]) -> Option<&String> {
     script.or_else(|| words().skip_while(|word| *word != "-m").nth(1)).filter(|_| LAUNCHERS.contains(&program))
 }
 
-/// Removes the fields that are null, an empty list or an empty map. Empty text stays.
-fn remove_empty_fields(value: &mut Value) {
-    let Value::Object(fields) = value else { return };
-    fields.values_mut().for_each(remove_empty_fields);
-    fields.retain(|_, value| !value.is_null() && *value != json!([]) && *value != json!({}));
-}
-
-fn without_line(message: &str) -> &str {
-    message.strip_prefix("line 1: ").unwrap_or(message)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -326,7 +240,7 @@ mod tests {
         let matches =
             CommandArgs::augment_args(clap::Command::new("run")).try_get_matches_from(line.split(' ')).ok()?;
         let document = CommandArgs::from_arg_matches(&matches).unwrap().document().unwrap();
-        assert!(ParsedTask::parse(document.to_string().as_bytes(), Format::Json).is_ok(), "{document}");
+        assert!(parse_fields(&document).is_ok(), "{document}");
         Some(document)
     }
 

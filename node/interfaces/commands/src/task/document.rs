@@ -1,6 +1,6 @@
 //! Reads task documents from files and validates them against the newest available dictionary.
 
-use super::env::EnvArgs;
+use super::work::WorkArgs;
 use crate::exit::CliError;
 use crate::output::{self, print};
 use crate::{Context, read_text};
@@ -21,7 +21,7 @@ pub(crate) fn parse_task(file: &str) -> Result<TaskDocument, CliError> {
     parse(file).map(|parsed| parsed.document)
 }
 
-fn parse(file: &str) -> Result<ParsedTask, CliError> {
+pub(crate) fn parse(file: &str) -> Result<ParsedTask, CliError> {
     let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
     parse_text(&text, file).map_err(|error| CliError::usage(format!("{file}: {error}")))
 }
@@ -43,10 +43,10 @@ fn joined_script_line(text: &str, script: &str) -> Option<usize> {
     script.strip_prefix(first)?.starts_with(' ').then_some(index + 1)
 }
 
-/// Reads a document, adds the variables of the command line and validates it.
-pub(super) async fn read_task(file: &str, env: &EnvArgs, context: &Context) -> Result<TaskDocument, CliError> {
+/// Reads a document, applies the flags of the command line and validates it.
+pub(super) async fn read_task(file: &str, work: &WorkArgs, context: &Context) -> Result<TaskDocument, CliError> {
     let mut parsed = parse(file)?;
-    parsed.document.env.extend(env.variables()?);
+    work.amend(&mut parsed, file)?;
     check_task(file, parsed, context).await
 }
 

@@ -26,6 +26,7 @@ pub(crate) mod tickets;
 mod top;
 mod verbs;
 pub(crate) mod volume_copy;
+pub(crate) mod work;
 
 pub(crate) use arrays::is_array;
 
@@ -292,9 +293,7 @@ pub struct PlanArgs {
     /// The document, YAML or JSON, or `-`.
     file: String,
     #[command(flatten)]
-    env: env::EnvArgs,
-    #[command(flatten)]
-    links: files::LinkArgs,
+    work: Box<work::WorkArgs>,
 }
 
 /// Runs a subcommand.
@@ -306,7 +305,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
         TaskCommand::Import(arguments) => return import::import(output, arguments),
         TaskCommand::Schema => print(&output.document(&cpi::task::document_schema())?)?,
         TaskCommand::Diff { before, after } => return diff(output, &before, &after),
-        TaskCommand::Plan(PlanArgs { file, env, links }) => return plan(context, &file, &env, links).await,
+        TaskCommand::Plan(PlanArgs { file, work }) => return plan(context, &file, &work).await,
         TaskCommand::Run(arguments) => return submit::run(context, *arguments).await,
         TaskCommand::List { state, name, placed_in, user, array, list } => {
             let mut query = list.query();
@@ -451,9 +450,9 @@ async fn ticket(context: &Context, id: &str) -> Result<(), CliError> {
     print(&format!("{}\n", ticket.ticket))
 }
 
-async fn plan(context: &Context, file: &str, env: &env::EnvArgs, links: files::LinkArgs) -> Result<Exit, CliError> {
-    let mut spec = read_task(file, env, context).await?;
-    let inputs = read_inputs(&mut spec, file, links, &context.output)?;
+async fn plan(context: &Context, file: &str, work: &work::WorkArgs) -> Result<Exit, CliError> {
+    let mut spec = read_task(file, work, context).await?;
+    let inputs = read_inputs(&mut spec, file, work.links, &context.output)?;
     let client = context.client()?;
     inputs.report_missing(&client, &context.output).await;
     let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;

@@ -1,10 +1,10 @@
 //! `task run`: uploads a task's inputs, submits it and optionally follows it to its end.
 
 use super::document::read_task;
-use super::env::EnvArgs;
 use super::failover::TaskClient;
 use super::files::{LinkArgs, check_target, fetch_outputs_since, is_stdout, read_inputs, warn_of_missing};
 use super::follow::wait_for_end;
+use super::work::WorkArgs;
 use super::{COLUMNS, show_plan, verdict};
 use crate::client::{Client, Extra};
 use crate::exit::{CliError, Exit};
@@ -26,7 +26,7 @@ pub struct RunArgs {
     /// The document, YAML or JSON, or `-`.
     file: String,
     #[command(flatten)]
-    env: EnvArgs,
+    work: WorkArgs,
     #[command(flatten)]
     options: SubmitOptions,
 }
@@ -46,7 +46,7 @@ pub(super) struct SubmitOptions {
     /// With --wait, download the outputs into this folder, also those of a task that fails.
     #[arg(long, value_name = "DIR", requires = "wait")]
     pub output: Option<PathBuf>,
-    #[command(flatten)]
+    #[arg(skip)]
     pub links: LinkArgs,
     #[command(flatten)]
     pub resume: super::retry::ResumeArgs,
@@ -67,8 +67,9 @@ pub(super) struct SubmitOptions {
 
 /// `task run`.
 pub(super) async fn run(context: &Context, arguments: RunArgs) -> Result<Exit, CliError> {
-    let spec = read_task(&arguments.file, &arguments.env, context).await?;
-    submit(context, spec, &arguments.file, arguments.options).await
+    let spec = read_task(&arguments.file, &arguments.work, context).await?;
+    let options = SubmitOptions { links: arguments.work.links, ..arguments.options };
+    submit(context, spec, &arguments.file, options).await
 }
 
 /// Uploads the inputs, which are relative to the document `file`, and submits the task.
