@@ -29,6 +29,9 @@ pub struct NewServiceKey {
     /// Its limits.
     #[serde(default)]
     pub limits: KeyLimits,
+    /// The seconds after which it expires, up to ten years. Default: never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_in_s: Option<u64>,
 }
 
 /// A key of a service, without its secret.
@@ -43,6 +46,9 @@ pub struct ServiceKeyView {
     pub created_by: String,
     /// When, RFC 3339 UTC.
     pub created_at: String,
+    /// When it expires, RFC 3339 UTC.
+    #[serde(default)]
+    pub expires_at: Option<String>,
 }
 
 /// A new key.

@@ -1,9 +1,9 @@
 //! The service document: a task document with a `service` block.
 
-use super::ServiceSpec;
+use super::{ServiceProbe, ServiceSpec};
 use cpi::task::job::CapacityKind;
 use cpi::task::{Durability, Format, ParsedTask, TaskDocumentError};
-use cpi::text::{Content, Entry, Position};
+use cpi::text::{Content, Entry, Node, Position};
 use cpi::units::DurationText;
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
@@ -12,8 +12,10 @@ use std::ops::RangeInclusive;
 pub const REPLICAS_MAX: u32 = 256;
 const NAME_BYTES_MAX: usize = 40;
 const MAX_RUNTIME_S: u64 = 7 * 86_400;
-const FIELDS: &str =
-    "model, ready, port, replicas, concurrency, guaranteed, surge, start_timeout, scale_down_after and drain_timeout";
+const MAX_DURATION_S: u64 = 3650 * 86_400;
+const LIST_ITEMS_MAX: usize = 64;
+const FIELDS: &str = "model, ready, port, replicas, concurrency, guaranteed, surge, start_timeout, scale_down_after, \
+    drain_timeout, stall_timeout, max_duration, cors_origins, engine_key and host_network";
 
 fn malformed(at: Option<Position>, field: &str, message: &str) -> TaskDocumentError {
     let Position { line, column } = at.unwrap_or(Position { line: 1, column: 1 });
@@ -30,7 +32,12 @@ pub fn parse_service(bytes: &[u8], format: Format) -> Result<(ParsedTask, Servic
     };
     let mut spec = ServiceSpec::default();
     for Entry { key, at, value } in block.entries().iter().filter(|entry| !entry.value.is_null()) {
-        let set = spec.set(key, value.text().unwrap_or_default().trim());
+        if key == "ready" && matches!(value.content, Content::Map(_)) {
+            spec.set_probe(value)?;
+            continue;
+        }
+
+        let set = spec.set(key, value);
         set.map_err(|message| malformed(Some(*at), &format!("service.{key}"), &message))?;
     }
     if let Some((field, message)) = unsuitable(&task, &spec) {
@@ -65,7 +72,12 @@ fn unsuitable(task: &ParsedTask, spec: &ServiceSpec) -> Option<(&'static str, &'
             "replicas are `local`: only the origin can use them",
         ),
         (spec.guaranteed > 0 && !is_spot, "capacity", "`service.guaranteed` needs `capacity: spot` or `auto`"),
-        (job.stall_timeout.is_some(), "stall_timeout", "an idle replica is silent; `service.ready` checks its health"),
+        (job.stall_timeout.is_some(), "stall_timeout", "an idle replica is silent; write `service.stall_timeout`"),
+        (
+            spec.engine_key.as_ref().is_some_and(|name| job.secrets.iter().any(|secret| secret == name)),
+            "secrets",
+            "replicas get a key of their own in the variable of `service.engine_key`; remove that secret",
+        ),
         (task.deadline.is_some(), "deadline", BATCH),
         (job.array.is_some(), "array", BATCH),
         (!job.after.is_empty(), "after", BATCH),
@@ -87,26 +99,105 @@ pub fn parse_replicas(text: &str) -> Result<(u32, u32), String> {
     }
 }
 
-fn number(text: &str, range: RangeInclusive<u32>) -> Result<u32, String> {
+pub(super) fn number(text: &str, range: RangeInclusive<u32>) -> Result<u32, String> {
     let number = text.parse::<u32>().ok().filter(|number| range.contains(number));
     number.ok_or_else(|| format!("write a whole number from {} to {}", range.start(), range.end()))
 }
 
-fn seconds(text: &str) -> Result<u64, String> {
+pub(super) fn seconds(text: &str) -> Result<u64, String> {
     let seconds = text.parse::<DurationText>().ok().map(|time| time.ms / 1000);
     seconds
         .filter(|seconds| (1..=MAX_RUNTIME_S).contains(seconds))
         .ok_or_else(|| "write 1s to 7d, as in 10m".to_owned())
 }
 
+fn max_duration(text: &str) -> Result<u64, String> {
+    let seconds = text.parse::<DurationText>().ok().map(|time| time.ms / 1000);
+    let seconds = seconds.filter(|seconds| (1..=MAX_DURATION_S).contains(seconds));
+    seconds.ok_or_else(|| "write 1s to 3650d, as in 72h".to_owned())
+}
+
+fn is_word(text: &str) -> bool {
+    (1..=200).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+fn is_variable(text: &str) -> bool {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    is_word(text) && is_plain && !text.starts_with(|first: char| first.is_ascii_digit()) && text != "PORT"
+}
+
+/// One word, or a list of words.
+fn words(value: &Node) -> Option<Vec<String>> {
+    let items = if let Content::List(items) = &value.content { items.as_slice() } else { std::slice::from_ref(value) };
+    if items.len() > LIST_ITEMS_MAX {
+        return None;
+    }
+
+    let word = |item: &Node| item.text().map(str::trim).filter(|text| is_word(text)).map(str::to_owned);
+    items.iter().map(word).collect()
+}
+
+/// An origin as browsers send it: in lower case, and without a path or a default port.
+fn origin(text: &str) -> Option<String> {
+    if text == "*" {
+        return Some(text.to_owned());
+    }
+
+    let text = text.trim_end_matches('/').to_ascii_lowercase();
+    let (scheme, host) = text.split_once("://")?;
+    let host = match scheme {
+        "https" => host.trim_end_matches(":443"),
+        "http" => host.trim_end_matches(":80"),
+        _ => host,
+    };
+
+    let is_plain = |part: &str| part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte));
+    [scheme, host].iter().all(|part| !part.is_empty() && is_plain(part)).then(|| format!("{scheme}://{host}"))
+}
+
+fn origins(value: &Node) -> Result<Vec<String>, String> {
+    let origins = words(value).and_then(|words| words.iter().map(|word| origin(word)).collect());
+    origins.ok_or_else(|| format!("write up to {LIST_ITEMS_MAX} origins such as https://chat.example.org, or \"*\""))
+}
+
 impl ServiceSpec {
-    fn set(&mut self, field: &str, text: &str) -> Result<(), String> {
-        let is_word = (1..=200).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
+    /// Reads the long form of `ready`.
+    fn set_probe(&mut self, map: &Node) -> Result<(), TaskDocumentError> {
+        for Entry { key, at, value } in map.entries().iter().filter(|entry| !entry.value.is_null()) {
+            let set = if key == "path" { self.set("ready", value) } else { self.probe.set(key, value) };
+            set.map_err(|message| malformed(Some(*at), &format!("service.ready.{key}"), &message))?;
+        }
+
+        if self.probe.body.is_some() && map.get("method").is_none() {
+            "POST".clone_into(&mut self.probe.method);
+        }
+        Ok(())
+    }
+
+    fn set_models(&mut self, value: &Node) -> Result<(), String> {
+        let Some(mut names) = words(value).filter(|names| !names.is_empty()) else {
+            return Err(
+                "write the name that the engine serves, or a list of them, in ASCII and without spaces".to_owned()
+            );
+        };
+
+        self.model = Some(names.remove(0));
+        self.other_models = names;
+        Ok(())
+    }
+
+    fn set(&mut self, field: &str, value: &Node) -> Result<(), String> {
+        let text = value.text().unwrap_or_default().trim();
         match field {
-            "model" if is_word => self.model = Some(text.to_owned()),
-            "model" => return Err("write the name that the engine serves, in ASCII and without spaces".to_owned()),
-            "ready" if is_word && text.starts_with('/') => self.ready = text.to_owned(),
+            "model" => self.set_models(value)?,
+            "ready" if is_word(text) && text.starts_with('/') => self.ready = text.to_owned(),
             "ready" => return Err("write a path such as /health".to_owned()),
+            "cors_origins" => self.cors_origins = origins(value)?,
+            "engine_key" if is_variable(text) => self.engine_key = Some(text.to_owned()),
+            "engine_key" => return Err("write the name of a variable, such as VLLM_API_KEY".to_owned()),
+            "host_network" => self.host_network = text.parse().map_err(|_| "write true or false".to_owned())?,
+            "stall_timeout" => self.stall_timeout_s = seconds(text)?,
+            "max_duration" => self.max_duration_s = Some(max_duration(text)?),
             "port" => self.port = u16::try_from(number(text, 1..=65_535)?).ok(),
             "replicas" => (self.min_replicas, self.max_replicas) = parse_replicas(text)?,
             "concurrency" => self.concurrency = number(text, 1..=100_000)?,
@@ -125,7 +216,7 @@ impl ServiceSpec {
 
     /// The `service` block that has these settings.
     pub fn block(&self) -> Value {
-        json!({
+        let mut block = json!({
             "model": self.model,
             "ready": self.ready,
             "port": self.port,
@@ -136,7 +227,27 @@ impl ServiceSpec {
             "start_timeout": self.start_timeout_s,
             "scale_down_after": self.scale_down_after_s,
             "drain_timeout": self.drain_timeout_s,
-        })
+        });
+
+        // Later fields are left out unless they are set, so that a node of release 0.3.0 accepts the block.
+        if !self.other_models.is_empty() {
+            block["model"] = self.model.iter().chain(&self.other_models).cloned().collect();
+        }
+        if self.probe != ServiceProbe::default() {
+            block["ready"] = self.probe.block(&self.ready);
+        }
+        for (field, value, is_set) in [
+            ("cors_origins", json!(self.cors_origins), !self.cors_origins.is_empty()),
+            ("engine_key", json!(self.engine_key), self.engine_key.is_some()),
+            ("host_network", json!(self.host_network), self.host_network),
+            ("stall_timeout", json!(self.stall_timeout_s), self.stall_timeout_s != super::stall_timeout_s()),
+            ("max_duration", json!(self.max_duration_s), self.max_duration_s.is_some()),
+        ] {
+            if is_set {
+                block[field] = value;
+            }
+        }
+        block
     }
 }
 
@@ -163,12 +274,36 @@ mod tests {
     }
 
     #[test]
+    fn a_probe_and_lists_survive_being_sent_as_json() {
+        let block = "service:
+  model: [qwen, qwen-legal]
+  ready: { path: /v1/completions, headers: { X-Key: a }, body: { n: 1, prompt: '2', stop: [no, true] }, timeout: 1m }
+  cors_origins: [HTTPS://Chat.example:443/]
+  engine_key: VLLM_API_KEY
+  host_network: true
+  max_duration: 30d";
+        let (task, spec) = parse(block).unwrap();
+        assert_eq!(spec.other_models, ["qwen-legal"]);
+        assert_eq!(spec.cors_origins, ["https://chat.example"]);
+        assert_eq!((spec.probe.method.as_str(), spec.probe.timeout_s), ("POST", 60));
+        assert_eq!(spec.probe.body.as_deref(), Some(r#"{"n":1,"prompt":"2","stop":["no",true]}"#));
+
+        let mut sent = json!(task.document);
+        sent["service"] = spec.block();
+        assert_eq!(parse_service(sent.to_string().as_bytes(), Format::Json).unwrap().1, spec);
+    }
+
+    #[test]
     fn errors_name_the_line_and_the_field() {
         for (rest, expected) in [
             ("", "`service`: a service needs this block"),
             ("service:\n  replicas: 8..2", "line 4: `service.replicas`"),
             ("service:\n  replicas: [1]", "line 4: `service.replicas`"),
             ("service: { ready: health }", "`service.ready`: write a path"),
+            ("service: { ready: { verb: GET } }", "`service.ready.verb`: there is no such field"),
+            ("service: { ready: { headers: { a: \"b\\nc: d\" } } }", "`service.ready.headers`"),
+            ("service: { cors_origins: [chat.example] }", "`service.cors_origins`: write up to"),
+            ("service: { engine_key: KEY }\nsecrets: [KEY]", "remove that secret"),
             ("service: { readiness_probe: /x }", "`service.readiness_probe`: there is no such field"),
             ("service: { guaranteed: 1 }", "needs `capacity: spot`"),
             ("service: {}\narray: 0-3", "line 4: `array`"),

@@ -1,8 +1,10 @@
 //! Services: replicas of a task that serve HTTP behind one endpoint.
 
 mod document;
+mod probe;
 
 pub use document::{REPLICAS_MAX, parse_replicas, parse_service};
+pub use probe::ServiceProbe;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -33,6 +35,31 @@ pub struct ServiceSpec {
     pub scale_down_after_s: u64,
     /// The longest that a replica may finish its requests before it is stopped.
     pub drain_timeout_s: u64,
+    /// Further names that the engine serves. Those that its `/v1/models` lists are served too.
+    #[serde(default)]
+    pub other_models: Vec<String>,
+    /// How `ready` is requested.
+    #[serde(default)]
+    pub probe: ServiceProbe,
+    /// The web origins whose pages may call it, such as `https://chat.example.org`, or `*`.
+    #[serde(default)]
+    pub cors_origins: Vec<String>,
+    /// The variable in which replicas get a key. The gateway sends it as a bearer token.
+    #[serde(default)]
+    pub engine_key: Option<String>,
+    /// Whether replicas stay in their machine's network if their pool has `network = "host"`.
+    #[serde(default)]
+    pub host_network: bool,
+    /// A replica is replaced if it has requests and sends no byte for this long.
+    #[serde(default = "stall_timeout_s")]
+    pub stall_timeout_s: u64,
+    /// The service stops this long after a replica first ran. `up` and `restart` of a stopped one begin the time again.
+    #[serde(default)]
+    pub max_duration_s: Option<u64>,
+}
+
+fn stall_timeout_s() -> u64 {
+    300
 }
 
 impl Default for ServiceSpec {
@@ -49,6 +76,13 @@ impl Default for ServiceSpec {
             start_timeout_s: 3600,
             scale_down_after_s: 600,
             drain_timeout_s: 1800,
+            other_models: Vec::new(),
+            probe: ServiceProbe::default(),
+            cors_origins: Vec::new(),
+            engine_key: None,
+            host_network: false,
+            stall_timeout_s: stall_timeout_s(),
+            max_duration_s: None,
         }
     }
 }
@@ -99,7 +133,7 @@ pub enum ServiceState {
     Updating,
     /// All wanted replicas are ready, and of the current version.
     Ready,
-    /// It is scaled to zero.
+    /// It is scaled to zero, or has reached its `max_duration`.
     Idle,
     /// Its version is broken, and there is no other to return to. No replica is started.
     Failed,
@@ -119,7 +153,7 @@ pub enum ReplicaState {
     Starting,
     /// It gets requests.
     Ready,
-    /// It fails its probes or was preempted, and is being replaced. It gets requests only if no other replica can.
+    /// It fails its probes or its requests, or was preempted. It gets requests only if no other replica can.
     Unready,
     /// It finishes its requests.
     Draining,
@@ -153,7 +187,7 @@ pub struct ServiceReplica {
     pub in_flight: u32,
     /// When its program started, RFC 3339 UTC.
     pub started_at: Option<String>,
-    /// Why it waits, or why its last probe failed.
+    /// Why it waits, is not ready or must leave its machine.
     pub detail: Option<String>,
 }
 
@@ -199,8 +233,20 @@ pub struct ServiceView {
     pub in_flight: u32,
     /// Requests that wait for a replica.
     pub queued: u32,
-    /// Its address on the gateway's own listener, if the node has one.
+    /// The address of a service without a model.
     pub url: Option<String>,
+    /// Its path at this node's API: `/openai/v1` with a model, and otherwise `/gateway/PROJECT/NAME/`.
+    #[serde(default)]
+    pub path: String,
+    /// The names under which `/openai/v1` serves it, with those that its engine lists.
+    #[serde(default)]
+    pub models: Vec<String>,
+    /// When it reaches its `max_duration`, RFC 3339 UTC.
+    #[serde(default)]
+    pub stops_at: Option<String>,
+    /// In the response to a change: why that will wait or interrupt the service.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// Its replicas, oldest first.
     pub replicas: Vec<ServiceReplica>,
     /// The versions that are kept, oldest first.
