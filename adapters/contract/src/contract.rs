@@ -421,6 +421,15 @@ pub trait Adapter: Send + Sync + 'static {
         Err(AdapterError::unsupported("cache folders"))
     }
 
+    /// Deletes folders from the backend's own cache, each as soon as no run holds it. Returns those that may remain.
+    #[doc(hidden)]
+    async fn purge_folders(
+        &self,
+        folders: Vec<cpi::ids::ContentDigest>,
+    ) -> Result<Vec<cpi::ids::ContentDigest>, AdapterError> {
+        Ok(folders)
+    }
+
     /// Returns the run's latest checkpoint if its sequence number is greater than `after`.
     async fn checkpoint(&self, key: RunKey, after: u64) -> Result<Option<CheckpointFound>, AdapterError> {
         let _ = (key, after);

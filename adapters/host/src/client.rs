@@ -12,6 +12,7 @@ use adapter_protocol::wire::proto::host_client::HostClient;
 use adapter_protocol::wire::proto::images_client::ImagesClient;
 use adapter_protocol::wire::proto::jobs_client::JobsClient;
 use adapter_protocol::wire::proto::live_usage_client::LiveUsageClient;
+use adapter_protocol::wire::proto::purges_client::PurgesClient;
 use adapter_protocol::wire::proto::tunnel_client::TunnelClient;
 use adapter_protocol::wire::proto::volumes_client::VolumesClient;
 use tonic::transport::Channel;
@@ -24,6 +25,7 @@ pub(super) struct Client {
     pub(super) tunnel: TunnelClient<Channel>,
     pub(super) failover: FailoverClient<Channel>,
     pub(super) folders: FoldersClient<Channel>,
+    pub(super) purges: PurgesClient<Channel>,
     pub(super) usage: LiveUsageClient<Channel>,
     pub(super) host: HostClient<Channel>,
     pub(super) checks: ChecksClient<Channel>,
@@ -43,6 +45,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
             .max_encoding_message_size(MESSAGE_BYTES_MAX),
         failover: FailoverClient::new(channel.clone()),
         folders: FoldersClient::new(channel.clone()),
+        purges: PurgesClient::new(channel.clone()),
         usage: LiveUsageClient::new(channel.clone()),
         host: HostClient::new(channel.clone()),
         checks: ChecksClient::new(channel.clone()),

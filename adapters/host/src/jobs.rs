@@ -10,6 +10,7 @@ use adapter_contract::limits::PoolLimits;
 use adapter_files::checkpoint::RESTORED_INPUT;
 use adapter_files::delivery::content_bytes;
 use adapter_protocol::wire::{LOG_CHUNK_BYTES_MAX, WireError, features_of, proto};
+use cpi::ids::ContentDigest;
 use cpi::reason::Reason;
 use cpi::task::job::JobFeatures;
 use std::collections::BTreeMap;
@@ -20,6 +21,8 @@ use tonic::{Code, Response, Status};
 const PLACING_BYTES_PER_MS: u64 = 10_000;
 /// The time for deleting other folders, and for creating many small files, when a plugin caches a folder.
 const HOLDING_MS: u64 = 3_600_000;
+/// The same for deleting cached folders, which may have millions of files.
+const PURGING_MS: u64 = 600_000;
 
 /// What a plugin's `Jobs` service offers.
 #[derive(Debug, Clone, Copy)]
@@ -113,6 +116,23 @@ impl PluginAdapter {
         let extra_ms = HOLDING_MS.saturating_add(request.size_bytes / PLACING_BYTES_PER_MS);
         let reply: proto::HoldFolderReply = self.call_slowly("hold_folder", extra_ms, request, hold).await?;
         Ok(reply.complete)
+    }
+
+    /// A plugin that cannot purge keeps all of them.
+    pub(super) async fn plugin_purge_folders(
+        &self,
+        mut folders: Vec<ContentDigest>,
+    ) -> Result<Vec<ContentDigest>, AdapterError> {
+        let request = proto::PurgeRequest { folders: folders.iter().map(|folder| folder.0.to_vec()).collect() };
+        let purge = |mut client: Client, request| async move {
+            or_default(client.purges.purge_folders(request).await.map(|response| response.map(Some)))
+        };
+
+        let reply: Option<proto::PurgeReply> = self.call_slowly("purge_folders", PURGING_MS, request, purge).await?;
+        if let Some(reply) = reply {
+            folders.retain(|folder| reply.remaining.iter().any(|bytes| bytes[..] == folder.0[..]));
+        }
+        Ok(folders)
     }
 
     pub(super) async fn plugin_limits(&self) -> Result<BTreeMap<String, PoolLimits>, AdapterError> {

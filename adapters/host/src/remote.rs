@@ -22,6 +22,7 @@ use adapter_protocol::wire::{
 };
 use async_trait::async_trait;
 use cpi::dictionary::{Dictionary, generic_model};
+use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{ChipModel, Firmness, PoolSpec, Quantity, VolumePlace};
 use cpi::task::job::JobFeatures;
@@ -198,6 +199,10 @@ impl Adapter for PluginAdapter {
 
     async fn hold_folder(&self, key: RunKey, folder: FolderHold) -> Result<bool, AdapterError> {
         self.plugin_hold_folder(key, folder).await
+    }
+
+    async fn purge_folders(&self, folders: Vec<ContentDigest>) -> Result<Vec<ContentDigest>, AdapterError> {
+        self.plugin_purge_folders(folders).await
     }
 
     async fn submit_job(&self, mut request: RunRequest, options: RunOptions) -> Result<RunStatus, AdapterError> {

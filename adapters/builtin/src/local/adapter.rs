@@ -26,6 +26,7 @@ use adapter_contract::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeR
 use adapter_files::log;
 use adapter_machine::internal::{Accelerators, LocalConfig, LocalOptions};
 use async_trait::async_trait;
+use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
@@ -432,6 +433,15 @@ impl Adapter for LocalAdapter {
         };
         let held = tokio::task::spawn_blocking(hold).await;
         held.unwrap_or_else(|error| Err(AdapterError::fatal(ReasonCode::Internal, error.to_string())))
+    }
+
+    async fn purge_folders(&self, folders: Vec<ContentDigest>) -> Result<Vec<ContentDigest>, AdapterError> {
+        let inner = Arc::clone(&self.inner);
+        let purge = move || inner.cache.as_ref().map_or(Ok(Vec::new()), |cache| cache.purge(folders));
+
+        let purged = tokio::task::spawn_blocking(purge).await.unwrap_or_else(|error| Err(error.into()));
+        purged
+            .map_err(|error| AdapterError::passing(ReasonCode::Internal, format!("failed to purge the cache: {error}")))
     }
 
     async fn submit_job(&self, mut request: RunRequest, mut options: RunOptions) -> Result<RunStatus, AdapterError> {

@@ -6,6 +6,7 @@ use adapter_contract::job::{FolderHold, RunMount};
 use adapter_files::cache::{FolderCache, assemble};
 use adapter_files::space::Ledger;
 use adapter_machine::internal::LocalOptions;
+use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use std::io;
 use std::path::Path;
@@ -56,6 +57,13 @@ impl OwnCache {
             self.folders.publish(&key, label).map_err(disk)?;
         }
         Ok(true)
+    }
+
+    /// Returns the folders that runs still hold. Blocking.
+    pub fn purge(&self, mut folders: Vec<ContentDigest>) -> io::Result<Vec<ContentDigest>> {
+        folders.iter().try_for_each(|key| self.folders.remove(key))?;
+        folders.retain(|key| self.folders.find(key).is_some());
+        Ok(folders)
     }
 }
 

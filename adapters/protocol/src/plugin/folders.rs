@@ -1,4 +1,4 @@
-//! The gRPC service `Folders`.
+//! The gRPC services `Folders` and `Purges`.
 
 use super::service::{Answer, Service, key, wrong};
 use crate::wire::proto::folders_server;
@@ -22,5 +22,18 @@ impl folders_server::Folders for Service {
             files.clear_inputs(&run).await;
         }
         Ok(Response::new(proto::HoldFolderReply { complete: held.map_err(|error| status_of(&error))? }))
+    }
+}
+
+#[tonic::async_trait]
+impl proto::purges_server::Purges for Service {
+    async fn purge_folders(&self, request: Request<proto::PurgeRequest>) -> Answer<proto::PurgeReply> {
+        let asked = request.into_inner().folders;
+        let folders: Result<Vec<_>, _> = asked.iter().map(|folder| digest("folders", folder)).collect();
+        let folders = folders.map_err(wrong)?;
+
+        let adapter = self.adapter()?;
+        let remaining = adapter.purge_folders(folders).await.map_err(|error| status_of(&error))?;
+        Ok(Response::new(proto::PurgeReply { remaining: remaining.iter().map(|folder| folder.0.to_vec()).collect() }))
     }
 }

@@ -10,7 +10,7 @@ use super::record::CustodyRecord;
 use super::releases::understands;
 use super::ring;
 use super::ring::CUSTODIANS;
-use crate::extension::Extended;
+use crate::extension::{Extended, tags};
 use crate::negotiation::{Output, RestoredTask, Row, RowExtensions, TaskEvent, TaskRecord, features_of};
 use crate::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
@@ -361,7 +361,9 @@ impl Custodian {
                 avoid.extend(&older);
             }
             avoid.extend(self.members.keys().filter(|member| !understands(&self.capabilities, **member, extensions)));
-            let Some(set) = ring::complete(record.origin, left, &avoid, &task.need.residency, &self.members) else {
+            let own_residency = extensions.get(tags::CUSTODY_RESIDENCY);
+            let residency = own_residency.as_deref().unwrap_or(&task.need.residency);
+            let Some(set) = ring::complete(record.origin, left, &avoid, residency, &self.members) else {
                 continue;
             };
             holding.reseating = true;

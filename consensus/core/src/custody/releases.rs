@@ -4,7 +4,7 @@
 use super::custodian::Custodian;
 use super::ring;
 use crate::capability::{Capabilities, EXTENSIONS};
-use crate::extension::Extensions;
+use crate::extension::{Extensions, tags};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::Durability;
@@ -49,6 +49,9 @@ impl Custodian {
         features: JobFeatures,
         extensions: &Extensions,
     ) -> Result<Vec<MemberId>, Reason> {
+        let own_residency = extensions.get(tags::CUSTODY_RESIDENCY);
+        let residency = own_residency.as_deref().unwrap_or(residency);
+
         self.check_allowed(residency, requested)?;
         let chosen = self.choose(residency, requested);
         let is_capable = |member: &MemberId| {

@@ -114,6 +114,14 @@ tags! {
     /// On a task: its document names datasets, which earlier releases cannot read.
     pub(crate) DATASET_FIELDS: bool = critical(230);
 
+    // Restrictions and policies: from 660.
+    /// On a task: the areas and the classifications that it has inherited from what it reads.
+    #[doc(hidden)]
+    pub INHERITED_RESTRICTIONS: (Vec<String>, Vec<String>) = optional(660);
+    /// On a task: the residency of its custodians, if that is not the one of its providers.
+    #[doc(hidden)]
+    pub CUSTODY_RESIDENCY: Vec<String> = critical(661);
+
     // Machines: from 48.
 
     // Models and lasting volumes: from 240.

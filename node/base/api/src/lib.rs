@@ -31,6 +31,8 @@ pub mod operations;
 pub mod orders;
 pub mod page;
 pub mod partners;
+#[doc(hidden)]
+pub mod places;
 pub mod platforms;
 pub mod pool_definitions;
 pub mod pools;

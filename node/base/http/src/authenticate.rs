@@ -31,6 +31,11 @@ pub trait Authority: Send + Sync {
     fn may_exec(&self, _token_id: &str, _project: &str) -> bool {
         false
     }
+    /// Whether the token with this id may lift the restrictions of a project's data. It has no entry either.
+    #[doc(hidden)]
+    fn may_declassify(&self, _token_id: &str, _project: &str) -> bool {
+        false
+    }
 }
 
 /// The value of the session cookie, if the request has one.

@@ -225,6 +225,8 @@ pub fn request(operation: &str) -> Option<Value> {
         "sessions_create_link" => json!({ "ttl_s": 300 }),
         "sessions_redeem" => json!({ "code": "q1xT0c9kR2VhZ3M" }),
         "projects_create" => json!({ "name": "vision" }),
+        "projects_set_policy" => json!({ "providers": null, "custodians": null, "areas": ["CN"] }),
+        "tasks_declassify" | "datasets_declassify" | "volumes_declassify" => json!({ "reason": "anonymised" }),
         "projects_invite" => json!({ "project": "default", "role": "submitter", "note": "Li Wei" }),
         "projects_inspect_invitation" | "projects_accept_invitation" => json!({ "code": "q1xT0c9kR2VhZ3M" }),
         "projects_register" => json!({ "code": "q1xT0c9kR2VhZ3M", "user": "li.wei", "password": "a long password" }),

@@ -1,4 +1,4 @@
-//! What [`crate::routes!`] expands to. No API: any release may change it.
+//! What [`crate::routes!`] expands to, and other plumbing. No API: any release may change it.
 
 use crate::state::AppState;
 use axum::extract::Request;
@@ -49,4 +49,10 @@ impl Handler<(), AppState> for BoxedHandler {
     fn call(self, request: Request, state: AppState) -> Self::Future {
         (self.0)(request, state)
     }
+}
+
+/// Whether the caller may lift the restrictions of the data of `project`.
+pub fn may_declassify(state: &AppState, caller: &crate::caller::Caller, project: &str) -> bool {
+    let Some(credential) = caller.credential() else { return true };
+    state.authority().is_some_and(|authority| authority.may_declassify(&credential.id, project))
 }

@@ -121,6 +121,7 @@ pub const ESCROWED: &[Table] = &[
     tables::ELASTIC_POOLS,
     tables::ESCROWED_TASKS,
     tables::HOSTED_VOLUMES,
+    tables::PLACES,
     tables::PROJECT_INVITATIONS,
     tables::QUOTAS,
     tables::SERVICES,

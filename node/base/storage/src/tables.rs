@@ -271,6 +271,12 @@ tables! {
     TASK_DECISIONS = b'D';
     /// Regions that had a task, by the attempt that they ran.
     TASK_STAYS = b'Y';
+    /// Projects' policies, the restrictions of volumes, and the tasks whose restrictions were lifted.
+    #[doc(hidden)]
+    PLACES = 0x9c;
+    /// What arrays and waiting tasks have inherited, and the reads that have yet to be reported to their origins.
+    #[doc(hidden)]
+    PLACE_NOTES = 0x9d;
     /// Copies of the logs of active and lost runs.
     LOG_COPIES = b'=';
     /// What each task's runs have used, over time.

@@ -74,7 +74,7 @@ pub(crate) fn judge(
     if !admits(residency, member, &place.country, &place.city) {
         return Err(refuse(request, Clause::Residency, ReasonCode::ResidencyViolated, || {
             if cleared(residency).next().is_some() {
-                return format!("{} is not cleared for the task's classification inside its residency", place.region);
+                return format!("the task's classification, residency or project policy excludes {}", place.region);
             }
             let area = province(&place.country, &place.city).unwrap_or(&place.country);
             format!("{} is in {area}, but the task must stay in {}", place.region, residency.join(", "))

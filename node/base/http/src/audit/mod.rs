@@ -8,6 +8,7 @@ pub mod chain;
 mod coalesce;
 mod files;
 pub mod reader;
+pub(crate) mod reads;
 
 use chain::Head;
 use coalesce::Coalescer;
@@ -17,13 +18,14 @@ use node_config::AuditSection;
 use node_telemetry::internal::spawn_blocking;
 use node_telemetry::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;
+use reads::RecentReads;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The current file. Rotated files have a numeric suffix; `.1` is the newest.
@@ -102,6 +104,8 @@ struct Queue {
     left_out: u64,
     anonymous: Coalescer,
     authenticated: Coalescer,
+    recent_reads: RecentReads,
+    read_observer: Option<mpsc::Sender<AuditEntry>>,
     is_failing: bool,
     writer: WriterState,
 }
@@ -133,6 +137,8 @@ impl AuditLog {
             left_out: 0,
             anonymous: Coalescer::anonymous(),
             authenticated: Coalescer::authenticated(),
+            recent_reads: RecentReads::default(),
+            read_observer: None,
             is_failing: false,
             writer: WriterState::Running,
         };
@@ -179,6 +185,29 @@ impl AuditLog {
         } else {
             queue.left_out += 1;
             self.0.left_out.inc();
+        }
+    }
+
+    /// Passes each recorded read of content to the receiver. Such calls wait while it is far behind.
+    #[doc(hidden)]
+    pub fn observe_reads(&self) -> mpsc::Receiver<AuditEntry> {
+        let (sender, receiver) = mpsc::channel(QUEUE);
+        self.queue().read_observer = Some(sender);
+        receiver
+    }
+
+    /// Queues the record of a read of content, unless it repeats a recent one.
+    pub(crate) async fn push_read(&self, entry: AuditEntry) {
+        self.wait_for_room().await;
+        if !self.queue().recent_reads.admit(&entry, Instant::now()) {
+            return;
+        }
+        self.push(entry.clone());
+
+        let observer = self.queue().read_observer.clone();
+        if let Some(observer) = observer {
+            // This fails only if the node is stopping.
+            let _ = observer.send(entry).await;
         }
     }
 

@@ -1,7 +1,7 @@
 //! Selects the calls to audit and builds their records.
 //!
 //! A new route needs no code here: any method but `GET` and `HEAD` counts as an administrative change, which is on disk
-//! before it is acknowledged, and every denial is recorded.
+//! before it is acknowledged, and every denial is recorded. So are the reads of users' content, in [`CONTENT_ROUTES`].
 
 mod notes;
 mod redact;
@@ -10,6 +10,7 @@ pub(crate) use notes::note_body;
 pub use notes::{hidden, hidden_if, note, note_access, note_login, note_principal, note_project, omit};
 
 use crate::address::client_address;
+use crate::audit::reads::CONTENT_ROUTES;
 use crate::audit::{AuditLog, FlushError};
 use crate::caller::Caller;
 use crate::state::AppState;
@@ -146,6 +147,9 @@ impl<'a> Audited<'a> {
             AuditOutcome::Ok if is_login || (is_authenticated && self.class == Class::Administrative) => {
                 let committed = log.commit(entry()).await;
                 committed.map_err(|error| unwritable("the change was made but is not recorded yet", &error))?;
+            }
+            AuditOutcome::Ok if self.method == Method::GET && CONTENT_ROUTES.contains(&self.route) => {
+                log.push_read(entry()).await;
             }
             AuditOutcome::Ok | AuditOutcome::Unknown if is_authenticated && is_change => log.push(entry()),
             AuditOutcome::Denied => log.push_or_count(entry(), is_authenticated),

@@ -16,6 +16,7 @@ use adapter_contract::volume::{ExportPiece, ExportRequest, VolumeReport, VolumeR
 use adapter_host::WORKER_POOL;
 use async_trait::async_trait;
 use consensus_gang::internal::Verdict;
+use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use cpi::resource::{Firmness, PoolSpec, VolumePlace};
 use cpi::task::job::JobFeatures;
@@ -119,6 +120,14 @@ async fn hold_on(worker: &Worker, key: RunKey, folder: &FolderHold, is_gang: boo
         return Ok(true);
     }
     worker.adapter.hold_folder(key, folder.clone()).await
+}
+
+/// Returns the folders that the worker may still have.
+async fn purge_on(worker: &Worker, folders: &[ContentDigest]) -> Vec<ContentDigest> {
+    if worker.adapter.connection().is_none() {
+        return folders.to_vec();
+    }
+    worker.adapter.purge_folders(folders.to_vec()).await.unwrap_or_else(|_| folders.to_vec())
 }
 
 #[async_trait]
@@ -386,6 +395,13 @@ impl Adapter for Workers {
             is_complete &= held.map_err(|error| self.refused(key, worker, error))?;
         }
         Ok(is_complete)
+    }
+
+    async fn purge_folders(&self, folders: Vec<ContentDigest>) -> Result<Vec<ContentDigest>, AdapterError> {
+        let workers = self.all();
+        let purges: Vec<_> = workers.iter().map(|worker| purge_on(worker, &folders)).collect();
+        let remaining: BTreeSet<ContentDigest> = join_all(purges).await.into_iter().flatten().collect();
+        Ok(remaining.into_iter().collect())
     }
 
     fn chunks(&self) -> Option<&dyn adapter_contract::chunks::ChunkBackend> {
