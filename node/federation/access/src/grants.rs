@@ -48,6 +48,7 @@ impl Access {
                     return Err(invalid("project", format!("role {role} has no permission that applies to a project")));
                 }
             }
+            directory.check_may_pass_on(caller, &role, project.as_deref())?;
             let grant = Grant { role, user, group, project, granted_by: caller.user().to_owned(), created: now() };
             check_holds(caller, &directory.rights_from([(&id, &grant)]), "grant this role")?;
             Ok(match directory.grants.get(&id) {

@@ -157,6 +157,7 @@ impl Access {
         let view = self.invitation_view(&id, &invitation);
         self.change(caller, |directory| {
             check_holds(caller, &directory.rights_in(&invitation.role, &invitation.project)?, "grant this role")?;
+            directory.check_may_pass_on(caller, &invitation.role, Some(invitation.project.as_str()))?;
             let same = directory.invitations.values().filter(|other| other.project == invitation.project);
             if same.filter(|other| directory.usable(other).is_some()).count() >= OPEN_MAX {
                 let detail = format!("project {} has {OPEN_MAX} unused invitations", invitation.project);

@@ -1,6 +1,6 @@
 //! Built-in and custom roles.
 
-use crate::directory::{Change, Role};
+use crate::directory::{Change, Role, Token};
 use crate::service::{Access, check_holds, check_name, check_text, exists, invalid, missing};
 use node_api::access::Permission::{self, *};
 use node_api::access::{NewRole, Permissions, Rights, RoleChange, RoleView};
@@ -14,6 +14,7 @@ const BUILT_IN: &[(&str, &str, &[Permission])] = &[
         "Reads the audit log, alerts, accounts, tasks and cost",
         &[View, Cost, Catalog, Inspect, Directory, Audit, Alerts],
     ),
+    (DECLASSIFIER, "Lifts the restrictions of datasets, volumes and results", &[View, Catalog]),
     ("finance", "Reads tasks, usage and cost, and settles disputes", &[View, Cost, Catalog, Settle]),
     (
         "operator",
@@ -50,20 +51,46 @@ const BUILT_IN: &[(&str, &str, &[Permission])] = &[
 /// The roles whose holders may enter runs.
 const ENTERING: [&str; 3] = ["admin", "submitter", "run-exec"];
 
+const DECLASSIFIER: &str = "declassifier";
+/// The roles whose holders may lift restrictions.
+const DECLASSIFYING: [&str; 2] = ["admin", DECLASSIFIER];
+
 impl crate::directory::Directory {
-    /// Whether a token may enter the runs of `project`. One that lists its permissions may not: the list cannot name this.
-    pub(crate) fn may_exec(&self, token: &crate::directory::Token, project: &str) -> bool {
-        let rights = self.rights_through(token, jiff::Timestamp::now());
-        if token.permissions.is_some() || !rights.is_ok_and(|rights| rights.in_project(project).has(Submit)) {
+    /// Whether a token may enter the runs of `project`.
+    pub(crate) fn may_exec(&self, token: &Token, project: &str) -> bool {
+        self.acts_in_role(token, &ENTERING, Submit, Some(project))
+    }
+
+    /// Whether a token may lift the restrictions of the data of `project`, or of all projects.
+    pub(crate) fn may_declassify(&self, token: &Token, project: Option<&str>) -> bool {
+        self.acts_in_role(token, &DECLASSIFYING, View, project)
+    }
+
+    /// Whether a token has `permission`, and its user one of `roles`. A token that lists its permissions never does: the
+    /// list cannot name the right that such a role gives.
+    fn acts_in_role(&self, token: &Token, roles: &[&str], permission: Permission, project: Option<&str>) -> bool {
+        let Ok(rights) = self.rights_through(token, jiff::Timestamp::now()) else { return false };
+        let held = project.map_or(rights.region, |project| rights.in_project(project));
+        if token.permissions.is_some() || !held.has(permission) {
             return false;
         }
+
         let groups = self.users.get(&token.user).into_iter().flat_map(|user| &user.groups);
         let mut grants =
             self.grants_of("user", &token.user).chain(groups.flat_map(|group| self.grants_of("group", group)));
         token.user == node_api::auth::OPERATOR
             || grants.any(|(_, grant)| {
-                ENTERING.contains(&grant.role.as_str()) && grant.project.as_deref().is_none_or(|only| only == project)
+                roles.contains(&grant.role.as_str()) && (grant.project.is_none() || grant.project.as_deref() == project)
             })
+    }
+
+    /// The permissions of `declassifier` do not show its right, so only a holder of that right may pass the role on.
+    pub(crate) fn check_may_pass_on(&self, caller: &Caller, role: &str, project: Option<&str>) -> Result<(), ApiError> {
+        let Some(credential) = caller.credential().filter(|_| role == DECLASSIFIER) else { return Ok(()) };
+        if self.tokens.get(&credential.id).is_some_and(|token| self.may_declassify(token, project)) {
+            return Ok(());
+        }
+        Err(ApiError::new(Code::Denied, format!("{} cannot grant the right `declassify` without it", caller.user())))
     }
 }
 

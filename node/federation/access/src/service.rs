@@ -184,6 +184,11 @@ impl Authority for Access {
         let directory = self.read();
         directory.tokens.get(token_id).is_some_and(|token| directory.may_exec(token, project))
     }
+
+    fn may_declassify(&self, token_id: &str, project: &str) -> bool {
+        let directory = self.read();
+        directory.tokens.get(token_id).is_some_and(|token| directory.may_declassify(token, Some(project)))
+    }
 }
 
 pub(crate) fn invalid(field: &str, message: impl Into<String>) -> ApiError {
