@@ -69,8 +69,13 @@ fn a_script_stops_at_its_first_failing_line_with_or_without_bash() {
     };
     for path in ["/usr/bin:/bin", "/nonexistent"] {
         assert_eq!(run("echo \"it's $#\"\n(exit 3)\necho no", path), (3, "it's 0\n".to_owned()));
+        assert_eq!(run("echo \"ps $#$CAUSEWAY_SCRIPT\"\n(exit 3)\necho no", path), (3, "ps 0\n".to_owned()));
     }
     assert_eq!(run("[[ a == a ]] && echo bash\nfalse | cat\necho no", "/usr/bin:/bin"), (1, "bash\n".to_owned()));
+
+    let search = "grep -c queue-broker /proc/$$/cmdline || echo absent";
+    assert_eq!(run(search, "/usr/bin:/bin"), (0, "0\nabsent\n".to_owned()));
+    assert_eq!(script_of(&cpi::task::script_command(search)), Some(search));
 }
 
 #[test]
