@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 
 /// The ignore file whose rules take precedence over `.gitignore`.
 pub const IGNORE_FILE: &str = ".causewayignore";
+/// The ignore files of SkyPilot and dstack. They can only leave out more, also what Git tracks.
+const OTHER_IGNORE_FILES: [&str; 2] = [".skyignore", ".dstackignore"];
 /// Files that keep an otherwise empty folder in Git.
 const PLACEHOLDERS: [&str; 3] = [IGNORE_FILE, ".gitignore", ".gitkeep"];
 /// The folders in which Hugging Face, DVC and git-annex store files by their content.
@@ -143,6 +145,8 @@ struct Scanner<'a> {
     entries_max: u64,
     /// The rules of `.causewayignore` files.
     own_rules: Rules,
+    /// The rules of [`OTHER_IGNORE_FILES`].
+    other_rules: Rules,
     git_rules: Rules,
     /// These count as tracked files.
     dvc_outputs: Option<DvcOutputs>,
@@ -172,6 +176,7 @@ impl<'a> Scanner<'a> {
             follows_links,
             entries_max,
             own_rules,
+            other_rules: Rules::default(),
             git_rules,
             is_excluded: false,
             listing,
@@ -202,12 +207,18 @@ impl<'a> Scanner<'a> {
         }
         self.own_rules.push(&folder, IGNORE_FILE)?;
         self.git_rules.push(&folder, ".gitignore")?;
+        for name in OTHER_IGNORE_FILES {
+            self.other_rules.push(&folder, name)?;
+        }
         let is_excluded = self.is_excluded;
         for name in names {
             self.is_excluded = is_excluded;
             self.entry(&path.join(&name), &name, position)?;
         }
         self.own_rules.pop();
+        for _ in OTHER_IGNORE_FILES {
+            self.other_rules.pop();
+        }
         match outer {
             Some(outer) => self.git_rules = outer,
             None => self.git_rules.pop(),
@@ -241,6 +252,7 @@ impl<'a> Scanner<'a> {
             }
             None if name == ".git" => return Ok(()),
             None if self.inherited.is_none() => true,
+            None if self.other_rules.includes(&source, meta.is_dir()) == Some(false) => false,
             None => {
                 let verdict = self.git_rules.includes(&source, meta.is_dir());
                 self.is_excluded |= verdict == Some(false);

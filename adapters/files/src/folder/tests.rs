@@ -77,6 +77,20 @@ fn ignore_files_apply_however_they_were_saved_but_not_to_a_named_input() {
 }
 
 #[test]
+fn the_ignore_files_of_skypilot_and_dstack_only_leave_out_more() {
+    let dir = tempfile::tempdir().unwrap();
+    for path in ["a.env", "b.env", "c.env", "a.log", "src/key", "src/main.py"] {
+        write(dir.path(), path, "");
+    }
+    write(dir.path(), ".gitignore", "*.log\n.*ignore\n");
+    write(dir.path(), ".skyignore", "*.env\n!b.env\n!a.log\n");
+    write(dir.path(), "src/.dstackignore", "key\n");
+    write(dir.path(), IGNORE_FILE, "!c.env\n");
+
+    assert_eq!(files(&whole(dir.path())), ["b.env", "c.env", "src/main.py"]);
+}
+
+#[test]
 fn a_link_that_leaves_the_folder_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     write(dir.path(), "secret", "");

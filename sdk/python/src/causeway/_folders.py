@@ -11,6 +11,8 @@ from ._rules import IGNORE_FILE, Inherited, Rules, git
 from .errors import CausewayError
 
 ENTRIES_MAX = 1_000_000
+# The ignore files of SkyPilot and dstack. They can only leave out more, also what Git tracks.
+OTHER_IGNORE_FILES = (".skyignore", ".dstackignore")
 PLACEHOLDERS = (IGNORE_FILE, ".gitignore", ".gitkeep")
 # The folders in which Hugging Face, DVC and git-annex store files by their content.
 CACHES = ("/blobs/", "/.dvc/cache/", "/annex/objects/")
@@ -88,6 +90,7 @@ def _step(rests: _Rests, name: str) -> _Rests:
 @dataclass(frozen=True)
 class _Scope:
     own: Rules
+    other: Rules
     git: Rules
     # Set within what Git's rules exclude, where only tracked files are listed.
     is_excluded: bool = False
@@ -107,7 +110,8 @@ class _Scanner:
         for above in reversed(root.parents):
             if above.is_relative_to(base):
                 own = own.with_file(above, above / IGNORE_FILE)
-        self._folder(root, _Scope(own, Rules()), _closure({PurePosixPath(pattern).parts}) if pattern else None)
+        scope = _Scope(own, Rules(), Rules())
+        self._folder(root, scope, _closure({PurePosixPath(pattern).parts}) if pattern else None)
         return self.listing
 
     def _folder(self, folder: Path, scope: _Scope, rests: _Rests | None = None) -> None:
@@ -116,9 +120,12 @@ class _Scanner:
             self.selection.dvc.read(folder, names)
         # The rules of a repository end at a submodule.
         if self.inherited and (folder == self.selection.root or ".git" in names):
-            scope = _Scope(scope.own, Rules.of_repository(folder, self.inherited))
+            scope = _Scope(scope.own, scope.other, Rules.of_repository(folder, self.inherited))
         own = scope.own.with_file(folder, folder / IGNORE_FILE)
-        scope = replace(scope, own=own, git=scope.git.with_file(folder, folder / ".gitignore"))
+        other = scope.other
+        for name in OTHER_IGNORE_FILES:
+            other = other.with_file(folder, folder / name)
+        scope = replace(scope, own=own, other=other, git=scope.git.with_file(folder, folder / ".gitignore"))
         for name in names:
             path = folder / name
             if path in self.replaced or not os.path.lexists(path):
@@ -136,6 +143,8 @@ class _Scanner:
         is_excluded = False
         if is_included is None and path.name == ".git":
             return
+        if is_included is None and self.inherited and scope.other.includes(path, is_folder) is False:
+            is_included = False
         if is_included is None and self.inherited:
             verdict = scope.git.includes(path, is_folder)
             is_excluded = scope.is_excluded or verdict is False
@@ -145,7 +154,7 @@ class _Scanner:
         if is_included is False:
             self.listing.ignored.append(path)
         else:
-            self._add(path, _Scope(scope.own, scope.git, is_excluded))
+            self._add(path, replace(scope, is_excluded=is_excluded))
 
     def _add(self, path: Path, scope: _Scope, is_match: bool = False) -> None:
         if len(self.listing.entries) == ENTRIES_MAX:
