@@ -1,10 +1,13 @@
-//! SSH between the ranks of one task, for launchers such as `mpirun`.
+//! SSH between the ranks of one task, for launchers such as `mpirun`, and a barrier for their scripts.
 //!
 //! The ranks connect directly, so a restart of the node does not end their sessions. They derive one key from the secret
 //! that they share, and it is both the host key and the only key that may log in.
 
+mod barrier;
+
 use crate::{Entry, ssh};
 use adapter_contract::gang::{ADDRESSES_VARIABLE, KEY_VARIABLE, RANK_VARIABLE};
+use barrier::Barrier;
 use russh::keys::PrivateKey;
 use russh::keys::ssh_key::LineEnding;
 use russh::keys::ssh_key::private::Ed25519Keypair;
@@ -17,14 +20,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Below the ports of `MASTER_PORT` and of outgoing connections. The ranks of a task take consecutive ones.
+/// Below the ports of `MASTER_PORT` and of outgoing connections. The ranks of a task take consecutive ones, and
+/// the barrier takes the next.
 const FIRST_PORT: usize = 10_000;
 const PORTS: usize = 10_000;
+/// Of the variables that choose how Open MPI 4 and 5 log in to other hosts.
+const MPI_LAUNCH_PREFIXES: [&str; 2] = ["OMPI_MCA_plm_rsh_", "PRTE_MCA_plm_ssh_"];
 
 /// This rank's place among the others.
 pub struct Ranks {
     key: PrivateKey,
     address: SocketAddr,
+    barrier: Barrier,
 }
 
 impl Ranks {
@@ -50,7 +57,7 @@ impl Ranks {
         let slots = devices.or(chips).or(text("CAUSEWAY_CPUS").parse::<u32>().ok()).unwrap_or(1);
         let (mut config, mut hostfile) = (String::new(), String::new());
         for (rank, host) in hosts.iter().enumerate() {
-            config += &format!("Host rank{rank}\n  HostName {host}\n  Port {}\n", port(rank));
+            config += &format!("Host rank{rank} {host}\n  HostName {host}\n  Port {}\n", port(rank));
             hostfile += &format!("rank{rank} slots={slots}\n");
         }
         // Another rank may still be pulling its image or downloading.
@@ -69,6 +76,7 @@ impl Ranks {
             ("hostfile", 0o600, hostfile.as_str()),
             ("causeway-ssh", 0o700, include_str!("causeway-ssh.sh")),
             ("causeway-mpirun", 0o700, include_str!("causeway-mpirun.sh")),
+            ("causeway-barrier", 0o700, include_str!("causeway-barrier.sh")),
         ] {
             let path = Path::new(&folder).join(name);
             std::fs::File::options()
@@ -78,13 +86,30 @@ impl Ranks {
                 .open(path)?
                 .write_all(content.as_bytes())?;
         }
+
+        let barrier = Barrier {
+            folder: folder.clone().into(),
+            rank,
+            ranks: hosts.len(),
+            address: SocketAddr::new(hosts[0], port(hosts.len())),
+            token: Sha256::digest([&b"barrier"[..], &secret[..]].concat()).into(),
+        };
+        barrier.prepare()?;
+
+        for (name, value) in [("agent", format!("{folder}/causeway-ssh")), ("no_tree_spawn", "1".to_owned())] {
+            for prefix in MPI_LAUNCH_PREFIXES {
+                variables.entry(format!("{prefix}{name}")).or_insert_with(|| value.clone().into_bytes());
+            }
+        }
         variables.entry("PATH".to_owned()).or_default().extend(format!(":{folder}").bytes());
         variables.insert("CAUSEWAY_HOSTFILE".to_owned(), format!("{folder}/hostfile").into_bytes());
-        Ok(Some(Self { key, address }))
+        Ok(Some(Self { key, address, barrier }))
     }
 
     /// Accepts the other ranks' connections.
     pub async fn serve(self, entry: Arc<Entry>) {
+        tokio::spawn(self.barrier.serve());
+
         let Ok(listener) = tokio::net::TcpListener::bind(self.address).await else { return };
         loop {
             let Ok((stream, _)) = listener.accept().await else {
