@@ -3,6 +3,7 @@
 //! In JSON both are one flat object. A document without options or omitted amounts serialises exactly as its `TaskSpec` does.
 
 mod datasets;
+mod environment;
 mod features;
 mod flexibility;
 mod json;
@@ -13,6 +14,10 @@ mod variables;
 mod volumes;
 
 pub use datasets::{DATASET_SCHEME, DatasetInput, DatasetOutput, DatasetRef, PinnedDataset};
+#[doc(hidden)]
+pub use environment::{
+    Architecture, Environment, EnvironmentFile, EnvironmentStage, ResolvedEnvironment, WrittenFields,
+};
 pub use features::JobFeatures;
 pub use flexibility::{CapacityKind, ParseStartError, StartTime};
 pub(super) use json::{InputKind, is_upload};
@@ -66,6 +71,10 @@ pub struct JobOptions {
     /// this field with a folder input at `.`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workdir: Option<String>,
+    /// Python packages and other software, which are installed once for all runs.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub environment: Option<Box<Environment>>,
     /// Time between SIGTERM and SIGKILL, at a cancellation and at `max_runtime`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grace_period: Option<DurationText>,

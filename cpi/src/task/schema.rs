@@ -75,7 +75,7 @@ pub fn document_schema() -> Value {
     for list in ["inputs", "outputs", "volumes"] {
         allow(&mut fields[list]["items"], text.clone());
     }
-    for field in ["inputs", "outputs", "secrets", "after", "after_any", "checkpoint"] {
+    for field in ["inputs", "outputs", "secrets", "after", "after_any", "checkpoint", "environment"] {
         allow(&mut fields[field], text.clone());
     }
 
@@ -99,6 +99,12 @@ pub fn document_schema() -> Value {
         "description": "Accelerators: `MODEL:COUNT`, a model, or a number of GPUs.",
         "anyOf": [short, { "$ref": format!("#/$defs/{}", ChipRequest::schema_name()) }],
     });
+    let environment = &mut types["Environment"]["properties"];
+    environment["gpus"] = chips.clone();
+    allow(&mut environment["python"], json!({ "type": "number" }));
+    for list in ["packages", "inputs", "secrets"] {
+        allow(&mut environment[list], text.clone());
+    }
     let resources = &mut types["Resources"]["properties"];
     allow(&mut resources["chips"], short);
     resources["gpus"] = chips.clone();

@@ -1,5 +1,6 @@
 //! Validates what the schema cannot express: rules across fields, sizes, names, filters and chips.
 
+mod environment;
 mod files;
 mod options;
 mod variables;
@@ -127,6 +128,9 @@ fn check_all(task: &TaskSpec, job: &JobOptions, dictionary: &Dictionary) -> Resu
     check.volumes(task, job);
     check.limits(task);
     check.options(task, job);
+    if let Some(environment) = &job.environment {
+        check.environment(task, environment);
+    }
     if check.errors.is_empty() { Ok(()) } else { Err(check.errors) }
 }
 

@@ -188,7 +188,7 @@ fn errors_name_the_line_and_what_to_write() {
         ("user: ann", 3, "write one of root"),
         ("cmd: [a]", 3, "did you mean `command`?"),
         ("args: [a]", 3, "put the arguments in `command`"),
-        ("setup: a", 3, "did you mean `run`?"),
+        ("setup: a", 3, "did you mean `environment.setup`?"),
         ("time: 1", 3, "did you mean `max_runtime`?"),
         ("maxRuntime: 1", 3, "did you mean `max_runtime`?"),
         ("num_nodes: 2", 3, "did you mean `ranks`?"),

@@ -1,6 +1,6 @@
 //! Hints for an unknown field or a value of the wrong type.
 
-use super::fields::{Field, Shape, TASK};
+use super::fields::{ENVIRONMENT, Field, Shape, TASK};
 use crate::text::{Content, Node};
 
 /// Fields of SkyPilot, dstack, Nomad, Kubernetes, Slurm and Compose, in lower case and without `_` or `-`: their names,
@@ -15,13 +15,15 @@ const FOREIGN: &[(&[&str], &str, &str)] = &[
     (&["disk", "disksize", "tmp", "ephemeraldisk", "ephemeralstorage"], "resources.storage", "Give a unit, as in 100G"),
     (&["requests", "limits"], "", "write `cpu`, `memory` and `gpus` directly under `resources`"),
     (&["arguments", "cmd", "entrypoint"], "command", "It lists the program and then its arguments"),
-    (&["setup", "beforescript"], "run", "Put these commands at the beginning of that script"),
+    (&["setup"], "environment.setup", "It runs once, and installs software for all runs"),
+    (&["beforescript"], "run", "Put these commands at the beginning of that script"),
+    (&["requirements", "pip", "conda", "venv"], "environment", "Write `environment: requirements.txt`"),
     (&["script", "commands", "shell", "wrap"], "run", ""),
     (&["time", "timeout", "timelimit", "walltime", "runtime", "duration", "maxduration", "activedeadlineseconds"],
         "max_runtime", "Give a unit, as in 90m; a bare number is seconds"),
     (&["nodes", "numnodes", "nnodes"], "ranks", "It is the number of servers"),
     (&["ntasks", "ntaskspernode"], "", "`ranks` is the number of servers; start several processes on each from `run`"),
-    (&["envs", "environment", "variables", "export"], "env", ""),
+    (&["envs", "variables", "export"], "env", ""),
     (&["envfrom", "secret", "vault"], "secrets", ""),
     (&["filemounts", "files", "mounts", "artifact", "input"], "inputs", "Write `inputs: [{ path: data, from: s3://bucket/data/ }]`"),
     (&["artifacts", "results"], "outputs", ""),
@@ -95,6 +97,7 @@ fn path_of(simple: &str) -> Option<String> {
     find(TASK).map(|field| field.name.to_owned()).or_else(|| {
         TASK.iter().find_map(|parent| match parent.shape {
             Shape::Map(fields) => find(fields).map(|field| format!("{}.{}", parent.name, field.name)),
+            Shape::Environment => find(ENVIRONMENT).map(|field| format!("{}.{}", parent.name, field.name)),
             _ => None,
         })
     })

@@ -40,6 +40,8 @@ pub(super) enum Shape {
     Command,
     Script,
     Env,
+    /// A file's name, or a map.
+    Environment,
     Secrets,
     Chips,
     Checkpoint,
@@ -90,6 +92,7 @@ pub(super) const TASK: &[Field] = &[
     optional("env", Shape::Env, r#"{ SEED: "7" }"#),
     optional("secrets", Shape::Secrets, "[HF_TOKEN]"),
     optional("resources", Shape::Map(RESOURCES), "{ cpu: 4, memory: 8 GiB }"),
+    optional("environment", Shape::Environment, "requirements.txt"),
     optional("ranks", U32, "2"),
     optional("variants", Shape::List(&Shape::Map(VARIANT)), r#"[{ name: npu, resources: { chips: "NPU:1" } }]"#),
     optional("placement", Shape::Map(PLACEMENT), "{ regions: [dalian] }"),
@@ -128,6 +131,21 @@ const RESOURCES: &[Field] = &[
     Field { canonical: "chips", ..optional("gpus", Shape::Chips, r#""A100:8""#) },
     Field { canonical: "chips", ..optional("accelerators", Shape::Chips, r#""A100:8""#) },
     optional("compute", Shape::Name(convert::<ComputeAmount>), "5 PFLOPS FP16"),
+];
+
+pub(super) const ENVIRONMENT: &[Field] = &[
+    optional("file", Shape::Text, "requirements.txt"),
+    optional("packages", TEXTS, "[numpy, scipy==1.14.1]"),
+    optional("python", Shape::Text, "3.12"),
+    optional("setup", Shape::Text, "pip install --no-build-isolation flash-attn"),
+    optional("inputs", TEXTS, "[wheels/]"),
+    optional("env", Shape::Env, r#"{ MAX_JOBS: "4" }"#),
+    optional("secrets", Shape::Secrets, "[PIP_EXTRA_INDEX_URL]"),
+    optional("gpus", Shape::Chips, r#""A100:1""#),
+    optional("cpu", Shape::Amount(convert::<CpuAmount>), "4"),
+    optional("memory", Shape::Size, "8 GiB"),
+    optional("storage", Shape::Size, "100 GiB"),
+    optional("max_runtime", DURATION, "4h"),
 ];
 
 pub(super) const CHIPS: &[Field] = &[
@@ -214,6 +232,7 @@ mod tests {
     const TABLES: &[(&str, &[Field])] = &[
         ("TaskSpec", TASK),
         ("Resources", RESOURCES),
+        ("Environment", ENVIRONMENT),
         ("ChipRequest", CHIPS),
         ("Variant", VARIANT),
         ("Placement", PLACEMENT),

@@ -126,6 +126,7 @@ impl Reader {
             Shape::Command => self.command(node, field, path),
             Shape::Script => self.script(node, field),
             Shape::Env => self.env(node, field, path),
+            Shape::Environment => self.environment(node, field, path),
             Shape::Secrets => self.secrets(node, field, path),
             Shape::Chips => self.chips(node, field, path),
             Shape::Checkpoint => self.checkpoint(node, field, path),

@@ -1,6 +1,6 @@
 //! Reads the fields that have several forms, other than inputs and outputs.
 
-use super::fields::{ARRAY, CHECKPOINT, CHIPS, Field, Shape};
+use super::fields::{ARRAY, CHECKPOINT, CHIPS, ENVIRONMENT, Field, Shape};
 use super::reader::{Read, Reader, invalid, wrong_kind};
 use super::{TaskDocumentError, advice, script_command};
 use crate::task::ChipRequest;
@@ -64,6 +64,21 @@ impl Reader {
             Content::Scalar { .. } => return Err(wrong_kind(node, field)),
         }
         Ok(env.into())
+    }
+
+    /// Docker Compose and Nomad list variables under this name.
+    pub(super) fn environment(&mut self, node: &Node, field: &Field, path: &str) -> Read {
+        let is_variable = |entry: &Entry| entry.key.starts_with(|c: char| c.is_ascii_uppercase());
+        match &node.content {
+            Content::Scalar { text, .. } if !text.contains('=') => Ok(json!({ "file": self.text(node, field)? })),
+            Content::Map(entries) if !entries.iter().any(is_variable) => {
+                self.map(node, ENVIRONMENT, path).map(Value::from)
+            }
+            _ => {
+                let message = "variables go in `env`; this field names packages, as in `environment: requirements.txt`";
+                Err(invalid(node.at, field.name, message))
+            }
+        }
     }
 
     /// A name, a list of names, or SkyPilot's map of names without values.

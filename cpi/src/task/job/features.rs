@@ -55,6 +55,21 @@ impl JobFeatures {
     /// Datasets from Hugging Face. The node provides this with [`Self::HUGGING_FACE`].
     #[doc(hidden)]
     pub const HUB_DATASETS: Self = Self(1 << 19);
+    /// The field `environment`. The node provides this like [`Self::DATASETS`].
+    #[doc(hidden)]
+    pub const ENVIRONMENTS: Self = Self(1 << 24);
+    /// Runs can reach a package index, and so build an environment.
+    #[doc(hidden)]
+    pub const BUILDS: Self = Self(1 << 25);
+    /// A run without an image finds Python, or a program that installs it.
+    #[doc(hidden)]
+    pub const PYTHON: Self = Self(1 << 26);
+    /// Servers for an environment that was built on x86-64.
+    #[doc(hidden)]
+    pub const X86_64: Self = Self(1 << 27);
+    /// The same for 64-bit Arm.
+    #[doc(hidden)]
+    pub const AARCH64: Self = Self(1 << 28);
 
     const NAMES: &[(Self, &str)] = &[
         (Self::FOLDERS, "folders"),
@@ -76,6 +91,11 @@ impl JobFeatures {
         (Self::STALL_TIMEOUT, "stall_timeout"),
         (Self::OWN_SHARDS, "checkpoint.own_shards"),
         (Self::COPIES, "copies"),
+        (Self::ENVIRONMENTS, "environment"),
+        (Self::BUILDS, "building environments"),
+        (Self::PYTHON, "Python without an image"),
+        (Self::X86_64, "environments for x86_64"),
+        (Self::AARCH64, "environments for aarch64"),
     ];
 
     /// The union.
@@ -105,6 +125,7 @@ impl TaskDocument {
     /// The features that a backend needs to run this task.
     pub fn features(&self) -> JobFeatures {
         let job = &self.job;
+        let of_environment = job.environment.as_ref().map_or(JobFeatures::NONE, |it| it.features(self.image.is_some()));
         let is_many = |path: &str| path.ends_with('/') || path.contains(['*', '?']);
         let has_folders = !job.folders.is_empty() || self.outputs.iter().any(|output| is_many(&output.path));
         let uses = |hub: Hub| job.models.iter().any(|model| Hub::of(&model.from).is_some_and(|(of, _)| of == hub));
@@ -130,6 +151,6 @@ impl TaskDocument {
         ]
         .into_iter()
         .filter(|(is_used, _)| *is_used)
-        .fold(JobFeatures::NONE, |all, (_, feature)| all.with(feature))
+        .fold(of_environment, |all, (_, feature)| all.with(feature))
     }
 }

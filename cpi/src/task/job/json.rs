@@ -6,6 +6,7 @@ use serde_json::{Map, Value, from_value, json, to_value};
 
 const OPTION_FIELDS: &[&str] = &[
     "workdir",
+    "environment",
     "grace_period",
     "stall_timeout",
     "secrets",

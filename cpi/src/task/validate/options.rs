@@ -107,7 +107,7 @@ impl Check<'_> {
     }
 
     /// The messages do not repeat the text, which may be the secret's value.
-    fn secret_name(&mut self, field: &str, name: &str) {
+    pub(super) fn secret_name(&mut self, field: &str, name: &str) {
         if name.contains(['=', ':']) {
             self.wrong(field, "only the secret's name belongs here; store its value with `causeway secret set`");
         } else {
