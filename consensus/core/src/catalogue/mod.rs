@@ -15,6 +15,7 @@
 //! authenticates the sender of each message.
 
 mod publisher;
+pub(crate) mod software;
 mod subscriber;
 mod supply;
 #[cfg(test)]

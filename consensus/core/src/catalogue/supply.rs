@@ -1,5 +1,6 @@
 //! What a region offers: the static facts of its pools, and their free capacity.
 
+use super::software::PoolSoftware;
 use crate::negotiation::{BestPlace, ClassPrice, Digest, Outlook, Shape, SpotTerms};
 use cpi::ids::{MemberId, StableKey};
 use cpi::resource::{ChipModel, ComputeClass, Firmness, PriceList, Quantity, VolumePlace};
@@ -55,6 +56,10 @@ pub struct PoolDetails {
     /// For the server classes that have several networks, the servers in each. A gang runs within one.
     #[serde(skip)]
     pub domains: BTreeMap<String, Vec<BTreeSet<u32>>>,
+    /// Its default image and architecture. Sent as an extension of the row.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub software: PoolSoftware,
 }
 
 /// The terms of sale that a pool's one price list cannot state. Peers receive them by position.

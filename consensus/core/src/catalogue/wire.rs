@@ -1,5 +1,6 @@
 //! Messages and pages. A table is a sequence of length-prefixed rows, and its pages are consecutive pieces of that.
 
+use super::software::PoolSoftware;
 use super::supply::{PoolEntry, PoolTerms};
 use crate::codec::{self, CodecError};
 use crate::extension::{Extended, Extensions, tags};
@@ -103,11 +104,16 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], bytes_max: usize) -> Res
 
 pub(super) fn encode_entry(entry: &PoolEntry) -> Bytes {
     let terms = (entry.terms != PoolTerms::default()).then(|| Extensions::of(tags::POOL_TERMS, &entry.terms));
-    encode(&Extended::new(entry, terms.unwrap_or_default()))
+    let mut extensions = terms.unwrap_or_default();
+    if entry.details.software != PoolSoftware::default() {
+        extensions.set(tags::POOL_SOFTWARE, &entry.details.software);
+    }
+    encode(&Extended::new(entry, extensions))
 }
 
 pub(super) fn decode_entry(row: &[u8]) -> Result<PoolEntry, CodecError> {
-    let Extended { value, extensions } = codec::decode::<Extended<PoolEntry>>(VERSION, row, PAGES_BYTES_MAX)?;
+    let Extended { mut value, extensions } = codec::decode::<Extended<PoolEntry>>(VERSION, row, PAGES_BYTES_MAX)?;
+    value.details.software = extensions.get(tags::POOL_SOFTWARE).unwrap_or_default();
     Ok(PoolEntry { terms: extensions.get(tags::POOL_TERMS).unwrap_or_default(), ..value })
 }
 

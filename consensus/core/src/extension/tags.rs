@@ -110,6 +110,12 @@ tags! {
     /// On a task: the digest that each of its images' names stood for in the first run with that image.
     pub IMAGE_PINS: BTreeMap<String, String> = optional(440);
 
+    // Environments: from 670.
+    /// On a task: its document has `environment`, which earlier releases cannot read.
+    pub(crate) ENVIRONMENT_FIELDS: bool = critical(670);
+    /// On a pool's row in the catalogue: its default image and architecture, unless it has the defaults.
+    pub(crate) POOL_SOFTWARE: crate::catalogue::software::PoolSoftware = optional(671);
+
     // Datasets: from 230.
     /// On a task: its document names datasets, which earlier releases cannot read.
     pub(crate) DATASET_FIELDS: bool = critical(230);

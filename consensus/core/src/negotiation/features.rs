@@ -45,6 +45,9 @@ pub(super) fn tag_task(features: JobFeatures, mut extensions: Extensions) -> Ext
     if features.contains(JobFeatures::STALL_TIMEOUT) {
         extensions.set(tags::STALL_FIELDS, &true);
     }
+    if features.contains(JobFeatures::ENVIRONMENTS) {
+        extensions.set(tags::ENVIRONMENT_FIELDS, &true);
+    }
     if features.contains(JobFeatures::COPIES) {
         extensions.set(tags::COPY_FIELDS, &true);
     }

@@ -120,6 +120,8 @@ pub use origin::OriginStats;
 pub use origin::notes::RunNote;
 pub use origin::queueing::QueuePlace;
 pub use origin::sizing::amounts::default_size;
+#[doc(hidden)]
+pub use origin::sizing::survey::SuitableClass;
 pub use origin::spending::{Allowance, BUDGET_PRINCIPAL};
 pub use origin::starts::{StartComparison, StartOption};
 pub use origin::task::Expected;

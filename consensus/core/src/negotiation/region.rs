@@ -230,7 +230,15 @@ impl Region {
             return features;
         }
         let entry = self.listed.as_ref().and_then(|it| it.catalogue.pools.get(*it.positions.get(&pool.name)?));
-        entry.map_or(JobFeatures::NONE, |entry| features.without(entry.job_features))
+        entry.map_or(JobFeatures::NONE, |entry| {
+            features.without(entry.job_features.without(entry.details.software.excluded_features(&class.name)))
+        })
+    }
+
+    /// A pool's default image and architecture, unless its region runs an older release.
+    pub(super) fn software(&self, pool: &str) -> Option<&crate::catalogue::software::PoolSoftware> {
+        let listed = self.listed.as_ref()?;
+        Some(&listed.catalogue.pools.get(*listed.positions.get(pool)?)?.details.software)
     }
 
     /// Why this view may lack a pool that suits a task, as the end of a sentence. `None` if it is complete.

@@ -56,6 +56,9 @@ pub struct PricedPool {
     /// Whether its servers with chips take only tasks with chips.
     #[serde(default)]
     pub require_chips: bool,
+    /// The image of tasks that name none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_image: Option<String>,
     /// The terms on which it sells spot capacity, if it does.
     #[serde(default)]
     pub spot: Option<SpotView>,
@@ -79,6 +82,7 @@ impl From<PoolView> for PricedPool {
             egress_gib_micro: 0,
             unpriced: false,
             require_chips: false,
+            default_image: None,
             spot: None,
             lead_time_s: None,
             has_tariff: false,
@@ -134,6 +138,22 @@ impl PriceWarning {
     pub fn new(problem: PriceProblem, summary: String, next_step: &str) -> Self {
         Self { problem, summary, next_step: next_step.to_owned() }
     }
+}
+
+/// A change to the software of a pool. A field that is absent keeps its value.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PoolSoftwareChange {
+    /// The image of tasks that name none. Empty text removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_image: Option<String>,
+    /// `x86_64` or `aarch64`; or `auto`, to derive it from the servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub architecture: Option<String>,
+    /// Whether its runs reach no package index, so that environments are built in other pools.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub no_builds: Option<bool>,
 }
 
 /// The settings of a pool that apply apart from its definition.

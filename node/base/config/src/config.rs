@@ -72,6 +72,8 @@ pub struct Config {
     pub storage: StorageSection,
     /// Model hubs.
     pub models: ModelsSection,
+    /// Mirrors of package indexes.
+    pub environments: crate::environments::EnvironmentsSection,
     /// Requests to services.
     pub gateway: ServiceGatewaySection,
     /// The region's second node.

@@ -58,6 +58,7 @@ pub(crate) const SECTIONS: &[(&str, SectionDoc)] = &[
     ("transfers", crate::TransfersSection::REFERENCE),
     ("storage", crate::storage::StorageSection::REFERENCE),
     ("models", crate::ModelsSection::REFERENCE),
+    ("environments", crate::environments::EnvironmentsSection::REFERENCE),
     ("gateway", crate::ServiceGatewaySection::REFERENCE),
     ("standby", crate::StandbySection::REFERENCE),
     ("backup", crate::backup::BackupSection::REFERENCE),

@@ -18,6 +18,7 @@ mod chip_names;
 mod compat;
 mod config;
 mod dictionary;
+mod environments;
 mod error;
 mod gateway;
 mod guard;
@@ -87,8 +88,10 @@ pub mod internal {
     pub use crate::adapters::{AdaptersSection, LocalSection};
     pub use crate::backup::BackupSection;
     pub use crate::config::Config;
+    pub use crate::environments::EnvironmentsSection;
     pub use crate::load::{Loaded, load, load_from};
     pub use crate::pool::Pool;
+    pub use crate::pool::SoftwareSettings;
     pub use crate::print::print;
     pub use crate::storage::StorageSection;
 }

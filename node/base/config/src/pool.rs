@@ -2,6 +2,7 @@
 
 use crate::Network;
 use cpi::resource::{ComputeClass, Firmness, PoolSpec, PriceList, ServerClass};
+use cpi::task::job::Architecture;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -45,6 +46,44 @@ pub struct Pool {
     /// Whether a task with an image may have `user: root`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_root: bool,
+    /// The image of tasks that name none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub default_image: String,
+    /// `x86_64` or `aarch64`, if the processors' models do not show it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub architecture: Option<Architecture>,
+    /// Whether its runs reach no package index, so that environments are built elsewhere.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_builds: bool,
+}
+
+/// What the operator has stated about the software of a pool's servers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SoftwareSettings {
+    /// The image of tasks that name none.
+    pub default_image: Option<String>,
+    /// The architecture of all its servers.
+    pub architecture: Option<Architecture>,
+    /// Whether environments are built elsewhere.
+    pub no_builds: bool,
+}
+
+impl SoftwareSettings {
+    /// Whether the default image, if any, is written as a task's `image` must be.
+    pub fn has_valid_image(&self) -> bool {
+        let is_valid = |image: &str| image.len() <= 512 && image.bytes().all(|byte| byte.is_ascii_graphic());
+        self.default_image.as_deref().is_none_or(is_valid)
+    }
+}
+
+impl crate::internal::Config {
+    /// The settings of the pools that have any.
+    pub fn pool_software(&self) -> BTreeMap<String, SoftwareSettings> {
+        let all = self.pools.iter().map(|pool| (pool.name.clone(), pool.software()));
+        all.filter(|(_, settings)| *settings != SoftwareSettings::default()).collect()
+    }
 }
 
 impl Pool {
@@ -65,7 +104,24 @@ impl Pool {
             chip_names: BTreeMap::new(),
             require_chips: false,
             allow_root: false,
+            default_image: String::new(),
+            architecture: None,
+            no_builds: false,
         }
+    }
+
+    pub(crate) fn software(&self) -> SoftwareSettings {
+        SoftwareSettings {
+            default_image: Some(self.default_image.clone()).filter(|image| !image.is_empty()),
+            architecture: self.architecture,
+            no_builds: self.no_builds,
+        }
+    }
+
+    pub(crate) fn set_software(&mut self, settings: SoftwareSettings) {
+        self.default_image = settings.default_image.unwrap_or_default();
+        self.architecture = settings.architecture;
+        self.no_builds = settings.no_builds;
     }
 
     /// The pool as plugins and peers see it.

@@ -62,6 +62,9 @@ network = "host"                       # what runs can reach. host: the machine'
 chip_names = { }                       # the model of each accelerator that is not recognised by its name on the platform, as in { gpu = "H100 SXM" }
 require_chips = false                  # true: servers with accelerators take only tasks that ask for some
 allow_root = false                     # true: a task with an image may have `user: root`, in a user namespace. Only for `local`
+default_image = ""                     # the image of tasks that name none; if empty, they use the machine's programs
+architecture = "x86_64"                # x86_64 | aarch64; only needed if `cpu_model` does not show it
+no_builds = false                      # true: runs reach no package index, so environments are built in other pools
 carbon_g_per_kwh = 550                 # grams of CO2 per kWh, if known
 price = { currency = "CNY", cpu_core_hour_micro = 120000, memory_gib_hour_micro = 20000, chip_hour_micro = 0 }
 

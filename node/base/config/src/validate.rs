@@ -36,6 +36,7 @@ pub(crate) fn validate(config: &Config) -> Vec<ConfigProblem> {
     check.transfers(&config.transfers);
     check.storage(&config.storage, &config.data.dir);
     check.model_hubs(&config.models);
+    check.package_mirrors(&config.environments);
     check.service_gateway(&config.gateway);
     check.standby(&config.standby);
     check.backup(&config.backup, &config.data.dir);
@@ -441,6 +442,9 @@ impl Check {
             if currency.len() > CURRENCY_BYTES_MAX {
                 let message = format!("{currency:?} is not a currency: expected an ISO 4217 code such as CNY");
                 self.refuse(&key("price.currency"), message, None);
+            }
+            if !pool.software().has_valid_image() {
+                self.refuse(&key("default_image"), "expected an image's name, without spaces", None);
             }
             if pool.allow_root && pool.backend != "local" {
                 self.refuse(

@@ -166,6 +166,7 @@ pub fn request(operation: &str) -> Option<Value> {
                 "per_server": { "cpu_milli": 8000, "memory_bytes": 34_359_738_368_u64, "storage_bytes": 0, "chip_milli": 0 },
             }],
         }}),
+        "pools_change_software" => json!({ "default_image": "registry.example/causeway-base:cuda12" }),
         "pools_set_settings" => json!({ "require_chips": true }),
         "pools_activate" | "pools_deactivate" | "pools_retire" => json!({}),
         "pools_import" => json!("pool,backend,servers,cores,memory\nsmall,local,1,8,32G\n"),

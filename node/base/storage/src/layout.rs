@@ -119,6 +119,7 @@ pub const ESCROWED: &[Table] = &[
     tables::DATASET_STATE,
     tables::DISCOUNTS,
     tables::ELASTIC_POOLS,
+    tables::ENVIRONMENTS,
     tables::ESCROWED_TASKS,
     tables::HOSTED_VOLUMES,
     tables::PLACES,

@@ -142,6 +142,8 @@ tables! {
     POOL_COLLECTION = b'J';
     /// The pools whose servers with chips take only tasks with chips.
     POOLS_REQUIRING_CHIPS = 0xc7;
+    /// The default images and architectures that were set for pools at run time.
+    POOL_SOFTWARE = 0xdb;
     /// The disputes of identifiers that this region raised, and their events.
     IDENTIFIER_DISPUTES = b'U';
 
@@ -317,6 +319,8 @@ tables! {
     ARTIFACT_DOWNLOADS = 0xba;
     /// Arrays, and tasks that wait for other tasks.
     DEFERRED_TASKS = b'+';
+    /// The environments that this origin's projects have built or are building.
+    ENVIRONMENTS = 0xdc;
     /// Peers' copies of tasks that a restore has yet to merge.
     RECOVERED_TASKS = 0x90;
     /// What the last restore has recovered.

@@ -59,6 +59,12 @@ impl Origin {
         Some(Reason::new(ReasonCode::InvalidTask, detail))
     }
 
+    /// The pin to the servers of a project's booking.
+    pub(super) fn booking_pin(&self, project: &str, name: &str) -> Option<Scores> {
+        let booking = self.bought.all.get(&(project.to_owned(), name.to_owned()))?;
+        Some(Scores::Pinned(Box::new(pin_of(booking))))
+    }
+
     /// Pins a plan to the booking that its document names, and returns that. Such a plan has nothing to hold.
     pub(super) fn plan_on_booking(&self, project: &str, request: &mut PlanRequest) -> Option<TaskId> {
         let booking = self.bought.all.get(&(project.to_owned(), booking_of(&request.document)?))?;

@@ -90,6 +90,7 @@ impl Config {
             if let Some(before) = before.iter().find(|before| before.name == spec.name) {
                 pool.require_chips = before.require_chips;
                 pool.allow_root = before.allow_root;
+                pool.set_software(before.software());
             }
             self.pools.push(pool);
         }
@@ -102,6 +103,8 @@ impl Config {
             transfers: self.transfers.clone(),
             storage: self.storage.clone(),
             models: self.models.clone(),
+            environments: self.environments.clone(),
+            pool_software: self.pool_software(),
             gateway: self.gateway.clone(),
             standby: self.standby.clone(),
             require_chips: self.pool_names(|pool| pool.require_chips),
@@ -112,14 +115,25 @@ impl Config {
     /// Replaces every value that `added` has a field for.
     #[must_use]
     pub fn with_added_keys(mut self, added: &AddedKeys) -> Self {
-        let AddedKeys { allow_root, transfers, storage, models, gateway, standby, require_chips, local_devices } =
-            added.clone();
+        let AddedKeys {
+            allow_root,
+            transfers,
+            storage,
+            models,
+            environments,
+            pool_software,
+            gateway,
+            standby,
+            require_chips,
+            local_devices,
+        } = added.clone();
 
         self.adapters.local.devices = local_devices;
         for pool in &mut self.pools {
             pool.allow_root = allow_root.contains(&pool.name);
             pool.require_chips = require_chips.contains(&pool.name);
+            pool.set_software(pool_software.get(&pool.name).cloned().unwrap_or_default());
         }
-        Self { transfers, storage, models, gateway, standby, ..self }
+        Self { transfers, storage, models, environments, gateway, standby, ..self }
     }
 }

@@ -89,6 +89,8 @@ pub struct AddedKeys {
     pub(crate) storage: crate::storage::StorageSection,
     /// `[models]`.
     pub models: crate::ModelsSection,
+    pub(crate) environments: crate::environments::EnvironmentsSection,
+    pub(crate) pool_software: std::collections::BTreeMap<String, crate::pool::SoftwareSettings>,
     /// `[gateway]`.
     pub gateway: crate::ServiceGatewaySection,
     /// `[standby]`.

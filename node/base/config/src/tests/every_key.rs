@@ -9,6 +9,7 @@ use toml::{Table, Value};
 
 const POOLS: &str = r#"[{ name = "a", backend = "local", class = "GC", firmness = "held", cordoned = true,
     network = "none", chip_names = { gpu = "NVH800S80" }, require_chips = true, allow_root = true, carbon_g_per_kwh = 1,
+    default_image = "base:1", architecture = "aarch64", no_builds = true,
     classes = [{ name = "a", cpu_model = "GENCPU", servers = 1,
         per_server = { cpu_milli = 1, memory_bytes = 1, storage_bytes = 1, chip_milli = 0 } }] }]"#;
 

@@ -7,6 +7,7 @@
 pub(in crate::negotiation) mod amounts;
 mod resume;
 mod shares;
+pub(crate) mod survey;
 
 use super::task::Task;
 use super::{Origin, ranking_request};

@@ -129,7 +129,7 @@ impl Origin {
     }
 
     /// A request at the time of the latest digest.
-    fn sizing_request<'a>(&'a self, need: &'a Need, wishes: &'a Preferences) -> RankingRequest<'a> {
+    pub(super) fn sizing_request<'a>(&'a self, need: &'a Need, wishes: &'a Preferences) -> RankingRequest<'a> {
         let latest = self.directory.iter().map(|(_, region)| region.digest_at).max();
         RankingRequest {
             need,

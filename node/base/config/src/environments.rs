@@ -1,0 +1,76 @@
+//! The `[environments]` section.
+
+use crate::models::is_plain_url;
+use crate::section::section;
+use crate::validate::Check;
+use std::collections::BTreeMap;
+
+const OFF: &str = "off";
+
+section! {
+    /// The mirrors from which this region's runs get packages. See docs/jobs/dependencies.md.
+    #[derive(Eq)]
+    pub struct EnvironmentsSection {
+        /// The URL of a mirror of PyPI, usually ending in /simple. If empty, the image's or machine's own setting applies.
+        pub(crate) pypi_mirror: String = String::new(),
+        /// The URL below which the channels of conda are, such as conda-forge. "off" uses no channels.
+        pub(crate) conda_mirror: String = String::new(),
+        /// The URL of a mirror of the Python builds that uv downloads. "off" downloads none.
+        pub(crate) python_mirror: String = String::new(),
+    }
+}
+
+impl EnvironmentsSection {
+    /// The variables that point pip, uv and conda to the mirrors.
+    pub fn variables(&self) -> BTreeMap<String, String> {
+        let mut variables = Vec::new();
+
+        match self.pypi_mirror.as_str() {
+            "" => {}
+            url => variables.extend([("PIP_INDEX_URL", url), ("UV_DEFAULT_INDEX", url)]),
+        }
+        match self.conda_mirror.as_str() {
+            "" => {}
+            OFF => variables.extend([("CONDA_OFFLINE", "true"), ("MAMBA_OFFLINE", "true")]),
+            url => variables.extend([("CONDA_CHANNEL_ALIAS", url), ("MAMBA_CHANNEL_ALIAS", url)]),
+        }
+        match self.python_mirror.as_str() {
+            "" => {}
+            OFF => variables.push(("UV_PYTHON_DOWNLOADS", "never")),
+            url => variables.push(("UV_PYTHON_INSTALL_MIRROR", url)),
+        }
+
+        variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+}
+
+impl Check {
+    pub(super) fn package_mirrors(&mut self, section: &EnvironmentsSection) {
+        let is_url = |url: &str| url.is_empty() || is_plain_url(url);
+        let expected = "an https:// or http:// URL without credentials or a query";
+        self.require("environments.pypi_mirror", is_url(&section.pypi_mirror), expected);
+
+        let expected = "an https:// or http:// URL without credentials or a query, or \"off\"";
+        for (key, url) in [
+            ("environments.conda_mirror", &section.conda_mirror),
+            ("environments.python_mirror", &section.python_mirror),
+        ] {
+            self.require(key, url == OFF || is_url(url), expected);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::load_file;
+
+    #[test]
+    fn mirrors_become_variables() {
+        let text = "[environments]\npypi_mirror = 'https://mirror.example/simple'\npython_mirror = 'off'";
+        let variables = load_file(text).unwrap().added_keys().environments.variables();
+        assert_eq!(Vec::from_iter(variables.keys()), ["PIP_INDEX_URL", "UV_DEFAULT_INDEX", "UV_PYTHON_DOWNLOADS"]);
+
+        let error = load_file("[environments]\nconda_mirror = 'mirror.example'").unwrap_err().to_string();
+        assert!(error.contains("environments.conda_mirror"), "{error}");
+    }
+}
