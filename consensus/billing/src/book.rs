@@ -252,6 +252,12 @@ impl<S: Store> Book<S> {
         self.payments.insert(key, signed);
     }
 
+    /// Posts `transfers` with the next commit, together with the row that they follow from.
+    pub fn stage_transfers(&mut self, transfers: Vec<(Source, Transfer)>, row: Write) {
+        self.transfers.extend(transfers.into_iter().map(|(source, transfer)| (source, None, transfer)));
+        self.writes.push(row);
+    }
+
     /// Derives the rows, transfers and monthly totals from the runs that have changed.
     pub fn stage(&mut self) {
         for (key, before) in std::mem::take(&mut self.changed) {

@@ -73,6 +73,9 @@ pub struct RunCost {
     pub left_ms: u64,
     /// The most that its results can still add.
     pub egress_micro: u64,
+    /// The price of one GiB of them.
+    #[doc(hidden)]
+    pub egress_gib_micro: u64,
 }
 
 /// The tallies of the runs that have no final receipt.
@@ -163,6 +166,7 @@ impl Estimates {
             let terms = purchase.charging.as_ref().filter(|run| run.end.is_none()).map(|run| &run.terms);
             costs.push(RunCost {
                 egress_micro: terms.map_or(0, |terms| terms.egress_micro_max()),
+                egress_gib_micro: terms.map_or(0, |terms| terms.egress_gib_micro()),
                 run,
                 project: purchase.project.clone(),
                 currency: cost.currency().clone(),

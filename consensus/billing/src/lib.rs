@@ -23,6 +23,8 @@ mod buyer;
 pub mod change;
 pub mod charging;
 mod check;
+#[doc(hidden)]
+pub mod commitment;
 pub mod debt;
 pub mod estimate;
 pub mod incident;

@@ -5,6 +5,7 @@
 //! the buyer's calendar: a receipt's months are the provider's, which may end at another time.
 
 use crate::allocation::Subject;
+use crate::commitment::Commitment;
 use crate::money::{Currency, Money};
 use crate::period::{Calendar, Period};
 use crate::run::{Purchase, Run};
@@ -140,6 +141,14 @@ impl Spending {
     /// Adds an amount that a project is about to spend.
     pub fn commit(&mut self, project: &str, currency: &Currency, micro: u64) {
         *self.amounts.entry((project.into(), currency.clone(), self.month)).or_default() += i128::from(micro);
+    }
+
+    /// Adds a commitment of a project to the months in which it will be charged.
+    #[doc(hidden)]
+    pub fn add(&mut self, project: &str, commitment: &Commitment, calendar: &Calendar) {
+        for (month, micro) in commitment.by_month(calendar) {
+            *self.amounts.entry((project.into(), commitment.currency.clone(), month)).or_default() += i128::from(micro);
+        }
     }
 
     /// What a project has spent in `month`, or in total, in millionths.

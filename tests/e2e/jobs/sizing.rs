@@ -68,5 +68,5 @@ async fn a_task_gets_its_chips_share_and_shows_what_it_buys() {
     assert!(shown.contains("no region can accept") && shown.contains("lower `resources.gpus`"), "{shown}");
 
     cli("budget set --project default --currency CNY --hard --amount 2");
-    assert_eq!(amounts(&plan().await["purchase"]), json!([1000, 256 << 20, 50u64 << 30]));
+    assert_eq!(amounts(&plan().await["purchase"]), share, "no useful size fits the budget, so nothing shrinks");
 }

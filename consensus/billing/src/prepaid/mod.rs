@@ -3,6 +3,7 @@
 //! An account follows its holder's *usage*, the total that it has ever been charged. Each increase is drawn from the
 //! valid voucher that expires first, or else from money, and a decrease undoes the latest draws.
 
+mod committed;
 mod sales;
 
 pub use sales::{OpenSale, Position, Redeemed, SignedAccount};

@@ -4,6 +4,7 @@ mod accrual;
 mod allocations;
 mod budgets;
 mod charging;
+mod commitments;
 mod disputes;
 mod months;
 mod prepaid;

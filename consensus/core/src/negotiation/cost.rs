@@ -27,6 +27,17 @@ pub(super) fn grace_ms(task: &TaskDocument) -> u64 {
     task.job.grace_period.map_or(default_ms, |grace| grace.ms.min(GRACE_PERIOD_MS_MAX))
 }
 
+/// The most results that a run of the task is declared to send to its origin: the `storage` in its document, if it has
+/// an output that does not stay at the provider as a dataset.
+pub fn declared_result_bytes(task: &TaskDocument) -> u64 {
+    if task.outputs.len() <= task.job.dataset_outputs.len() {
+        return 0;
+    }
+
+    let each = task.all_resources().map(|resources| resources.storage.0).max().unwrap_or(0);
+    each.saturating_mul(task.ranks.into())
+}
+
 /// How long one run of a task can be charged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]

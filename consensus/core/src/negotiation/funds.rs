@@ -10,7 +10,7 @@ use crate::time::Now;
 use cpi::ids::{MemberId, TaskId};
 use std::collections::BTreeMap;
 
-/// The money that new runs may use, in millionths. Whoever is not listed has no limit.
+/// The money that new runs may use, in millionths: the limits, less all that is spent or committed. Whoever is not listed has no limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Funds {
@@ -38,7 +38,6 @@ impl Negotiator {
     pub fn set_funds(&mut self, funds: Funds) {
         self.origin.set_funds(funds.projects, funds.spent_by_task);
         self.provider.buyer_funds = funds.buyers;
-        self.provider.deduct_bookings();
     }
 
     /// What this origin knows of its runs now.

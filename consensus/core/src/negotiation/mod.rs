@@ -91,6 +91,8 @@ pub use charging::{ChargedRun, ChargingTerms, CheckpointMark, RunEnding};
 pub use class_price::{ClassPrice, is_priced};
 pub use config::{Flaw, NegotiationConfig, ProviderPolicy, Weights};
 pub use contents::long_contents;
+#[doc(hidden)]
+pub use cost::declared_result_bytes;
 pub use cost::{MaxCost, RunTime, price_of};
 pub use counter::{Counter, Line, ROUNDS_MAX, Side};
 pub use credit::{CREDIT_NEWCOMER, CreditPolicy, CreditScores, CreditTerm};
@@ -120,6 +122,8 @@ pub use origin::OriginStats;
 pub use origin::notes::RunNote;
 pub use origin::queueing::QueuePlace;
 pub use origin::sizing::amounts::default_size;
+#[doc(hidden)]
+pub use origin::sizing::list_prices::ListPrice;
 #[doc(hidden)]
 pub use origin::sizing::survey::SuitableClass;
 pub use origin::spending::{Allowance, BUDGET_PRINCIPAL};

@@ -5,6 +5,9 @@ use cpi::units::ByteSize;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 
+/// A booking that begins within this many ms must fit a quota together with the present runs.
+pub(super) const IMMINENT_MS: u64 = 60_000;
+
 /// The limits and the fair-share weight of a project or a partner region. `None` is no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Quota {
@@ -75,6 +78,18 @@ impl Usage {
         Self { running_tasks: 1, cpu_milli: size.cpu_milli, chip_milli: size.chip_milli, ..Self::default() }
     }
 
+    /// Adds the cores and chips of `size`.
+    pub(super) fn with(self, size: &Quantity) -> Self {
+        let cpu_milli = self.cpu_milli.saturating_add(size.cpu_milli);
+        Self { cpu_milli, chip_milli: self.chip_milli.saturating_add(size.chip_milli), ..self }
+    }
+
+    /// Subtracts the cores and chips of `size`.
+    pub(super) fn without(self, size: &Quantity) -> Self {
+        let cpu_milli = self.cpu_milli.saturating_sub(size.cpu_milli);
+        Self { cpu_milli, chip_milli: self.chip_milli.saturating_sub(size.chip_milli), ..self }
+    }
+
     pub(super) fn get(&self, limit: Limit) -> u64 {
         match limit {
             Limit::OpenTasks => self.open_tasks,
@@ -116,9 +131,21 @@ impl Quota {
 
     /// Names a limit of `owner`, with its value, its use and what a task needs.
     pub(super) fn describe(&self, owner: impl Display, limit: Limit, used: &Usage, more: &Usage) -> String {
+        self.describe_for(owner, limit, used, more, "task")
+    }
+
+    /// Like [`Self::describe`], for any `subject`.
+    pub(super) fn describe_for(
+        &self,
+        owner: impl Display,
+        limit: Limit,
+        used: &Usage,
+        more: &Usage,
+        subject: &str,
+    ) -> String {
         let [most, used, more] =
             [self.get(limit).unwrap_or(u64::MAX), used.get(limit), more.get(limit)].map(|amount| limit.format(amount));
-        format!("the quota of {owner} on {} is {most}, with {used} in use; the task needs {more}", limit.name())
+        format!("the quota of {owner} on {} is {most}, with {used} in use; the {subject} needs {more}", limit.name())
     }
 }
 

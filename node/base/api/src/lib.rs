@@ -43,6 +43,8 @@ pub mod reports;
 pub mod scheduling;
 pub mod secrets;
 pub mod services;
+#[doc(hidden)]
+pub mod spending;
 pub mod spot;
 pub mod standby;
 pub mod storage;

@@ -135,6 +135,12 @@ pub fn request(operation: &str) -> Option<Value> {
         "billing_credit_incident" => {
             json!({ "from": "2026-01-31T09:30:00+08:00", "until": "2026-01-31T14:00:00+08:00", "note": "storage outage" })
         }
+        "approvals_set_threshold" => json!({ "above_micro": 900_000_000_000_u64 }),
+        "estimates_task" => task,
+        "estimates_service" => return request("services_put"),
+        "estimates_workspace" => return request("workspaces_create"),
+        "estimates_volume" => return request("volumes_create"),
+        "estimates_booking" => return request("bookings_create"),
         "budgets_set" => json!({ "limit_micro": 5_000_000_000_u64, "hard": true }),
         "prepaid_limit" => {
             json!({ "project": "default", "currency": "CNY", "credit_limit_micro": 900_000_000_000_u64 })

@@ -54,8 +54,7 @@ impl Origin {
             out.send(from, Message::Release(attempt));
             return;
         }
-        let egress_micro = charging.as_ref().map_or(0, ChargingTerms::egress_micro_max);
-        if !self.take_funds(now, from, &accepted, egress_micro, out) {
+        if !self.take_funds(now, from, &accepted, charging.as_ref(), out) {
             return;
         }
         self.abandon_overdue(now, id);

@@ -13,6 +13,7 @@ use crate::negotiation::volumes::sites;
 use crate::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::TaskDocument;
 use cpi::task::job::VolumeSite;
 use std::collections::BTreeMap;
 
@@ -39,10 +40,16 @@ impl Task {
     pub(super) fn booking(&self) -> Option<TaskId> {
         self.extensions.get(tags::BOOKING)
     }
+
+    /// Whether its document names a booking.
+    pub(super) fn is_booked(&self) -> bool {
+        self.extensions.get(tags::BOOKING_NAME).is_some()
+    }
 }
 
 impl Origin {
     pub(in crate::negotiation) fn set_bought(&mut self, at: Timestamp, all: BTreeMap<(String, String), Booking>) {
+        self.count_bookings(at, &all);
         self.bought = Bought { all, at };
     }
 
@@ -100,14 +107,9 @@ impl Origin {
         task.stopped_by.clone()
     }
 
-    /// Subtracts from each project's funds what its bookings have yet to cost.
-    pub(super) fn deduct_bookings(&mut self) {
-        for ((project, _), booking) in &self.bought.all {
-            let Some(project) = self.projects.find(project) else { continue };
-            if let Some(left) = self.projects.all[project].funds.get_mut(&booking.currency) {
-                *left = left.saturating_sub(booking.price_after(self.bought.at));
-            }
-        }
+    /// The booking of a project with the name that `task` gives.
+    pub(super) fn booking_of(&self, project: &str, task: &TaskDocument) -> Option<&Booking> {
+        self.bought.all.get(&(project.to_owned(), task.job.booking.clone()?))
     }
 
     pub(in crate::negotiation) fn take_booking_funds(

@@ -5,8 +5,10 @@ use super::projects::Project;
 use super::round::AskStatus;
 use super::spending::keep_payable;
 use super::task::{Phase, Task};
-use crate::negotiation::cost::{RunTime, amount_in_words, price_of};
+use crate::negotiation::charging::ChargingTerms;
+use crate::negotiation::cost::{RunTime, amount_in_words, declared_result_bytes, price_of};
 use crate::negotiation::decision::Answer;
+use crate::negotiation::document::read_document;
 use crate::negotiation::event::{Actor, EventKind};
 use crate::negotiation::funds::HeldRuns;
 use crate::negotiation::message::{Accepted, Attempt, Message};
@@ -26,7 +28,7 @@ pub(super) struct Payer<'a> {
     /// See [`crate::negotiation::Funds::spent_by_task`].
     pub spent: (u64, bool),
     pub time: RunTime,
-    /// The most for the run's results. It is known once a provider has accepted.
+    /// The most for the run's declared outputs. It is known once a provider has accepted.
     pub egress_micro: u64,
 }
 
@@ -54,7 +56,8 @@ impl Payer<'_> {
                 Reason::new(ReasonCode::BudgetExceeded, detail)
             })
         };
-        let project = self.project.and_then(|project| project.budget_refusal(currency, price_hour_micro));
+        let any_price = price_hour_micro.max(self.egress_micro);
+        let project = self.project.and_then(|project| project.budget_refusal(currency, any_price));
         project.or_else(over_budget).or_else(|| self.task_shortage(price_hour_micro).filter(|_| self.spent.1))
     }
 
@@ -63,7 +66,7 @@ impl Payer<'_> {
         let needed = self.needed(price_hour_micro);
         let of_project = self.project.and_then(|project| {
             let left = project.funds.get(currency).filter(|left| **left < needed)?;
-            Some(too_little(format_args!("budget or balance of project {}", project.name), *left, needed, currency))
+            Some(self.too_little(&format!("budget or balance of project {}", project.name), *left, needed, currency))
         });
         of_project.or_else(|| self.task_shortage(price_hour_micro))
     }
@@ -76,14 +79,22 @@ impl Payer<'_> {
     fn task_shortage(&self, price_hour_micro: u64) -> Option<Reason> {
         let (budget, needed) = (self.budget?, self.needed(price_hour_micro));
         let left = budget.amount_minor.saturating_mul(10_000).saturating_sub(self.spent.0);
-        (left < needed).then(|| too_little("budget of the task", left, needed, &budget.currency))
+        (left < needed).then(|| self.too_little("budget of the task", left, needed, &budget.currency))
     }
-}
 
-fn too_little(what: impl std::fmt::Display, left: u64, needed: u64, currency: &str) -> Reason {
-    let [left, needed] = [left, needed].map(|micro| amount_in_words(micro, currency));
-    let detail = format!("the {what} leaves {left}, and a run needs {needed} to start, given its `grace_period`");
-    Reason::new(ReasonCode::BudgetExceeded, detail)
+    /// Names the larger part of what is needed as the cause.
+    fn too_little(&self, what: &str, left: u64, needed: u64, currency: &str) -> Reason {
+        let cause = if self.egress_micro > needed / 2 {
+            "for the egress of outputs as large as its `storage`; lower that, or leave them at the provider with \
+            `to: data:NAME`"
+        } else {
+            "given its `grace_period`"
+        };
+
+        let [left, needed] = [left, needed].map(|micro| amount_in_words(micro, currency));
+        let detail = format!("the {what} leaves {left}, and a run needs {needed} to start, {cause}");
+        Reason::new(ReasonCode::BudgetExceeded, detail)
+    }
 }
 
 impl Task {
@@ -95,6 +106,16 @@ impl Task {
             time: self.time,
             egress_micro: 0,
         }
+    }
+
+    /// What the task's declared outputs cost to leave a provider with these terms.
+    fn declared_egress_micro(&self, terms: &ChargingTerms) -> u64 {
+        if terms.egress_gib_micro() == 0 {
+            return 0;
+        }
+
+        let declared_bytes = read_document(&self.document).map_or(u64::MAX, |task| declared_result_bytes(&task));
+        terms.egress_micro(declared_bytes.min(terms.egress_bytes_max()))
     }
 }
 
@@ -109,7 +130,6 @@ impl Origin {
             let id = self.projects.intern(&name);
             self.projects.all[id].funds = funds;
         }
-        self.deduct_bookings();
         for (id, spent) in spent_by_task {
             self.tasks.get_mut(&id).into_iter().for_each(|task| task.spent = spent);
         }
@@ -133,10 +153,11 @@ impl Origin {
         now: Now,
         from: MemberId,
         accepted: &Accepted,
-        egress_micro: u64,
+        terms: Option<&ChargingTerms>,
         out: &mut Outbox,
     ) -> bool {
         let Some(task) = self.tasks.get_mut(&accepted.task) else { return false };
+        let egress_micro = terms.map_or(0, |terms| task.declared_egress_micro(terms));
         let (project, price) = (&mut self.projects.all[task.charge.project], accepted.price_hour_micro);
         let payer = Payer { egress_micro, ..task.payer(project) };
         let needed = payer.needed(price);

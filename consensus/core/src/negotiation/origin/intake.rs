@@ -57,10 +57,11 @@ impl Origin {
         } else {
             let (project, booking) =
                 (super::projects::project_of(&submission.principal), extensions.get(tags::BOOKING_NAME));
-            let of_start = flexibility.as_ref().and_then(|it| it.refusal(&submission, booking.is_some()));
+            let is_booked = booking.is_some();
+            let of_start = flexibility.as_ref().and_then(|it| it.refusal(&submission, is_booked));
             of_start
                 .or_else(|| self.booking_refusal(project, &booking?, &submission.document))
-                .or_else(|| self.quota_refusal(&submission))
+                .or_else(|| self.quota_refusal(&submission, is_booked))
         };
         if let Some(reason) = refusal {
             out.push(Action::Admitted { task: id, result: Err(reason) });

@@ -6,6 +6,7 @@
 use super::Origin;
 use super::fair_queue::{ProjectId, Rank};
 use super::projects::{Project, class_at, project_of, size_at, size_range};
+use super::task::Task;
 use crate::negotiation::amount::most;
 use crate::negotiation::decision::Ranked;
 use crate::negotiation::input::Submission;
@@ -36,6 +37,23 @@ impl Obstacle {
 /// The smallest size of each variant.
 fn sizes(need: &Need) -> impl Iterator<Item = Quantity> {
     need.variants.iter().map(|way| size_range(way)[0])
+}
+
+impl Task {
+    /// What a run of `size` counts with. A booking's servers are counted already.
+    pub(super) fn counted(&self, size: Quantity) -> Quantity {
+        if self.is_booked() { Quantity::default() } else { size }
+    }
+
+    /// The quota limit, if any, that blocks it.
+    fn obstacle(&self, project: &Project) -> Option<Obstacle> {
+        project.obstacle(Some(self.rank()), sizes(&self.need).map(|size| self.counted(size)))
+    }
+
+    /// Why its project's budgets hold it back. A booking is charged whether or not its tasks run.
+    fn lacks_budget(&self, project: &Project) -> Option<Reason> {
+        project.exhausted().filter(|_| !self.is_booked())
+    }
 }
 
 impl Project {
@@ -77,11 +95,16 @@ impl Project {
     /// Why the project's budget or quota refuses a new task, if it does. With `at_once`, the task must also be able to
     /// start now.
     fn refusal(&self, sizes: impl Iterator<Item = Quantity>, at_once: bool) -> Option<Reason> {
+        self.exhausted().or_else(|| self.quota_refusal(sizes, at_once))
+    }
+
+    /// Like [`Self::refusal`], without the budget.
+    fn quota_refusal(&self, sizes: impl Iterator<Item = Quantity>, at_once: bool) -> Option<Reason> {
         let needed = Usage { open_tasks: 1, ..Usage::default() };
         let open = self.account.quota.exceeded(&self.account.usage, &needed);
         let open = open.map(|limit| Obstacle { limit, needed, is_oversized: false });
         let obstacle = self.obstacle(None, sizes).filter(|obstacle| at_once || obstacle.is_oversized);
-        self.exhausted().or_else(|| open.or(obstacle).map(|obstacle| self.reason(obstacle)))
+        open.or(obstacle).map(|obstacle| self.reason(obstacle))
     }
 
     /// Takes a task out of `held`.
@@ -124,8 +147,12 @@ impl Origin {
     }
 
     /// Why a submission's project cannot accept it. A planned task cannot wait, so it needs room now.
-    pub(super) fn quota_refusal(&self, submission: &Submission) -> Option<Reason> {
+    pub(super) fn quota_refusal(&self, submission: &Submission, is_booked: bool) -> Option<Reason> {
         let project = &self.projects.all[self.projects.find(project_of(&submission.principal))?];
+        if is_booked {
+            return project.quota_refusal([Quantity::default()].into_iter(), false);
+        }
+
         match submission.plan.and_then(|plan| self.plans.get(&plan)?.ready.as_ref()) {
             Some((_, offer)) => project
                 .refusal([offer.quantity].into_iter(), true)
@@ -138,8 +165,8 @@ impl Origin {
     pub fn held_by(&self, id: TaskId) -> Option<Reason> {
         let task = self.tasks.get(&id).filter(|task| task.charge.size.is_none() && task.custody.end.is_none())?;
         let project = &self.projects.all[task.charge.project];
-        let quota = project.obstacle(Some(task.rank()), sizes(&task.need)).map(|obstacle| project.reason(obstacle));
-        project.exhausted().or(quota).or_else(|| task.stopped_by.clone())
+        let quota = task.obstacle(project).map(|obstacle| project.reason(obstacle));
+        task.lacks_budget(project).or(quota).or_else(|| task.stopped_by.clone())
     }
 
     /// Holds a ready task if its project has no room for it. Returns whether it did.
@@ -147,7 +174,7 @@ impl Origin {
         let Some(task) = self.tasks.get_mut(&id) else { return false };
         let rank = task.rank();
         let project = &mut self.projects.all[rank.2];
-        let (queue, reason) = match (project.exhausted(), project.obstacle(Some(rank), sizes(&task.need))) {
+        let (queue, reason) = match (task.lacks_budget(project), task.obstacle(project)) {
             (Some(reason), _) => (None, reason),
             (None, Some(obstacle)) => (obstacle.queue(), project.reason(obstacle)),
             (None, None) => return false,
@@ -165,7 +192,7 @@ impl Origin {
     pub(super) fn release_held(&mut self, id: ProjectId) {
         let project = &self.projects.all[id];
         let is_free = |(limit, rank): &(Limit, Rank)| {
-            let obstacle = self.tasks.get(&rank.1).and_then(|task| project.obstacle(Some(*rank), sizes(&task.need)));
+            let obstacle = self.tasks.get(&rank.1).and_then(|task| task.obstacle(project));
             obstacle.is_none_or(|obstacle| obstacle.queue() != Some(*limit))
         };
         let first = project.held.iter().filter_map(|(limit, held)| Some(((*limit)?, *held.first()?)));
@@ -195,7 +222,7 @@ impl Origin {
                 let mut first = None;
                 candidate.targets.retain(|target| {
                     let Some(size) = size_at(region, &task.need, target) else { return false };
-                    let stopped = project.obstacle(Some(task.rank()), [size].into_iter());
+                    let stopped = project.obstacle(Some(task.rank()), [task.counted(size)].into_iter());
                     obstacle = obstacle.or(stopped);
                     if stopped.is_none() {
                         largest = most(&largest, &size);

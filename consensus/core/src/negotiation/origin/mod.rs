@@ -13,6 +13,7 @@
 mod alternatives;
 mod binding;
 mod booked;
+mod booked_quota;
 mod charging;
 mod deferral;
 mod ending;

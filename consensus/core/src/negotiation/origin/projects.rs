@@ -41,6 +41,8 @@ pub(in crate::negotiation) struct Project {
     pub allowance: Option<Allowance>,
     /// What its hard budgets leave for new runs, in millionths by currency.
     pub funds: BTreeMap<String, u64>,
+    /// The servers of its active bookings. They are part of its account's use.
+    pub booked: Quantity,
 }
 
 /// A task's entry in its project's account.
@@ -172,6 +174,7 @@ impl Origin {
     /// Sets the capacity that a held task counts with.
     pub(super) fn charge(&mut self, id: TaskId, size: Option<Quantity>) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
+        let size = size.map(|size| task.counted(size));
         let mut before = task.charge;
         task.charge.size = size;
         self.resize(&mut before, size);
@@ -189,6 +192,10 @@ impl Origin {
     /// Raises a task's charge to cover a counter-offer. Returns false if its project has no room for that.
     pub(super) fn charge_also(&mut self, id: TaskId, member: MemberId, target: &Target) -> bool {
         let Some(task) = self.tasks.get(&id) else { return false };
+        if task.is_booked() {
+            return true;
+        }
+
         let account = &self.projects.all[task.charge.project].account;
         let size = self.directory.get(member).and_then(|region| size_at(region, &task.need, target));
         let Some((size, before)) = size.zip(task.charge.size) else { return !account.quota.limits_runs() };

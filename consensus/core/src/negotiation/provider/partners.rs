@@ -7,7 +7,7 @@ use super::{Provider, Refusal};
 use crate::negotiation::cause::Cause;
 use crate::negotiation::document::{input_bytes, read_document};
 use crate::negotiation::message::Attempt;
-use crate::negotiation::quota::{Limit, Quota, Usage};
+use crate::negotiation::quota::{IMMINENT_MS, Limit, Quota, Usage};
 use crate::negotiation::record::{LeasePhase, LeaseRecord};
 use crate::negotiation::share::{Account, sample_due};
 use crate::table::Table;
@@ -87,10 +87,34 @@ impl Provider {
         }
     }
 
-    /// Checks that an origin's quota allows it to have booked `size` at one time.
-    pub(super) fn check_booked_quota(&self, origin: MemberId, size: &Quantity) -> Result<(), Reason> {
-        let Some(Account { quota, .. }) = self.partners.accounts.get(&origin) else { return Ok(()) };
-        match quota.exceeded(&Usage::default(), &Usage { running_tasks: 0, ..Usage::of_run(size) }) {
+    /// The cores and chips of an origin's holds and leases on bookings, taken out of `usage`.
+    fn without_booked_runs(&self, origin: MemberId, usage: Usage) -> Usage {
+        let leases = self.leases.iter().filter(|(_, lease)| lease.span.booking.is_some()).map(|(run, _)| run);
+        let holds = self.holds.iter().filter(|(_, hold)| hold.span.booking.is_some()).map(|(run, _)| run);
+        let own = leases.chain(holds).filter(|run| run.fence.epoch.member == origin);
+        own.filter_map(|run| self.partners.charges.get(run)?.0).fold(usage, |usage, size| usage.without(&size))
+    }
+
+    /// What counts against an origin's quota: its active bookings whole, and its other runs.
+    fn counted_usage(&self, origin: MemberId, account: &Account) -> Usage {
+        if !account.quota.limits_runs() {
+            return account.usage;
+        }
+
+        let booked = self.booked_by(origin);
+        if booked == Quantity::default() {
+            return account.usage;
+        }
+        self.without_booked_runs(origin, account.usage).with(&booked)
+    }
+
+    /// Checks that an origin's quota allows it to have booked `size` at one time, which is `in_ms` from now.
+    pub(super) fn check_booked_quota(&self, origin: MemberId, size: &Quantity, in_ms: u64) -> Result<(), Reason> {
+        let Some(Account { quota, usage, .. }) = self.partners.accounts.get(&origin) else { return Ok(()) };
+        let present = if in_ms <= IMMINENT_MS { *usage } else { Usage::default() };
+        let runs = Usage { stored_bytes: 0, ..self.without_booked_runs(origin, present) };
+
+        match quota.exceeded(&runs, &Usage::default().with(size)) {
             Some(_) => Err(Reason::new(ReasonCode::QuotaExceeded, "its bookings would exceed the buyer's quota")),
             None => Ok(()),
         }
@@ -104,7 +128,7 @@ impl Provider {
         (size, bytes): (&Quantity, u64),
     ) -> bool {
         let Some(account) = self.partners.accounts.get(&origin) else { return true };
-        let mut usage = account.usage;
+        let mut usage = self.counted_usage(origin, account);
         for size in runs.iter().filter_map(|run| self.partners.charges.get(run)?.0) {
             usage.running_tasks = usage.running_tasks.saturating_sub(1);
             usage.cpu_milli = usage.cpu_milli.saturating_sub(size.cpu_milli);
@@ -115,7 +139,9 @@ impl Provider {
 
     /// Checks that an origin's quota has room for a run.
     pub(super) fn check_quota(&self, origin: MemberId, size: &Quantity, input_bytes: u64) -> Result<(), Refusal> {
-        let Some(Account { quota, usage, .. }) = self.partners.accounts.get(&origin) else { return Ok(()) };
+        let Some(account) = self.partners.accounts.get(&origin) else { return Ok(()) };
+        let quota = &account.quota;
+        let usage = &self.counted_usage(origin, account);
         let needed = Usage { stored_bytes: input_bytes, ..Usage::of_run(size) };
         let Some(limit) = quota.exceeded(usage, &needed) else { return Ok(()) };
         let name = |member: MemberId| {

@@ -92,3 +92,14 @@ fn a_refusal_names_a_budget_that_is_enough() {
     let refused = format!("{:?}", net.nodes[0].disk.custody[&task_id(1)]);
     assert!(refused.contains("would cost up to 0.22 CNY"), "{refused}");
 }
+
+#[test]
+fn only_outputs_that_return_to_the_origin_are_reserved_for() {
+    let bytes = |outputs: Value| {
+        let fields = json!({ "outputs": outputs, "ranks": 2, "resources": { "storage": "1 TiB" } });
+        declared_result_bytes(&read_document(&document(&fields)).unwrap())
+    };
+    assert_eq!(bytes(json!([])), 0);
+    assert_eq!(bytes(json!([{ "path": "out", "to": "data:kept" }])), 0);
+    assert_eq!(bytes(json!([{ "path": "out" }])), 2 << 40);
+}

@@ -2,7 +2,10 @@
 
 use super::net::Net;
 use super::{pool, submission, task_id};
-use crate::negotiation::{Input, NegotiationConfig, Quota, Restrictions, RunNotice, start_failure};
+use crate::negotiation::{
+    BookedPeriod, Booking, BookingOrder, Input, NegotiationConfig, Quota, Restrictions, RunNotice, start_failure,
+};
+use crate::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::GIB;
@@ -208,4 +211,70 @@ fn a_task_that_no_region_can_accept_fails_with_the_field_and_the_limit() {
     // A region that cannot be asked may have another limit.
     net.feed(0, Input::Rtt { member: MemberId(2), rtt_ms: None });
     assert_eq!((submit(&mut net, 2, json!({ "max_runtime": "14d" })), failure(&net, 2)), (None, None));
+}
+
+/// The most cores for a task of one chip, if its project has `micro` left.
+fn cores_with(net: &Net, fields: Value, micro: u64) -> u64 {
+    let fields = with(with(fields, "name", json!("sized")), "command", json!(["true"]));
+    let task: TaskDocument = serde_json::from_value(fields).unwrap();
+    let new = submission(1, &task);
+
+    let funds = [("CNY".to_owned(), micro)].into();
+    let need = net.provider(0).with_shares("default", &task, (&new.need, &new.wishes), &funds);
+    need.variants[0].base.cpu_milli / 1000
+}
+
+/// Gives the project `default` one server of the first provider, from now on.
+fn book(net: &mut Net) -> Booking {
+    let spec = net.nodes[1].pools[0].spec.clone();
+    let booking = Booking {
+        id: task_id(99),
+        buyer: MemberId(1),
+        provider: MemberId(2),
+        pool: spec.name.clone(),
+        class: spec.classes[0].name.clone(),
+        chip_model: None,
+        server: spec.classes[0].per_server,
+        servers: [0].into(),
+        currency: "CNY".to_owned(),
+        periods: vec![BookedPeriod { from: Timestamp(0), until: Timestamp(u64::MAX / 2), price_hour_micro: 1 }],
+        is_cancelled: false,
+    };
+
+    let all = [(("default".to_owned(), "b".to_owned()), booking.clone())].into();
+    net.update(0, |machine, now| machine.set_bought(now.wall, all));
+    booking
+}
+
+#[test]
+fn a_budget_shrinks_a_task_only_to_a_useful_size_and_never_on_a_booking() {
+    let mut net = net(&[64]);
+    assert_eq!(cores_with(&net, gpus(1000), 760_000), 3);
+    assert_eq!(cores_with(&net, gpus(1000), 300_000), 8, "one core would fit, and leave the chip idle");
+
+    book(&mut net);
+    assert_eq!(cores_with(&net, with(gpus(1000), "booking", json!("b")), 760_000), 8);
+}
+
+#[test]
+fn a_booking_counts_against_its_projects_quota() {
+    let mut net = net(&[64]);
+    let quota = Quota { chip_milli: Some(8000), ..Quota::default() };
+    net.update(0, |machine, _| machine.origin.set_quota("default", quota));
+    let booking = book(&mut net);
+    assert_eq!(submit(&mut net, 1, gpus(1000)), None, "the booking has all the chips");
+
+    let order = |servers: u32, from: u64, until: u64| {
+        let place = (booking.pool.clone(), booking.class.clone(), servers);
+        BookingOrder::new(task_id(98), place, (Timestamp(from), Timestamp(until)), (0, String::new()))
+    };
+    let others = [(booking.provider, order(1, 500_000, 600_000))];
+    let is_refused = |order: BookingOrder| {
+        let refusal =
+            net.provider(0).booking_quota_refusal(Timestamp(0), "default", (booking.provider, &order), &others);
+        refusal.is_some_and(|reason| reason.code == ReasonCode::QuotaExceeded)
+    };
+    assert!(!is_refused(order(1, 100_000, 500_000)));
+    assert!(is_refused(order(1, 100_000, 500_001)));
+    assert!(is_refused(order(2, 700_000, 800_000)));
 }

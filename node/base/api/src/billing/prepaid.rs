@@ -76,7 +76,11 @@ pub struct PrepaidView {
     pub vouchers_micro: u64,
     /// How far the balance may fall below zero; null if nothing is enforced.
     pub credit_limit_micro: Option<u64>,
-    /// The sum of the three; null if nothing is enforced.
+    /// What is set aside for bookings and storage; null if nothing is enforced.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub committed_micro: Option<u64>,
+    /// The sum of the balance, the vouchers and the credit limit, less what is committed; null if nothing is enforced.
     pub available_micro: Option<i64>,
     /// What the open runs cost in an hour.
     pub hour_micro: u64,

@@ -6,6 +6,9 @@ use crate::negotiation::region::Wanted;
 use cpi::resource::{GIB, Quantity};
 use cpi::task::Resources;
 
+/// To fit a budget, cores and memory are cut to no less than this part of the chips' share. With less, the chips would idle.
+const USEFUL_DIVISOR: u64 = 4;
+
 /// Rounds to whole cores, 256 MiB of memory and whole GiB of storage.
 fn rounded(cpu_milli: u64, memory_bytes: u64, storage_bytes: u64) -> Quantity {
     Quantity {
@@ -38,11 +41,21 @@ pub(super) fn divided(size: &Quantity, [cpu, memory, storage]: [u64; 3]) -> Quan
     rounded(size.cpu_milli / cpu, size.memory_bytes / memory, size.storage_bytes / storage)
 }
 
-/// Shrinks the priced amounts of `size` towards `floor` until all ranks, each with the chips of `floor`, cost at
-/// most `hour_micro_max`.
+/// The least of a share of `whole` to which a budget may shrink it.
+pub(super) fn least_useful(whole: &Quantity) -> Quantity {
+    Quantity { storage_bytes: 0, ..divided(whole, [USEFUL_DIVISOR; 3]) }
+}
+
+/// Shrinks the priced amounts of `size` until all ranks, each with the chips of `floor`, cost at most `hour_micro_max`.
+/// If no useful size is that cheap, nothing shrinks.
 pub(super) fn within_price(size: &Quantity, floor: &Quantity, wanted: &Wanted<'_>, hour_micro_max: u64) -> Quantity {
     let (size, prices) = (most(size, floor), &wanted.price);
+    let useful = least_useful(&share(&wanted.class.per_server, floor.chip_milli));
+    let floor = &most(floor, &least(&size, &useful));
+
     let [low, high] = [floor, &size].map(|each| wanted.hour_micro(&wanted.way.in_all(each)));
+    let hour_micro_max = if low <= hour_micro_max { hour_micro_max } else { u64::MAX };
+
     // The prices of cores, memory and storage are each rounded up.
     let spare = hour_micro_max.saturating_sub(low).saturating_sub(4);
     let shrunk = |from: u64, to: u64, price: u64| match price == 0 || high <= hour_micro_max {

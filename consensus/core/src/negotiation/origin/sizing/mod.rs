@@ -5,6 +5,7 @@
 //! is available then. The document never changes, because a provider takes the amounts from the need.
 
 pub(in crate::negotiation) mod amounts;
+pub(in crate::negotiation) mod list_prices;
 mod resume;
 mod shares;
 pub(crate) mod survey;
@@ -23,7 +24,7 @@ use crate::negotiation::origin::task::Phase;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::planned::PlanResult;
 use crate::time::Now;
-use amounts::divided;
+use amounts::{divided, least_useful};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
@@ -41,6 +42,8 @@ struct Range {
     kept: Quantity,
     /// How long a run is charged, which its budget must cover.
     time: RunTime,
+    /// Whether the task runs on a booking, whose servers are paid for and kept for it.
+    is_booked: bool,
 }
 
 /// The ranges of a task's variants.
@@ -61,7 +64,9 @@ impl Sizing {
         }
         let task = read_document(document).ok()?;
         let time = RunTime::of(&task);
-        let exactly = |base| Range { floor: base, ceiling: base, limit: base, kept: Quantity::default(), time };
+        let is_booked = task.job.booking.is_some();
+        let exactly =
+            |base| Range { floor: base, ceiling: base, limit: base, kept: Quantity::default(), time, is_booked };
         let mut ranges: Vec<Range> = ceiling.variants.iter().map(|way| exactly(way.base)).collect();
         for (variant, amount) in chosen_amounts(&task) {
             *amount.field(&mut ranges.get_mut(variant)?.floor) = amount.of(&Resources::default());
@@ -87,13 +92,14 @@ impl Sizing {
             let smaller = |(reason, cause): (&Reason, Cause)| {
                 let divisors = match reason.code {
                     ReasonCode::QuotaExceeded if cause == Cause::CoreQuota => [2, 1, 1],
-                    ReasonCode::BudgetExceeded if wishes.budget.is_some() => [2, 2, 1],
+                    ReasonCode::BudgetExceeded if wishes.budget.is_some() && !range.is_booked => [2, 2, 1],
                     // If the servers are not crowded, it is chips that they lack.
                     ReasonCode::Fragmented if way.ranks > 1 && way.base != range.ceiling => [2, 2, 2],
                     _ => return None,
                 };
                 let least_allowed = match reason.code {
                     ReasonCode::Fragmented => most(&range.floor, &least(&range.kept, &way.base)),
+                    ReasonCode::BudgetExceeded => most(&range.floor, &least(&least_useful(&range.ceiling), &way.base)),
                     _ => range.floor,
                 };
                 Some(most(&divided(&way.base, divisors), &least_allowed))

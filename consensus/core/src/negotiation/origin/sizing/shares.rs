@@ -18,6 +18,7 @@ use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::region::Wanted;
 use crate::negotiation::shape::ClassLookup;
 use crate::time::Monotonic;
+use cpi::ids::MemberId;
 use cpi::resource::{GIB, Quantity};
 use cpi::task::TaskDocument;
 use cpi::task::job::JobFeatures;
@@ -31,7 +32,7 @@ const QUOTA_PARTS_MAX: u64 = 8;
 
 impl Wanted<'_> {
     /// The variant's smallest size on one server of the class.
-    fn floor(&self) -> Quantity {
+    pub(super) fn floor(&self) -> Quantity {
         self.way.on(self.class.chip.as_ref()).unwrap_or(self.way.base)
     }
 
@@ -79,6 +80,18 @@ impl Origin {
         project: Option<&Project>,
         is_ignored: fn(Refusal) -> bool,
     ) -> Vec<Wanted<'a>> {
+        let found = self.suitable_at(request, (way, features), project, is_ignored);
+        found.into_iter().map(|(_, wanted)| wanted).collect()
+    }
+
+    /// Like [`Self::suitable`], with each class's region.
+    pub(super) fn suitable_at<'a>(
+        &'a self,
+        request: &RankingRequest<'_>,
+        (way, features): (&'a VariantNeed, JobFeatures),
+        project: Option<&Project>,
+        is_ignored: fn(Refusal) -> bool,
+    ) -> Vec<(MemberId, Wanted<'a>)> {
         let (shapes, mut found) = (VariantShapes::default(), Vec::new());
         for (member, region) in self.directory.iter() {
             if !judge(request, features, &shapes, *member, region).err().is_none_or(is_ignored) {
@@ -87,11 +100,12 @@ impl Origin {
             let pools = region.digest.iter().flat_map(|digest| &digest.pools);
             let classes =
                 pools.flat_map(|pool| pool.classes.iter().map(move |class| Wanted::new(region, pool, class, way)));
-            found.extend(classes.filter(|wanted| {
+            let fitting = classes.filter(|wanted| {
                 let (currency, floor) = (&wanted.pool.price.currency, wanted.floor());
                 fit(request, features, region, wanted, ClassLookup::Nothing).err().is_none_or(is_ignored)
                     && project.is_none_or(|it| it.budget_refusal(currency, wanted.hour_micro(&floor)).is_none())
-            }));
+            });
+            found.extend(fitting.map(|wanted| (*member, wanted)));
         }
         found
     }
@@ -105,6 +119,11 @@ impl Origin {
         project: Option<&Project>,
         left_ms: Option<u64>,
     ) -> Need {
+        // Capacity digests leave booked servers out.
+        if sizing.0.iter().any(|range| range.is_booked) {
+            return with_bases(request.need, sizing.0.iter().map(|range| least(&range.limit, &range.ceiling)));
+        }
+
         let floor = sizing.floor(request.need);
         let request = RankingRequest { need: &floor, ..*request };
         let best = |(way, range): (&VariantNeed, &Range)| {
@@ -145,24 +164,25 @@ impl Origin {
         }
     }
 
-    fn project_named(&self, name: &str) -> Option<&Project> {
+    pub(super) fn project_named(&self, name: &str) -> Option<&Project> {
         self.projects.find(name).map(|id| &self.projects.all[id])
     }
+}
+
+/// The share that `way` has of a server of this size.
+fn share_of(way: &VariantNeed, server: &Quantity) -> Quantity {
+    share(server, size_range(way)[0].chip_milli / u64::from(way.ranks.max(1)))
 }
 
 /// The smallest share that `way` has on any of `classes`, so that the task can move between them all.
 fn ceiling(way: &VariantNeed, classes: &[Wanted<'_>], funds: &BTreeMap<String, u64>, run_ms: u64) -> Quantity {
     let shares = classes.iter().map(|it| share(&it.class.per_server, it.floor().chip_milli));
-    let typical = || share(&TYPICAL_SERVER, size_range(way)[0].chip_milli / u64::from(way.ranks.max(1)));
-    let size = shares.reduce(|a, b| least(&a, &b)).unwrap_or_else(typical);
+    let size = shares.reduce(|a, b| least(&a, &b)).unwrap_or_else(|| share_of(way, &TYPICAL_SERVER));
     let hourly = |it: &Wanted<'_>| {
         let left = funds.get(&it.pool.price.currency).map(|left| u128::from(*left) * 3_600_000);
         left.and_then(|left| u64::try_from(left / u128::from(run_ms.max(1))).ok()).unwrap_or(u64::MAX)
     };
-    let is_affordable = |it: &Wanted<'_>| it.hour_micro(&way.in_all(&it.floor())) <= hourly(it);
-    let has_choice = classes.iter().any(is_affordable);
-    let priced = classes.iter().filter(|it| !has_choice || is_affordable(it));
-    priced.fold(size, |size, it| it.within_price(&size, hourly(it)))
+    classes.iter().fold(size, |size, it| it.within_price(&size, hourly(it)))
 }
 
 impl Negotiator {
@@ -175,6 +195,7 @@ impl Negotiator {
         (need, wishes): (&Need, &Preferences),
         funds: &BTreeMap<String, u64>,
     ) -> Need {
+        let booking = self.origin.booking_of(project, task);
         let (request, project) = (self.origin.sizing_request(need, wishes), self.origin.project_named(project));
         let pin = crate::negotiation::volumes::pin_of(task).unwrap_or_default();
         let request = RankingRequest { scores: &pin, ..request };
@@ -186,6 +207,10 @@ impl Negotiator {
                 let slots = classes.iter().map(|it| it.slots(&it.class.total()));
                 size.cpu_milli = size.cpu_milli.min(quota_cores(&account.quota, &Usage::default(), way, slots));
             }
+            if let Some(booking) = booking {
+                size = share_of(way, &booking.server);
+            }
+
             let (mut size, mut base) = (most(&size, &way.base), way.base);
             for (_, amount) in chosen_amounts(task).filter(|(of, _)| *of == variant) {
                 *amount.field(&mut base) = *amount.field(&mut size);

@@ -37,13 +37,12 @@ impl Provider {
         self.timers.arm(Due::Bookings, Monotonic::default());
     }
 
-    /// Subtracts from each buyer's funds what its bookings have yet to cost.
-    pub(in crate::negotiation) fn deduct_bookings(&mut self) {
-        for booking in self.calendar.bookings.values() {
-            if let Some(left) = self.buyer_funds.get_mut(&booking.buyer).and_then(|it| it.get_mut(&booking.currency)) {
-                *left = left.saturating_sub(booking.price_after(self.calendar.bookings_at));
-            }
-        }
+    /// The servers that `buyer` has booked for the present.
+    pub(in crate::negotiation) fn booked_by(&self, buyer: cpi::ids::MemberId) -> Quantity {
+        let now = self.calendar.bookings_at;
+        let own = self.calendar.bookings.values().filter(|booking| booking.buyer == buyer);
+        let active = own.filter(|booking| booking.from() <= now && !booking.is_over(now));
+        active.fold(Quantity::default(), |sum, booking| sum.saturating_add(&booking.size()))
     }
 
     pub(super) fn place_of(&self, pool: &str, class: &str) -> Option<Place> {

@@ -101,7 +101,8 @@ impl Provider {
         let size = total_of(&class.per_server, servers);
         let own =
             self.calendar.bookings.values().filter(|it| it.buyer == buyer && it.from() < until && from < it.until());
-        self.check_booked_quota(buyer, &own.fold(size, |sum, booking| sum.saturating_add(&booking.size())))?;
+        let booked = own.fold(size, |sum, booking| sum.saturating_add(&booking.size()));
+        self.check_booked_quota(buyer, &booked, from.0.saturating_sub(now.wall.0))?;
         // A tariff's price is the mean over its periods, so that a booking costs what runs would.
         let (mut at, mut sum) = (from, 0_u128);
         while at < until {
