@@ -15,6 +15,7 @@ mod image;
 pub mod job;
 pub mod limits;
 mod plugin;
+mod replica;
 pub mod resources;
 pub mod run_key;
 pub mod sync;
@@ -30,4 +31,5 @@ pub mod internal {
     pub use crate::fabric::{CHOSEN_ADDRESS_VARIABLE, FABRIC_FILES, FABRIC_PREFIX, Fabric, INTERFACES_VARIABLE};
     pub use crate::image::{is_image_digest, is_manifest_refusal, pinned_image};
     pub use crate::plugin::{Limits, PLUGINS_MAX, SwapError, UnknownPlugin, is_name};
+    pub use crate::replica::{OWN_NETWORK_VARIABLE, REPLICA_VARIABLE};
 }

@@ -17,6 +17,8 @@ pub mod log;
 pub mod mirror;
 pub mod outputs;
 pub mod ranks;
+#[doc(hidden)]
+pub mod registry;
 pub mod remote;
 #[doc(hidden)]
 pub mod space;

@@ -10,7 +10,7 @@ use super::launcher::Launcher;
 use super::prepare::{check, check_options, disk_error, remove_tree};
 use super::supervisor::LaunchHello;
 use super::uids::UidPool;
-use super::{Network, Warning, folder, mounts, secrets, shutdown, space, uids};
+use super::{Network, Warning, folder, mounts, own_network, secrets, shutdown, space, uids};
 use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
@@ -453,6 +453,7 @@ impl Adapter for LocalAdapter {
         check_options(&request, &options)?;
         adapter_contract::contract::on_one_server(&request)?;
         let (pools, has_namespaces) = (self.offered_pools(), self.has_namespaces());
+        own_network::drop_if_impossible(&mut request, has_namespaces);
         adapter_contract::contract::fits_class(&pools, &request)?;
         if let Some(image) = &request.image {
             self.inner.engine.admit(image, &self.inner.launcher.options.images, has_namespaces).await?;
@@ -480,7 +481,7 @@ impl Adapter for LocalAdapter {
             }
             let active = runs.values().filter(|known| !matches!(known.state, RunState::Ended(_)));
             let taken = active.flat_map(|known| &known.shares);
-            let network = self.inner.launcher.options.network_of(&request.pool);
+            let network = own_network::network_of(&self.inner.launcher.options, &request);
             let grant = self.inner.accelerators.assign(&pools, &request, taken, has_namespaces, network)?;
             let uid = match lock(&self.inner.uids).as_mut() {
                 Some(pool) => Some(pool.take().ok_or_else(|| {

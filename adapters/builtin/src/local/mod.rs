@@ -29,6 +29,7 @@ mod known;
 mod launcher;
 pub(crate) mod memory;
 mod mounts;
+mod own_network;
 pub mod pids;
 mod prepare;
 mod rank_warning;

@@ -8,6 +8,7 @@
 
 use super::clock;
 use super::folder::{self, Control, RunFolder};
+use adapter_contract::internal::REPLICA_VARIABLE;
 use adapter_files::limits::SAVING_GRACE_MS;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -62,13 +63,18 @@ pub struct Stopped {
 }
 
 /// Closes the machine to new runs, stops those that it has, and waits until the node has delivered their checkpoints.
-/// Blocks for at most `limit`, of which a grace period may take half.
+/// Blocks for at most `limit`, of which a grace period may take half. A service's replica keeps serving for the other
+/// half, so that its origin can replace it first.
 pub fn stop_runs(runs_dir: &Path, limit: Duration) -> io::Result<Stopped> {
     let (began, limit_ms) = (clock::boot_ms(), u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
     let until = began.saturating_add(limit_ms);
     write_moment(runs_dir, SHUTDOWN, until.saturating_add(CLOSED_MS))?;
     let mut signalled = std::collections::BTreeSet::new();
     loop {
+        let now = clock::boot_ms();
+        let is_node_silent = now > read_moment(runs_dir, COLLECTING).max(began) + SILENCE_MS;
+        let spares_replicas = !is_node_silent && now < began.saturating_add(limit_ms / 2);
+
         let mut stopped = Stopped::default();
         for entry in std::fs::read_dir(runs_dir)?.flatten() {
             let run = RunFolder(entry.path());
@@ -80,12 +86,15 @@ pub fn stop_runs(runs_dir: &Path, limit: Duration) -> io::Result<Stopped> {
                 continue;
             }
             stopped.running += 1;
+            if spares_replicas && is_replica(&run) {
+                continue;
+            }
             if !signalled.contains(&run.0) && interrupt(&run, limit_ms / 2).is_ok() {
                 signalled.insert(run.0);
             }
         }
-        let now = clock::boot_ms();
-        let is_collected = stopped.undelivered == 0 || now > read_moment(runs_dir, COLLECTING).max(began) + SILENCE_MS;
+
+        let is_collected = stopped.undelivered == 0 || is_node_silent;
         if (stopped.running == 0 && is_collected) || now >= until {
             return Ok(Stopped { signalled: signalled.len(), ..stopped });
         }
@@ -98,6 +107,10 @@ fn has_ended(run: &RunFolder) -> bool {
     let is_starting =
         || run.supervisor().is_none() && run.read_record().is_ok_and(|record| record.boot_id == clock::boot_id());
     run.path(folder::EXIT).exists() || !(is_starting() || run.is_supervised())
+}
+
+fn is_replica(run: &RunFolder) -> bool {
+    run.read_record().is_ok_and(|record| record.request.env.contains_key(REPLICA_VARIABLE))
 }
 
 fn interrupt(run: &RunFolder, grace_ms_max: u64) -> io::Result<()> {

@@ -3,11 +3,12 @@
 
 use super::site::Site;
 use adapter_contract::contract::{RunKey, RunRequest};
-use adapter_contract::internal::{is_image_digest, pinned_image};
+use adapter_contract::internal::pinned_image;
 use adapter_contract::sync::lock;
-use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
+use adapter_files::registry::{look_up_tag, split_image};
+use reqwest::Client;
+use reqwest::header::HeaderValue;
 use reqwest::redirect::Policy;
-use reqwest::{Client, Response, StatusCode, Url};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
@@ -15,9 +16,6 @@ use std::time::Duration;
 
 /// Leaves time for the submission within the node's call.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
-const TOKEN_BYTES_MAX: usize = 64 << 10;
-const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
-    application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 
 /// The digests that runs were submitted with.
 #[derive(Default)]
@@ -67,50 +65,9 @@ impl ImageDigests {
         });
         let client = client.as_ref()?;
 
-        let (host, repository, tag) = split(image);
-        let url = format!("{}://{host}/v2/{repository}/manifests/{tag}", if needs_tls { "https" } else { "http" });
-        let request = || client.head(&url).header(ACCEPT, MANIFEST_TYPES);
-
-        let mut response = request().send().await.ok()?;
-        if response.status() == StatusCode::UNAUTHORIZED {
-            let login = read_login(site.registry_auth_file.clone(), host).await;
-            let authorized = match token_url(&response, &repository) {
-                Some(url) => request().bearer_auth(fetch_token(client, url, login).await?),
-                None => request().header(AUTHORIZATION, login?),
-            };
-            response = authorized.send().await.ok()?;
-        }
-
-        let digest = response.headers().get("docker-content-digest")?.to_str().ok()?;
-        (response.status().is_success() && is_image_digest(digest)).then(|| digest.to_owned())
+        let login = read_login(site.registry_auth_file.clone(), split_image(image).0).await;
+        look_up_tag(client, if needs_tls { "https" } else { "http" }, image, login).await
     }
-}
-
-/// The host, repository and tag of an image, by Docker's rules.
-fn split(image: &str) -> (&str, String, &str) {
-    let named = image.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost");
-    let (host, rest) = named.unwrap_or(("docker.io", image));
-    let (repository, tag) = rest.split_once(':').unwrap_or((rest, "latest"));
-    if !matches!(host, "docker.io" | "index.docker.io") {
-        return (host, repository.to_owned(), tag);
-    }
-
-    let library = if repository.contains('/') { "" } else { "library/" };
-    ("registry-1.docker.io", format!("{library}{repository}"), tag)
-}
-
-/// Where the challenge `Bearer realm="URL",service="NAME"` sends a client.
-fn token_url(refusal: &Response, repository: &str) -> Option<Url> {
-    let challenge = refusal.headers().get(WWW_AUTHENTICATE)?.to_str().ok()?.strip_prefix("Bearer ")?;
-    let parameter = |name: &str| challenge.split_once(&format!("{name}=\""))?.1.split('"').next();
-
-    let mut url = Url::parse(parameter("realm")?).ok()?;
-    url.query_pairs_mut()
-        .extend_pairs(parameter("service").map(|service| ("service", service)))
-        .append_pair("scope", &format!("repository:{repository}:pull"));
-
-    // The registry gets the token, so it must not name a service that trusts this machine's address.
-    (url.scheme() == "https" || url.origin() == refusal.url().origin()).then_some(url)
 }
 
 /// The login for exactly `host`, from a file in the format of Docker's `config.json`.
@@ -130,22 +87,6 @@ async fn read_login(file: Option<PathBuf>, host: &str) -> Option<HeaderValue> {
 fn host_of_login(name: &str) -> &str {
     let host = name.split_once("://").and_then(|(_, rest)| rest.split('/').next()).unwrap_or(name);
     if matches!(host, "docker.io" | "index.docker.io") { "registry-1.docker.io" } else { host }
-}
-
-async fn fetch_token(client: &Client, url: Url, login: Option<HeaderValue>) -> Option<String> {
-    let mut request = client.get(url);
-    if let Some(login) = login {
-        request = request.header(AUTHORIZATION, login);
-    }
-
-    let mut response = request.send().await.ok()?;
-    let mut body = Vec::new();
-    while let Some(piece) = response.chunk().await.ok()?.filter(|_| body.len() < TOKEN_BYTES_MAX) {
-        body.extend_from_slice(&piece);
-    }
-
-    let reply: serde_json::Value = serde_json::from_slice(&body).ok()?;
-    reply["token"].as_str().or(reply["access_token"].as_str()).map(str::to_owned)
 }
 
 #[cfg(test)]
@@ -188,7 +129,7 @@ mod tests {
 
         assert_eq!(images.look_up(&site, &format!("{address}/team/app:1")).await, Some(digest));
         assert_eq!(images.look_up(&site, &format!("{address}/team/private:1")).await, None);
-        assert_eq!(split("python"), ("registry-1.docker.io", "library/python".to_owned(), "latest"));
+        assert_eq!(split_image("python"), ("registry-1.docker.io", "library/python".to_owned(), "latest"));
     }
 
     #[tokio::test]

@@ -66,8 +66,7 @@ pub(crate) fn authenticate(state: &AppState, method: &Method, headers: &HeaderMa
             return crate::ticket::authenticate(state, token);
         }
         if token.starts_with(node_api::gateway::KEY_PREFIX.as_bytes()) && !state.key().accepts(Some(authorization)) {
-            let detail =
-                "a service's key is valid only at /openai/v1 or the service's URL, and only until it is revoked";
+            let detail = "a service's key is valid only at /openai/v1 or the service's URL, and only until it expires or is revoked";
             return Err(refused(detail).hint("Use this node's URL with /openai/v1 as the client's base URL."));
         }
         // Only users' tokens contain a dot.

@@ -110,7 +110,7 @@ pub fn request(operation: &str) -> Option<Value> {
         }),
         "services_parse" => json!({ "text": "name: web\nrun: python3 -m http.server $PORT\nservice: { ready: / }\n" }),
         "services_scale" => json!({ "min_replicas": 1, "max_replicas": 4 }),
-        "services_rollback" => json!({ "version": 1 }),
+        "services_restart" | "services_rollback" => json!({ "version": 1 }),
         "volumes_create" => json!({ "name": "pip-cache", "size_bytes": 21_474_836_480_u64 }),
         "volumes_resize" => json!({ "size_bytes": 53_687_091_200_u64 }),
         "volumes_set_project_quota" | "volumes_set_partner_quota" => json!({ "limit_bytes": 1_099_511_627_776_u64 }),

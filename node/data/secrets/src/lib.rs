@@ -15,4 +15,6 @@ mod store;
 #[doc(hidden)]
 pub use dependants::names_used_by;
 pub use envelope::Envelope;
+#[doc(hidden)] // for services
+pub use store::revision_of_secrets;
 pub use store::{Secrets, check_available};

@@ -3,6 +3,7 @@
 use adapter_contract::job::RunSecrets;
 use adapter_contract::vault::{Secret, Vault};
 use consensus_store::Records;
+use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
 use node_api::access::{DEFAULT_PROJECT, Owner};
@@ -81,6 +82,15 @@ pub fn check_available(records: &Records, project: &str, task: &TaskDocument) ->
     Ok(())
 }
 
+/// A digest that changes with the value of any secret in a task's environment, and reveals none of them.
+pub fn revision_of_secrets(records: &Records, project: &str, task: &TaskDocument) -> Result<ContentDigest, Reason> {
+    let mut ciphertexts = Vec::new();
+    for name in &task.job.secrets {
+        ciphertexts.extend(Row::read(records, project, name)?.map(|row| row.encrypted).unwrap_or_default());
+    }
+    Ok(ContentDigest::of(&ciphertexts))
+}
+
 /// The secrets of this region's projects. Clones share them.
 #[derive(Clone)]
 pub struct Secrets {
@@ -111,11 +121,17 @@ impl Secrets {
             return Err(ApiError::new(Code::Conflict, detail).hint("Remove one with `causeway secret delete NAME`."));
         }
         let key = key(project, name);
+
+        // An unchanged value keeps its ciphertext, and so its revision.
+        let is_same = |old: &Vec<u8>| {
+            self.vault.decrypt(&SECRETS.key(&key), old).is_some_and(|old| old.expose() == value.expose())
+        };
+        let kept = Row::read(&self.records, project, name).ok().flatten().map(|row| row.encrypted).filter(is_same);
         let row = Row {
             updated_at: format!("{:.3}", jiff::Timestamp::now()),
             updated_by: owner.user.to_owned(),
             size_bytes: value.expose().len(),
-            encrypted: self.vault.encrypt(&SECRETS.key(&key), value.expose()),
+            encrypted: kept.unwrap_or_else(|| self.vault.encrypt(&SECRETS.key(&key), value.expose())),
         };
         SECRETS.store(&self.records, &key, &row).await.map_err(failed)?;
         Ok(row.view(project, name))

@@ -43,7 +43,9 @@ pub(super) async fn pools(app: &mut App) -> anyhow::Result<()> {
 
 pub(super) async fn hosts(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
-    app.provide(Hosts::start(placement.plugins.clone(), placement.negotiation.clone(), &app.metrics, &app.stop));
+    let hosts = Hosts::start(placement.plugins.clone(), placement.negotiation.clone(), &app.metrics, &app.stop);
+    hosts.serve_departures(&app.mesh);
+    app.provide(hosts);
     Ok(())
 }
 

@@ -8,8 +8,12 @@ pub mod checkpoints;
 #[doc(hidden)] // for the program and for datasets
 pub mod copies;
 mod deferred;
+#[doc(hidden)] // for providers and services
+pub mod departures;
 mod document_digests;
 mod image_pins;
+#[doc(hidden)] // for services
+pub mod image_tags;
 pub mod metrics;
 pub mod negotiation;
 pub mod observer;

@@ -1,16 +1,20 @@
 //! The deadlines of drains. One stays stored for as long as its cordon, so it survives restarts and also moves a run
 //! whose offer was made before the cordon.
 
-use super::{Hosts, unstored};
+use super::{Hosts, Machine, unstored};
+use consensus_core::negotiation::LeaseRecord;
 use cpi::reason::{Reason, ReasonCode};
 use jiff::Timestamp;
 use node_api::hosts::{DEADLINE_S_MAX, DrainRequest};
 use node_api::problem::{ApiError, FieldError};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// By [`Scope::name`].
 const DRAINS: Table<String, Drain> = Table::versioned::<1>(tables::DRAINS).skipping_damaged();
+/// The deadline of a drain that waits for its runs.
+const NO_DEADLINE: i64 = i64::MAX;
 
 /// What is drained.
 #[derive(Serialize, Deserialize)]
@@ -32,10 +36,44 @@ impl Scope {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Drain {
+pub(super) struct Drain {
     scope: Scope,
     /// In Unix time.
     deadline_ms: i64,
+}
+
+/// What takes no new work.
+pub(super) struct Cordons {
+    has_region: bool,
+    pools: Vec<String>,
+}
+
+impl Drain {
+    /// The time until its deadline, if it has one.
+    pub fn left_ms(&self) -> Option<u64> {
+        let left_ms = self.deadline_ms.saturating_sub(Timestamp::now().as_millisecond());
+        (self.deadline_ms != NO_DEADLINE).then_some(left_ms.max(0).unsigned_abs())
+    }
+
+    /// Those of `leases` that it moves. `None` if its scope was removed, or opened by the configuration.
+    pub fn runs<'a>(
+        &self,
+        leases: &'a [Arc<LeaseRecord>],
+        cordons: &Cordons,
+        machines: &[Machine],
+    ) -> Option<Vec<&'a Arc<LeaseRecord>>> {
+        let all = leases.iter();
+        match &self.scope {
+            Scope::Region => cordons.has_region.then(|| all.collect()),
+            Scope::Pool(pool) => {
+                cordons.pools.contains(pool).then(|| all.filter(|lease| *pool == lease.target.pool).collect())
+            }
+            Scope::Worker(name) => {
+                let worker = machines.iter().find(|machine| machine.name == *name && machine.is_drained);
+                worker.map(|worker| all.filter(|lease| worker.has(lease)).collect())
+            }
+        }
+    }
 }
 
 /// The deadline of a request, if it has one.
@@ -60,42 +98,53 @@ impl Hosts {
         DRAINS.remove(&self.table.records, &scope.name()).await.map_err(unstored)
     }
 
+    /// Records that something cordoned is also drained, which moves the replicas of services. An earlier deadline stays.
+    pub(crate) async fn note_drain(&self, scope: Scope) -> Result<(), ApiError> {
+        let name = scope.name();
+        if DRAINS.contains(&self.table.records, &name).map_err(unstored)? {
+            return Ok(());
+        }
+
+        let drain = Drain { scope, deadline_ms: NO_DEADLINE };
+        DRAINS.store(&self.table.records, &name, &drain).await.map_err(unstored)
+    }
+
+    pub(super) fn drains(&self) -> Result<Vec<Drain>, ApiError> {
+        DRAINS.rows(&self.table.records).values().collect::<Result<_, _>>().map_err(unstored)
+    }
+
+    pub(super) async fn cordons(&self) -> Result<Cordons, ApiError> {
+        let cordons = self.negotiation.inspect(|machine| {
+            let pools = machine.provider().capacity().specs().filter(|pool| pool.cordoned);
+            Cordons {
+                has_region: machine.provider().is_draining(),
+                pools: pools.map(|pool| pool.name.clone()).collect(),
+            }
+        });
+        Ok(cordons.await?)
+    }
+
     pub(super) async fn enforce_drains(&self) -> Result<(), ApiError> {
-        let drains: Vec<Drain> =
-            DRAINS.rows(&self.table.records).values().collect::<Result<_, _>>().map_err(unstored)?;
+        let drains = self.drains()?;
         if drains.is_empty() {
             return Ok(());
         }
+
         // Read before the cordons, so that a run which starts after an uncordon is not among them.
         let leases = self.leases().await?;
-        let cordons = self.negotiation.inspect(|machine| {
-            let pools = machine.provider().capacity().specs().filter(|pool| pool.cordoned);
-            (machine.provider().is_draining(), pools.map(|pool| pool.name.clone()).collect::<Vec<_>>())
-        });
-        let ((is_draining, cordoned), machines) = (cordons.await?, self.machines());
-        for Drain { scope, deadline_ms } in drains {
-            let all = leases.iter();
-            let runs: Option<Vec<_>> = match &scope {
-                Scope::Region => is_draining.then(|| all.collect()),
-                Scope::Pool(pool) => {
-                    cordoned.contains(pool).then(|| all.filter(|lease| *pool == lease.target.pool).collect())
-                }
-                Scope::Worker(name) => {
-                    let worker = machines.iter().find(|machine| machine.name == *name && machine.is_drained);
-                    worker.map(|worker| all.filter(|lease| worker.has(lease)).collect())
-                }
-            };
-            match runs {
-                // It was removed, or opened by the configuration.
-                None => self.clear_deadline(scope).await?,
-                Some(runs) if deadline_ms <= Timestamp::now().as_millisecond() => {
-                    let code = if matches!(scope, Scope::Region) {
-                        ReasonCode::RegionDraining
-                    } else {
-                        ReasonCode::PoolCordoned
+        let cordons = self.cordons().await?;
+        let machines = self.machines();
+
+        for drain in drains {
+            match drain.runs(&leases, &cordons, &machines) {
+                None => self.clear_deadline(drain.scope).await?,
+                Some(runs) if drain.left_ms() == Some(0) => {
+                    let code = match drain.scope {
+                        Scope::Region => ReasonCode::RegionDraining,
+                        _ => ReasonCode::PoolCordoned,
                     };
                     for lease in runs {
-                        self.displace(lease, Reason::new(code, format!("{} was drained", scope.name()))).await?;
+                        self.displace(lease, Reason::new(code, format!("{} was drained", drain.scope.name()))).await?;
                     }
                 }
                 Some(_) => {}

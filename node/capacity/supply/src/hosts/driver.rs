@@ -1,5 +1,6 @@
 //! Polls every host's report, and moves the runs that a shutdown, a lost chip or a drain's deadline ends.
 
+use super::departures::is_replica;
 use super::host::MACHINE;
 use super::{Hosts, Machine, key_of, reason_of, unstored};
 use adapter_contract::host::{HostRequest, Severity};
@@ -73,7 +74,11 @@ impl Driver {
             for lease in &active {
                 let cause = hosts.table.with(&machine.name, |host| {
                     host.note_task(key_of(lease));
-                    host.cause_for(key_of(lease), Severity::Lost).map(reason_of)
+
+                    // A replica's origin stops it once it is replaced. If that takes too long, its machine does.
+                    let fault = host.cause_for(key_of(lease), Severity::Lost)?;
+                    let is_spared = fault.state == HostState::ShuttingDown && machine.offline_for.is_none();
+                    (!is_spared || !is_replica(lease)).then(|| reason_of(fault))
                 });
                 if let Some(reason) = cause {
                     hosts.displace(lease, reason).await?;

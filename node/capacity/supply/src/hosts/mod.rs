@@ -5,11 +5,12 @@
 //! - `driver` polls the reports and acts on them.
 //! - `review` examines the host of a run that ended, and `streaks` counts its failures.
 //! - `check` has it run its operator's own check.
-//! - `drains` keeps the deadlines of drains, which apply to every backend.
+//! - `drains` keeps the deadlines of drains, which apply to every backend, and `departures` warns origins of them.
 //! - `admin` lists, excludes and returns; `metrics` counts.
 
 mod admin;
 mod check;
+mod departures;
 mod drains;
 mod driver;
 mod host;

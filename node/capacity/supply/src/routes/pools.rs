@@ -113,6 +113,8 @@ pub async fn drain(
     let drained = Json(state.services().pools()?.drain(&pool).await?);
     if let Some(deadline) = deadline {
         hosts?.0.set_deadline(Scope::Pool(pool), deadline).await?;
+    } else if let Ok(hosts) = hosts {
+        hosts.0.note_drain(Scope::Pool(pool)).await?;
     }
     Ok(drained)
 }
@@ -165,6 +167,8 @@ pub async fn drain_region(
     let drained = switch_region(&state, true).await?;
     if let Some(deadline) = deadline {
         hosts?.0.set_deadline(Scope::Region, deadline).await?;
+    } else if let Ok(hosts) = hosts {
+        hosts.0.note_drain(Scope::Region).await?;
     }
     Ok(drained)
 }

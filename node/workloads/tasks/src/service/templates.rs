@@ -1,10 +1,12 @@
 //! For features that keep a document, a *template*, and make tasks from it later.
 
+use super::plans::plan_view;
 use super::{TaskError, TaskService};
 use consensus_core::extension::tags;
 use consensus_core::negotiation::{TaskRecord, read_document};
-use cpi::ids::TaskId;
+use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
+use node_api::tasks::ReasonView;
 use node_artifacts::ArtifactStore;
 use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +20,43 @@ impl TaskService {
         self.pin_datasets(project, spec).await?;
         self.read(spec, true, &[])?;
         self.check_secrets(project, spec).map_err(TaskError::Refused)
+    }
+
+    /// Whether two checked templates differ at most in the modification times of their files.
+    #[doc(hidden)]
+    pub async fn have_same_content(&self, mut templates: [TaskDocument; 2]) -> bool {
+        let store = self.parts.store.clone();
+        let compare = move || {
+            for template in &mut templates {
+                template.job.folders.retain(|folder| !store.is_file_index(folder));
+            }
+            templates[0] == templates[1]
+        };
+        spawn_blocking(compare).await.unwrap_or(false)
+    }
+
+    /// A digest that changes with the values of a template's secrets.
+    #[doc(hidden)]
+    pub fn revision_of_secrets(&self, project: &str, spec: &TaskDocument) -> Result<ContentDigest, TaskError> {
+        node_secrets::revision_of_secrets(self.read_model().records().records(), project, spec)
+            .map_err(TaskError::Refused)
+    }
+
+    /// Why a task of a checked template could not start now, if it could not. No capacity is held.
+    #[doc(hidden)]
+    pub async fn obstacle_to(&self, project: &str, spec: &TaskDocument) -> Result<Option<String>, TaskError> {
+        let cause = |reason: ReasonView| if reason.detail.is_empty() { reason.sentence } else { reason.detail };
+        let request = self.plan_request(spec, &[])?;
+        let name = project.to_owned();
+        let need = request.need.clone();
+        if let Some(quota) = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?
+        {
+            return Ok(Some(cause((&quota).into())));
+        }
+
+        let (result, _) = self.collect_offers(project, spec, request).await?;
+        let plan = plan_view(&result, &self.parts.members, None, spec.max_runtime.ms);
+        Ok((!plan.feasible).then(|| plan.reason.map_or_else(|| "no region has room".to_owned(), cause)))
     }
 
     /// Whether this region lies inside the residency and the classification of a checked template.

@@ -21,7 +21,7 @@ use crate::command::termination::Termination;
 use crate::local::container::{Access, Image, Pull};
 use crate::local::folder::{Control, Notice, NoticeState, RunFolder, RunRecord, SupervisorId};
 use crate::local::group::RunGroup;
-use crate::local::{clock, folder, secrets};
+use crate::local::{clock, folder, own_network, secrets};
 use adapter_contract::contract::{RunEnd, Usage};
 use adapter_contract::job::RunSecrets;
 use adapter_files::remote::UploadEvent;
@@ -226,6 +226,7 @@ impl<'a> Supervision<'a> {
             Err(reason) => return Ok(Err(reason)),
         };
         let started_ms = clock::boot_ms();
+        let network = own_network::network_of(&launch.settings.options, request);
         let namespaces = match launch.sandbox.enter_namespaces(network) {
             Ok(namespaces) => namespaces,
             Err(error) => return failed(ReasonCode::AdapterDown, error.to_string()),
@@ -298,7 +299,7 @@ impl<'a> Supervision<'a> {
             group: self.group.as_ref(),
             sandbox: &self.launch.sandbox,
             processes_max: self.processes_max().saturating_mul(if counted { 2 } else { 1 }),
-            network: settings.options.network_of(&self.record.request.pool),
+            network: own_network::network_of(&settings.options, &self.record.request),
             is_command: self.step == Step::Command,
             image: self.image.as_ref().filter(|_| self.step == Step::Command),
             supervisor: self.namespaces.parent_of_run(),

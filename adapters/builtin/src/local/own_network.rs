@@ -1,0 +1,27 @@
+//! Gives a service's replica a network of its own, so that other runs cannot call it and its port is always free.
+
+use super::{LocalOptions, Network};
+use adapter_contract::contract::RunRequest;
+use adapter_contract::gang::RANKS_VARIABLE;
+use adapter_contract::internal::OWN_NETWORK_VARIABLE;
+
+/// Decides once, before the request is stored, so that every step of the run has the same network.
+pub(super) fn drop_if_impossible(request: &mut RunRequest, has_namespaces: bool) {
+    if !request.env.contains_key(OWN_NETWORK_VARIABLE) {
+        return;
+    }
+
+    // Ranks must reach each other.
+    let is_gang = request.ranks > 1 || request.env.contains_key(RANKS_VARIABLE);
+    if is_gang || !has_namespaces || Network::Outbound.missing().is_some() {
+        request.env.remove(OWN_NETWORK_VARIABLE);
+    }
+}
+
+/// The network of a run. It is never more open than that of its pool.
+pub(super) fn network_of(options: &LocalOptions, request: &RunRequest) -> Network {
+    match options.network_of(&request.pool) {
+        Network::Host if request.env.contains_key(OWN_NETWORK_VARIABLE) => Network::Outbound,
+        network => network,
+    }
+}
