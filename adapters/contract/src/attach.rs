@@ -40,6 +40,12 @@ pub enum Target {
         /// Absolute, or relative to the run's folder.
         path: String,
     },
+    /// Raises the run's time limit. The backend itself handles it, or refuses it as unsupported. The stream carries nothing.
+    #[doc(hidden)]
+    TimeLimit {
+        /// The new limit, from the start of the command.
+        limit_ms: u64,
+    },
 }
 
 /// The class of an [`AttachError`].

@@ -14,6 +14,11 @@ pub const VOLUME_IDS_VARIABLE: &str = "CAUSEWAY_VOLUME_IDS";
 /// The variable of a run's `env` that names its home folder, relative to the run's folder, if that is a volume.
 pub const HOME_VARIABLE: &str = "CAUSEWAY_HOME";
 
+/// The variable of a run's `env` that holds the name of its workspace, if it is one. Such a run is not stopped for a
+/// full folder: its writes fail instead.
+#[doc(hidden)]
+pub const WORKSPACE_VARIABLE: &str = "CAUSEWAY_WORKSPACE";
+
 /// The ids of a run's lasting volumes.
 pub fn volume_ids(env: &BTreeMap<String, String>) -> Vec<TaskId> {
     env.get(VOLUME_IDS_VARIABLE).into_iter().flat_map(|ids| ids.split(',')).filter_map(|id| id.parse().ok()).collect()

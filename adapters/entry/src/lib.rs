@@ -12,14 +12,18 @@ mod ranks;
 mod session;
 mod sftp;
 mod ssh;
+mod terminal;
 
-use adapter_contract::attach::{AttachError, RunStream, Target};
+use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
+use adapter_contract::volume::WORKSPACE_VARIABLE;
+use nix::sys::resource::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::DuplexStream;
 
@@ -35,6 +39,8 @@ pub struct Entry {
     folder: PathBuf,
     ports: ports::Ports,
     notices: tokio::sync::broadcast::Sender<String>,
+    /// Whether the runner refuses the run's writes. A supervisor limits this process itself instead.
+    is_full: AtomicBool,
 }
 
 impl Entry {
@@ -43,8 +49,38 @@ impl Entry {
         let home = variables.get("HOME").map(|home| PathBuf::from(OsStr::from_bytes(home)));
         let folder = home.filter(|home| home.starts_with(&folder) && home.is_dir()).unwrap_or(folder);
         variables.insert("PWD".to_owned(), folder.as_os_str().as_bytes().to_vec());
+        if variables.contains_key(WORKSPACE_VARIABLE) {
+            process::survive_refused_writes();
+        }
+
         let notices = tokio::sync::broadcast::channel(4).0;
-        Arc::new(Self { variables, folder, ports: ports::Ports::new(listeners), notices })
+        Arc::new(Self {
+            variables,
+            folder,
+            ports: ports::Ports::new(listeners),
+            notices,
+            is_full: AtomicBool::new(false),
+        })
+    }
+
+    /// Shows a line on the terminals of all sessions.
+    #[doc(hidden)]
+    pub fn notify(&self, text: &str) {
+        let _ = self.notices.send(text.replace(char::is_control, " "));
+    }
+
+    /// Makes the writes of SFTP and of new sessions fail, or succeed again.
+    #[doc(hidden)]
+    pub fn set_full(&self, is_full: bool) {
+        self.is_full.store(is_full, Ordering::Relaxed);
+    }
+
+    fn check_writable(&self) -> io::Result<()> {
+        let is_limited = getrlimit(Resource::RLIMIT_FSIZE).is_ok_and(|(soft, _)| soft == 0);
+        if is_limited || self.is_full.load(Ordering::Relaxed) {
+            return Err(io::Error::other("a folder of this workspace is full, so writes fail until you delete files"));
+        }
+        Ok(())
     }
 
     /// Opens a stream to `target`.
@@ -54,11 +90,14 @@ impl Entry {
             Target::Exec => Ok(served_by(|stream| session::serve(self, stream))),
             Target::Ssh => Ok(served_by(|stream| ssh::serve(self, stream, None))),
             Target::Notice { text } => {
-                let _ = self.notices.send(text.replace(char::is_control, " "));
+                self.notify(&text);
                 Ok(Box::new(tokio::io::empty()))
             }
             Target::Folder { path } => files::list(self.folder.join(path)).await,
             Target::File { path } => files::read(self.folder.join(path)).await,
+            Target::TimeLimit { .. } => {
+                Err(Refusal::Unsupported.because("its platform fixes a job's time limit at the start"))
+            }
             _ => Err(AttachError::unsupported()),
         }
     }
@@ -91,6 +130,13 @@ impl Entry {
             }
         })
     }
+}
+
+/// Shows a line on the terminals of the server that listens at `socket`, without waiting for it.
+#[doc(hidden)]
+pub fn send_notice(socket: &std::path::Path, text: String) -> io::Result<()> {
+    let request = adapter_stream::handshake::encode(&Target::Notice { text })?;
+    io::Write::write_all(&mut std::os::unix::net::UnixStream::connect(socket)?, &request)
 }
 
 /// Returns a stream whose other end `serve` has, in a task of its own.

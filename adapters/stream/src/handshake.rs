@@ -12,7 +12,9 @@ const MESSAGE_BYTES_MAX: usize = 16 << 10;
 /// How long a run may take to accept a stream. One that is paused for a checkpoint does not respond.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
+/// A message with its length.
+#[doc(hidden)]
+pub fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
     let json = serde_json::to_vec(message).map_err(io::Error::other)?;
     if json.len() > MESSAGE_BYTES_MAX {
         return Err(io::Error::other("the request is longer than 16 KiB"));

@@ -1,23 +1,24 @@
-//! The SSH server: shells, commands, SFTP, and forwarding to the run's ports.
+//! The SSH server: shells, commands, SFTP, and forwarding in both directions.
 //!
 //! A stream from the node is already authenticated and encrypted, so it needs no credentials, and its host key is a
 //! throwaway. Other ranks must log in with the key that they share. The user name is ignored.
 
-use crate::session::{self, OnDisconnect, QUEUE};
-use crate::{Entry, process, sftp};
-use adapter_stream::exec::{Frame, Start};
-use bytes::Bytes;
-use futures::FutureExt as _;
+mod channel;
+mod forward;
+
+use crate::Entry;
+use channel::SFTP;
+use forward::RemoteForward;
 use russh::keys::PrivateKey;
 use russh::keys::ssh_key::private::Ed25519Keypair;
 use russh::server::{Auth, ChannelOpenHandle, Config, Handler, Msg, Session, VerifiedPublicKey};
-use russh::{Channel, ChannelId, ChannelMsg, ChannelOpenFailure, ChannelReadHalf, Pty, Sig};
+use russh::{Channel, ChannelId, ChannelOpenFailure, Pty};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::io::DuplexStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-const SFTP: &str = "sftp";
 /// The names under which a client may ask for the run's ports.
 const LOOPBACK: [&str; 4] = ["localhost", "127.0.0.1", "::1", "0.0.0.0"];
 
@@ -32,7 +33,14 @@ pub(crate) async fn serve(entry: Arc<Entry>, stream: DuplexStream, login: Option
     // Every client tries without credentials first.
     config.auth_rejection_time_initial = Some(std::time::Duration::ZERO);
     config.inactivity_timeout = None;
-    let connection = Connection { entry, key, logged_in, channels: JoinSet::new() };
+    let connection = Connection {
+        entry,
+        key,
+        logged_in,
+        channels: JoinSet::new(),
+        forwards: BTreeMap::new(),
+        complaints: String::new(),
+    };
     if let Ok(session) = russh::server::run_stream(Arc::new(config), stream, connection).await {
         let _ = session.await;
     }
@@ -45,6 +53,10 @@ struct Connection {
     logged_in: Option<oneshot::Sender<()>>,
     /// They end with the connection.
     channels: JoinSet<()>,
+    forwards: BTreeMap<u32, RemoteForward>,
+    /// Why ports could not be forwarded, for the next session. OpenSSH reports that only at a log level that also prints
+    /// every throwaway host key.
+    complaints: String,
 }
 
 impl Connection {
@@ -63,8 +75,13 @@ impl Handler for Connection {
         Ok(if self.key.is_none() { Auth::Accept } else { Auth::reject() })
     }
 
+    /// Libraries such as Paramiko never try without credentials, so a stream from the node accepts any.
+    async fn auth_password(&mut self, user: &str, _: &str) -> Result<Auth, russh::Error> {
+        self.auth_none(user).await
+    }
+
     async fn auth_publickey(&mut self, _: &str, proven: VerifiedPublicKey<'_>) -> Result<Auth, russh::Error> {
-        if self.key.as_ref().is_none_or(|key| key.public_key().key_data() != proven.public_key.key_data()) {
+        if self.key.as_ref().is_some_and(|key| key.public_key().key_data() != proven.public_key.key_data()) {
             return Ok(Auth::reject());
         }
         if let Some(logged_in) = self.logged_in.take() {
@@ -77,11 +94,36 @@ impl Handler for Connection {
         &mut self,
         channel: Channel<Msg>,
         reply: ChannelOpenHandle,
-        _: &mut Session,
+        session: &mut Session,
     ) -> Handled {
         reply.accept().await;
-        self.spawn(serve_session(Arc::clone(&self.entry), channel));
+        let complaints = std::mem::take(&mut self.complaints);
+        self.spawn(channel::serve(Arc::clone(&self.entry), channel, session.handle(), complaints));
         Ok(())
+    }
+
+    async fn tcpip_forward(
+        &mut self,
+        address: &str,
+        port: &mut u32,
+        session: &mut Session,
+    ) -> Result<bool, russh::Error> {
+        let Ok(wanted) = u16::try_from(*port) else { return Ok(false) };
+        match RemoteForward::listen(session.handle(), address, wanted).await {
+            Ok(forward) => {
+                *port = forward.port.into();
+                self.forwards.insert(*port, forward);
+                Ok(true)
+            }
+            Err(error) => {
+                self.complaints += &format!("causeway: remote port forwarding failed for port {port}: {error}\r\n");
+                Ok(false)
+            }
+        }
+    }
+
+    async fn cancel_tcpip_forward(&mut self, _: &str, port: u32, _: &mut Session) -> Result<bool, russh::Error> {
+        Ok(self.forwards.remove(&port).is_some())
     }
 
     async fn channel_open_direct_tcpip(
@@ -150,82 +192,5 @@ impl Handler for Connection {
         session: &mut Session,
     ) -> Handled {
         session.channel_failure(channel)
-    }
-}
-
-enum Program {
-    Command(Start),
-    Sftp,
-}
-
-fn size(value: u32) -> u16 {
-    u16::try_from(value).unwrap_or(u16::MAX)
-}
-
-/// Reads a session's requests up to the one that starts its program.
-async fn read_program(reader: &mut ChannelReadHalf) -> Option<Program> {
-    let mut start = Start::default();
-    loop {
-        match reader.wait().await? {
-            ChannelMsg::RequestPty { term, col_width, row_height, .. } => {
-                (start.terminal, start.columns, start.rows) = (Some(term), size(col_width), size(row_height));
-            }
-            ChannelMsg::RequestShell { .. } => return Some(Program::Command(start)),
-            ChannelMsg::Exec { command, .. } => {
-                let script = String::from_utf8_lossy(&command).into_owned();
-                start.command = vec![process::shell().to_owned(), "-c".to_owned(), script];
-                return Some(Program::Command(start));
-            }
-            ChannelMsg::RequestSubsystem { name, .. } if name == SFTP => return Some(Program::Sftp),
-            ChannelMsg::Close => return None,
-            _ => {}
-        }
-    }
-}
-
-async fn serve_session(entry: Arc<Entry>, channel: Channel<Msg>) {
-    let (mut reader, writer) = channel.split();
-    let ((input, input_rx), (output, mut output_rx)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
-    let program = match read_program(&mut reader).await {
-        Some(Program::Command(start)) => session::run(entry, start, OnDisconnect::Continue, input_rx, output).boxed(),
-        Some(Program::Sftp) => sftp::run(entry.folder.clone(), input_rx, output).boxed(),
-        None => return,
-    };
-    let receive = async move {
-        while let Some(message) = reader.wait().await {
-            let frame = match message {
-                ChannelMsg::Data { data } if !data.is_empty() => Frame::Stdin(data),
-                ChannelMsg::Eof => Frame::Stdin(Bytes::new()),
-                ChannelMsg::WindowChange { col_width, row_height, .. } => {
-                    Frame::Resize(size(col_width), size(row_height))
-                }
-                ChannelMsg::Signal { signal: Sig::HUP } => Frame::Signal(1),
-                ChannelMsg::Signal { signal: Sig::INT } => Frame::Signal(2),
-                ChannelMsg::Signal { signal: Sig::KILL } => Frame::Signal(9),
-                ChannelMsg::Signal { signal: Sig::TERM } => Frame::Signal(15),
-                ChannelMsg::Close => break,
-                _ => continue,
-            };
-            let _ = input.send(frame).await;
-        }
-    };
-    let send = async move {
-        while let Some(frame) = output_rx.recv().await {
-            let sent = match frame {
-                Frame::Stdout(bytes) => writer.data_bytes(bytes).await,
-                Frame::Stderr(bytes) => writer.extended_data_bytes(1, bytes).await,
-                Frame::Exit(code) => writer.exit_status(u32::from(code)).await,
-                _ => Ok(()),
-            };
-            if sent.is_err() {
-                break;
-            }
-        }
-        let _ = writer.eof().await;
-        let _ = writer.close().await;
-    };
-    tokio::select! {
-        () = receive => {}
-        _ = futures::future::join(program, send) => {}
     }
 }
