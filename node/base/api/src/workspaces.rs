@@ -1,10 +1,11 @@
 //! Workspaces: tasks for interactive work, with a lasting home volume.
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// What a workspace runs on. Values are written as in a task document.
+/// A workspace's idle time, and the commonest fields of its task document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -45,9 +46,22 @@ pub struct NewWorkspace {
     /// A pool of that region. Default: that of the best offer.
     #[serde(default)]
     pub pool: Option<String>,
-    /// What it runs on.
+    /// Its idle time, and fields that override those of `document`.
     #[serde(default)]
     pub spec: WorkspaceSpec,
+    /// A task document without a command: its inputs, environment, volumes, secrets, resources and placement.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    #[schema(value_type = Object)]
+    pub document: Map<String, Value>,
+}
+
+/// More time for a running workspace.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ExtendWorkspace {
+    /// The time to add to this start. Later starts have the document's `max_runtime`.
+    pub by_s: u64,
 }
 
 /// Options of one start.
@@ -95,10 +109,20 @@ pub struct WorkspaceView {
     pub volume: String,
     /// What it runs on.
     pub spec: WorkspaceSpec,
+    /// Its whole task document, without its name, command and home.
+    #[serde(default)]
+    #[schema(value_type = Object)]
+    pub document: Map<String, Value>,
     /// Whether its current or last task was started without accelerators.
     pub without_chips: bool,
-    /// After the warning that it is idle: the time until it stops, unless it is used.
+    /// The time until it stops, once it has been warned that it is idle or its time limit is less than an hour away.
     pub stops_in_s: Option<u64>,
+    /// While it runs: the time until its time limit.
+    pub time_left_s: Option<u64>,
+    /// If its provider could not extend the run: the time for which it starts again at its time limit.
+    pub restarts_for_s: Option<u64>,
+    /// What will stop it soon, and how to prevent that.
+    pub warning: Option<String>,
     /// Who created it.
     pub created_by: String,
     /// When, RFC 3339 UTC.
