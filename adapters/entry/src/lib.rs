@@ -132,6 +132,18 @@ impl Entry {
     }
 }
 
+/// Makes the writes of these processes to files fail, or succeed again, through their soft limit on file sizes.
+#[doc(hidden)]
+pub fn refuse_writes(pids: &[i32], are_refused: bool) {
+    use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
+    let maximum = getrlimit(Resource::Fsize).maximum;
+    let current = if are_refused { Some(0) } else { maximum };
+    for pid in pids.iter().filter_map(|pid| Pid::from_raw(*pid)) {
+        let _ = prlimit(Some(pid), Resource::Fsize, Rlimit { current, maximum });
+    }
+}
+
 /// Shows a line on the terminals of the server that listens at `socket`, without waiting for it.
 #[doc(hidden)]
 pub fn send_notice(socket: &std::path::Path, text: String) -> io::Result<()> {

@@ -3,6 +3,8 @@
 pub mod devices;
 #[doc(hidden)] // for the runner
 pub mod fabric;
+#[doc(hidden)] // for the runner
+pub mod fullness;
 pub mod load;
 pub mod port;
 pub mod termination;

@@ -1,17 +1,20 @@
-//! Connects to the entry server of a run.
+//! Connects to the entry server of a run, or asks its supervisor for more time.
 
-use super::folder;
+use super::folder::{self, Control};
 use super::known::Runs;
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::contract::{RunKey, RunState};
 use std::io::ErrorKind;
 use std::os::fd::AsRawFd as _;
+use std::path::Path;
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 
 /// A run counts as running once it has a supervisor, which binds the socket a moment later.
 const BIND_TIMEOUT: Duration = Duration::from_secs(5);
+/// A supervisor of an earlier release never confirms an extension.
+const EXTEND_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 async fn connect(path: &str) -> std::io::Result<UnixStream> {
@@ -38,6 +41,11 @@ impl Runs {
         if let Some(state) = state {
             return Err(Refusal::NotRunning.because(format!("the run {state}")));
         }
+        if let Target::TimeLimit { limit_ms } = target {
+            self.extend(&name, limit_ms).await?;
+            return Ok(Box::new(tokio::io::empty()));
+        }
+
         let path = format!("/proc/self/fd/{}/{name}/{}", self.runs_dir.as_raw_fd(), folder::ENTRY);
         let socket = connect(&path).await.map_err(|error| match error.kind() {
             ErrorKind::NotFound => Refusal::Unsupported.because("the run was started by a release without exec"),
@@ -47,5 +55,19 @@ impl Runs {
             _ => AttachError::from(error),
         })?;
         adapter_stream::handshake::request(Box::new(socket), &target).await
+    }
+
+    async fn extend(&self, name: &str, limit_ms: u64) -> Result<(), AttachError> {
+        self.send(name, Control::Extend { limit_ms })?;
+
+        let path = format!("/proc/self/fd/{}/{name}/{}", self.runs_dir.as_raw_fd(), folder::TIME_LIMIT);
+        let deadline = Instant::now() + EXTEND_TIMEOUT;
+        while !folder::read_json::<u64>(Path::new(&path)).is_ok_and(|confirmed_ms| confirmed_ms >= limit_ms) {
+            if Instant::now() >= deadline {
+                return Err(Refusal::Unsupported.because("the run is ending, or was started by an earlier release"));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 }

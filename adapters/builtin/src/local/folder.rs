@@ -47,6 +47,8 @@ pub(crate) const BARRIER: &str = "barrier";
 pub(crate) const RELEASED: &str = "released";
 /// Exists while the run is frozen because its lease has lapsed.
 pub(crate) const LAPSED: &str = "lapsed";
+/// The command's time limit in ms, once it has been raised.
+pub(crate) const TIME_LIMIT: &str = "time-limit";
 pub(crate) const PROGRESS: &str = "progress";
 pub(crate) const USAGE: &str = "usage.json";
 /// Attempts, 1 ms apart, to take a lock that another process may be probing briefly.
@@ -139,6 +141,10 @@ pub(crate) enum Control {
     },
     Cancel {
         grace_ms: u64,
+    },
+    /// Raises the time limit. The supervisor confirms by writing [`TIME_LIMIT`].
+    Extend {
+        limit_ms: u64,
     },
     /// The node has written [`RELEASED`].
     Release,

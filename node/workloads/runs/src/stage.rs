@@ -4,7 +4,7 @@
 use crate::channel::RunLease;
 use adapter_contract::contract::{RunInput, RunOutput, RunRequest, RunVolume};
 use adapter_contract::job::{ARGS_VARIABLE, GRACE_VARIABLE, ORIGIN_VARIABLE, RunCheckpoint, RunOptions, USER_VARIABLE};
-use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE};
+use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE, WORKSPACE_VARIABLE};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
@@ -239,6 +239,11 @@ pub(super) fn request(
     env.extend((!ids.is_empty()).then(|| (VOLUME_IDS_VARIABLE.to_owned(), ids.join(","))));
     env.remove(HOME_VARIABLE);
     env.extend(lasting.iter().find(|volume| volume.home).map(|home| (HOME_VARIABLE.to_owned(), home.path.clone())));
+    env.remove(WORKSPACE_VARIABLE);
+    // A workspace's name is reserved for the tasks that have its home.
+    if lasting.iter().any(|volume| volume.home && volume.name.strip_suffix("-home") == Some(spec.name.as_str())) {
+        env.insert(WORKSPACE_VARIABLE.to_owned(), spec.name.clone());
+    }
     Ok(RunRequest {
         key: lease.key,
         pool: lease.pool.clone(),

@@ -208,6 +208,16 @@ impl Scratch {
         (!std::mem::replace(&mut self.warned, true)).then_some(folder)
     }
 
+    /// Performs one step of a walk that goes on beyond the limit. Returns the used bytes and the size once it is complete.
+    pub fn count_whole_step(&mut self, pids: impl Fn() -> Vec<i32>) -> Option<(u64, u64)> {
+        let bytes_max = std::mem::replace(&mut self.bytes_max, u64::MAX);
+        self.count_step(pids);
+        self.bytes_max = bytes_max;
+
+        // The limit is the size and a sixteenth.
+        Some((self.take_total()?, bytes_max - bytes_max / 17))
+    }
+
     /// Performs one counting step. Returns the usage once two consecutive walks exceed the limit; a single walk may
     /// have counted a moved file twice. `pids` lists the run's processes.
     pub fn count_step(&mut self, pids: impl Fn() -> Vec<i32>) -> Option<u64> {

@@ -84,8 +84,18 @@ impl RunVolume {
         Ok(all)
     }
 
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
     /// Performs one counting step. Returns a message if the volume is too full.
     pub fn count_step(&mut self) -> Option<String> {
+        let (bytes, size) = self.take_count()?;
+        self.allowance.is_exceeded(bytes, size).then(|| too_full(&self.path, size))
+    }
+
+    /// Performs one counting step. Returns the used bytes and the size once the count is complete.
+    pub fn take_count(&mut self) -> Option<(u64, u64)> {
         if Instant::now() < self.count_at {
             return None;
         }
@@ -93,7 +103,7 @@ impl RunVolume {
         let (bytes, size) = (self.count.take_total()?, self.volume.size()?);
         self.volume.note_used(bytes);
         self.count_at = Instant::now() + COUNT_EVERY;
-        self.allowance.is_exceeded(bytes, size).then(|| too_full(&self.path, size))
+        Some((bytes, size))
     }
 
     /// Counts the volume once more after the run, if that is quick. Returns a message if it exceeds its size.

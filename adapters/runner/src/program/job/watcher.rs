@@ -53,6 +53,7 @@ pub(super) struct Watcher {
     order: proto::Order,
     options: RunOptions,
     folder: PathBuf,
+    entry: Option<Arc<adapter_entry::Entry>>,
     logs: Spool,
     saver: Option<Saver>,
     delivery: Delivery,
@@ -103,6 +104,7 @@ impl Watcher {
             order,
             options,
             folder: setting.folder.clone(),
+            entry: setting.entry.get().cloned(),
             logs,
             saver,
             delivery: Delivery::start(setting, &channels),
@@ -131,7 +133,7 @@ impl Watcher {
     pub async fn watch(mut self) {
         let limit = self.started.checked_add(Duration::from_millis(self.order.max_runtime_ms));
         let _oom_guard = OomGuard::start(self.order.memory_bytes);
-        let mut overfull = super::lasting::watch(&self.order);
+        let mut overfull = super::lasting::watch(&self.order, self.entry.take());
         let reaper = tokio::spawn(reap_orphans());
         let status = loop {
             let lease = self.lease_until.filter(|_| self.order.freeze_on_lapse && !self.is_frozen());

@@ -115,12 +115,12 @@ impl Supervision<'_> {
             return;
         }
         self.read_counters();
-        if let Some(why) = self.volumes.iter_mut().find_map(RunVolume::count_step).filter(|_| self.cause.is_none()) {
-            // Unlike its storage, the run's volume may have been filled by another, so it may still save its work.
-            self.stop(Reason::new(ReasonCode::KilledBySignal, why), self.time_limit_grace_ms());
-        }
         let pids = self.pids().list_quickly();
-        let found = self.scratch.count_step(|| pids.clone());
+        if self.runs_workspace() {
+            self.poll_folders(&pids);
+        } else {
+            self.stop_if_overfull(&pids);
+        }
         if now_ms >= self.limits.sample_ms {
             self.limits.sample_ms = now_ms + SAMPLE_MS;
             self.write_sample(&pids);
@@ -129,11 +129,19 @@ impl Supervision<'_> {
             let (name, folder) = (self.name, folder.display());
             eprintln!("run-supervisor {name}: {folder} cannot be read and is not counted in the run's disk usage");
         }
-        if found.is_some() {
+        self.poll_disk_pressure();
+    }
+
+    /// Performs one counting step in each folder.
+    fn stop_if_overfull(&mut self, pids: &[i32]) {
+        if let Some(why) = self.volumes.iter_mut().find_map(RunVolume::count_step).filter(|_| self.cause.is_none()) {
+            // Unlike its storage, the run's volume may have been filled by another, so it may still save its work.
+            self.stop(Reason::new(ReasonCode::KilledBySignal, why), self.time_limit_grace_ms());
+        }
+        if self.scratch.count_step(|| pids.to_vec()).is_some() {
             self.report(Limit::Storage);
             self.stop(Reason::new(ReasonCode::KilledBySignal, "SIGKILL"), 0);
         }
-        self.poll_disk_pressure();
     }
 
     fn poll_disk_pressure(&mut self) {

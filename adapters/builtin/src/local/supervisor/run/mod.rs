@@ -10,6 +10,7 @@ mod limits;
 mod pull;
 mod transfer;
 mod watch;
+mod workspace;
 
 use super::child::Child;
 use super::logs::Logs;
@@ -130,6 +131,7 @@ struct Supervision<'a> {
     scratch: Scratch,
     volumes: Vec<RunVolume>,
     limits: limits::Limits,
+    folders: workspace::Folders,
     saver: Option<checkpoint::Saver>,
     /// Set in a gang, just before the command starts.
     rank: Option<adapter_files::ranks::Rank>,
@@ -261,6 +263,7 @@ impl<'a> Supervision<'a> {
             scratch: Scratch::of(&folder, &record),
             volumes,
             limits: limits::Limits::new(started_ms),
+            folders: workspace::Folders::default(),
             saver: None,
             rank: None,
             step: Step::Download,

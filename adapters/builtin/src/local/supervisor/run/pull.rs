@@ -41,7 +41,7 @@ pub(super) fn pull(
             match serde_json::from_slice(&buffer[..count]) {
                 Ok(Control::Renew { ttl_ms }) => *lease_until_ms = clock::boot_ms().saturating_add(ttl_ms),
                 Ok(Control::Cancel { .. }) => break 'waiting Reason::new(ReasonCode::Cancelled, "before it began"),
-                Ok(Control::Release) | Err(_) => {}
+                Ok(Control::Release | Control::Extend { .. }) | Err(_) => {}
             }
         }
         let now = clock::boot_ms();

@@ -115,6 +115,7 @@ impl Supervision<'_> {
                     self.cancelled = true;
                     self.stop(Reason::new(ReasonCode::Cancelled, "by its owner"), grace_ms);
                 }
+                Ok(Control::Extend { limit_ms }) => self.raise_time_limit(limit_ms),
                 Ok(Control::Release) | Err(_) => {}
             }
         }
