@@ -80,6 +80,16 @@ impl Extensions {
         self
     }
 
+    /// Adds or replaces all fields of `other`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_all(mut self, other: &Self) -> Self {
+        for (number, field) in other.fields() {
+            Arc::make_mut(self.0.get_or_insert_default()).insert(*number, field.clone());
+        }
+        self
+    }
+
     /// Splits off a field that belongs to a message, from those that belong to the state which it carries.
     pub(crate) fn take<T: DeserializeOwned>(&mut self, tag: Tag<T>) -> Option<T> {
         let (number, value) = (tag.number, self.get(tag));

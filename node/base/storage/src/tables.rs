@@ -276,7 +276,7 @@ tables! {
     /// Projects' policies, the restrictions of volumes, and the tasks whose restrictions were lifted.
     #[doc(hidden)]
     PLACES = 0x9c;
-    /// What arrays and waiting tasks have inherited, and the reads that have yet to be reported to their origins.
+    /// What arrays and waiting tasks have inherited, and the reads and deletions that have yet to be passed on.
     #[doc(hidden)]
     PLACE_NOTES = 0x9d;
     /// Copies of the logs of active and lost runs.

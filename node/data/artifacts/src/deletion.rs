@@ -102,6 +102,13 @@ impl ArtifactStore {
         self.pins().of_task(task).filter(|pin| is_settled(pin)).flat_map(|pin| pin.into_owned().digests).collect()
     }
 
+    /// The tasks that have `digest` as a verified input or result, under any of its names.
+    #[doc(hidden)]
+    pub fn tasks_with(&self, digest: &ContentDigest) -> BTreeSet<TaskId> {
+        let names = self.catalog().folders_of(digest).into_iter().chain([*digest]);
+        names.flat_map(|name| self.pins().tasks_with(&name)).collect()
+    }
+
     /// Lets `origin` fetch what a run has pinned, until the run is removed. The run must have started, because only then
     /// are its inputs known to be that origin's. Blocking.
     #[doc(hidden)]

@@ -55,7 +55,9 @@ impl ProjectArtifacts {
         self.records.write_blocking(batch).map_err(failed)
     }
 
-    pub(crate) fn uploaders(&self, digest: &ContentDigest) -> Result<Vec<String>, ApiError> {
+    /// The projects that have uploaded this content.
+    #[doc(hidden)]
+    pub fn uploaders(&self, digest: &ContentDigest) -> Result<Vec<String>, ApiError> {
         UPLOADS.rows(&self.records).within(digest).keys().map(|key| Ok(key.map_err(failed)?.1)).collect()
     }
 

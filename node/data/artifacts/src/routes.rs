@@ -155,6 +155,8 @@ pub async fn get(
         return Err(node_http::audited::hidden_if(port.size(&digest).is_some(), absent()));
     }
     let mut content = port.open(&digest).await?.ok_or_else(absent)?;
+    note_download(&state, &digest).await;
+
     let size = content.size_bytes();
     let (from, end) = range_of(&headers, size)?;
     content.skip_to(from);
@@ -187,6 +189,21 @@ pub async fn get(
         out.insert(header::CONTENT_RANGE, range);
     }
     Ok(response)
+}
+
+/// Adds the content and a project that has it to the call's audit record.
+async fn note_download(state: &AppState, digest: &ContentDigest) {
+    node_http::audited::note("digest", digest.to_string());
+    let Some(artifacts) = state.extension::<ProjectArtifacts>() else { return };
+
+    let mut project = artifacts.uploaders(digest).unwrap_or_default().pop();
+    if project.is_none()
+        && let Some(id) = artifacts.store.tasks_with(digest).pop_first()
+        && let Ok(tasks) = state.services().tasks()
+    {
+        project = tasks.get(id).await.ok().map(|task| task.project);
+    }
+    node_http::audited::note("project", project);
 }
 
 /// Returns the offsets at which the requested range starts and ends. Suffixes and lists of ranges get the whole artifact.

@@ -9,17 +9,19 @@ use adapter_contract::sync::lock;
 use async_trait::async_trait;
 use consensus_core::time::Timestamp;
 use consensus_store::RecordBatch;
-use cpi::ids::{MemberId, TaskId};
+use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::residency::admits;
 use cpi::task::job::{DATASET_SCHEME, DatasetRef, PinnedDataset};
 use futures::future::join_all;
 use node_api::access::Owner;
 use node_api::datasets::{DatasetChargeView, DatasetCopyView, DatasetView};
+use node_api::places::Restrictions;
 use node_api::problem::{ApiError, Code};
 use node_api::time::rfc3339;
 use node_storage::internal::restore::take_skipped;
-use node_tasks::service::datasets::{DatasetCatalogue, ResultFolder};
+use node_tasks::service::datasets::{DatasetCatalogue, ResultFolder, StoredVersion};
+use std::collections::BTreeSet;
 
 /// Maximum number of versions in a project, over all its datasets.
 const VERSIONS_MAX: usize = 10_000;
@@ -86,7 +88,7 @@ impl Datasets {
 
     /// Refuses a region that is outside a version's residency, or not cleared for it.
     pub(crate) fn check_admits(&self, name: &str, version: &Version, member: MemberId) -> Result<(), ApiError> {
-        let hint = "A version's restrictions never change; `causeway data put` adds one with others.";
+        let hint = "Only `causeway data declassify` lifts restrictions, and it needs the role declassifier.";
         let refused = |why: String| ApiError::new(Code::Refused, why).hint(hint);
         let residency = self.tasks()?.residency_for(&version.residency, &version.classifications);
         let residency = residency.map_err(|error| refused(format!("{name}: {}", error.message)))?;
@@ -94,10 +96,7 @@ impl Datasets {
         if members.get(&member).is_some_and(|it| admits(&residency, member, &it.place.country, &it.place.city)) {
             return Ok(());
         }
-        let areas = (!version.residency.is_empty()).then(|| format!("must stay in {}", version.residency.join(", ")));
-        let classes = version.classifications.iter().map(|class| format!("is classified as {class}"));
-        let rules: Vec<String> = areas.into_iter().chain(classes).collect();
-        Err(refused(format!("{name} {}, so it cannot be in {}", rules.join(" and "), self.region(member))))
+        Err(refused(format!("{name} {}, so it cannot be in {}", version.restrictions(), self.region(member))))
     }
 
     /// Adds a version whose content is in the store. If it equals the latest, returns that and false.
@@ -177,6 +176,9 @@ impl Datasets {
         };
         let content = version.content.ok_or_else(never)?;
         self.check_admits(&reference(key), version, member)?;
+        if member != self.me {
+            self.policy(&project)?.check_storage(member)?;
+        }
         if !version.stored_in.contains(&member) {
             self.check_funds(&project, member, content.size_bytes).await?;
         }
@@ -258,7 +260,8 @@ impl Datasets {
             let why = format!("it is stored in {}, and no copy can be reached", regions.join(", "));
             return Err(Reason::new(ReasonCode::PeerUnreachable, why));
         }
-        Ok(Access { content, ticket: ticket(self.me, version.id, reader), sources, project: key.0.clone() })
+        let project = self.project_for(reader, &key.0)?;
+        Ok(Access { content, ticket: ticket(self.me, version.id, reader), sources, project })
     }
 
     /// Lets a region that takes part in a task read one of the task's datasets.
@@ -388,6 +391,22 @@ impl DatasetCatalogue for Datasets {
         let version = Version::of_result(folder);
         self.check_admits(&dataset.name, &version, self.me).map_err(refused)?;
         self.add(project, dataset, version).await.map(drop).map_err(refused)
+    }
+
+    fn restrictions_of_content(
+        &self,
+        project: &str,
+        digests: &BTreeSet<ContentDigest>,
+    ) -> Result<Vec<Restrictions>, Reason> {
+        self.restrictions_with(project, digests)
+    }
+
+    fn stored_versions(&self, project: &str) -> Result<Vec<StoredVersion>, Reason> {
+        self.versions_with_content(project)
+    }
+
+    fn homes_of(&self, digest: &ContentDigest) -> Result<Vec<MemberId>, Reason> {
+        self.guests_with(digest)
     }
 
     async fn expect_outputs(&self, task: TaskId) -> Result<(), Reason> {

@@ -282,7 +282,6 @@ impl Datasets {
         if self.stores(home, &content.digest) {
             return Ok(());
         }
-        let cache = self.parts.cache.clone();
-        self.with_store(move |_| cache.remove(&cache_key(home, &content.digest)).map_err(failed)).await
+        self.purge(home, content).await
     }
 }

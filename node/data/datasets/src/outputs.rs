@@ -12,9 +12,10 @@ use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{DatasetRef, TaskDocument};
 use node_api::access::Owner;
+use node_api::places::Restrictions;
 use node_api::time::now_ms;
 use node_runs::channel::RunLease;
-use node_tasks::service::datasets::{copies_of, restrictions_of};
+use node_tasks::service::datasets::copies_of;
 
 /// A task that is not stored this long after its submission was refused.
 const REFUSED_AFTER_MS: u64 = 3_600_000;
@@ -101,7 +102,7 @@ impl Datasets {
     fn written_by(&self, task: TaskId) -> Result<Option<Written>, Reason> {
         let Some((entry, spec)) = self.tasks()?.task_with_document(task).map_err(failed)? else { return Ok(None) };
         let Some(binding) = &entry.custody.binding else { return Ok(None) };
-        let (residency, classifications) = restrictions_of(&spec).unwrap_or_default();
+        let Restrictions { residency, classifications } = self.tasks()?.result_restrictions(task).map_err(failed)?;
         let outputs = spec.job.dataset_outputs.iter();
         let outputs = outputs.filter_map(|it| Some((it.index as u32, it.to.parse::<DatasetRef>().ok()?.name)));
         let owner = Owner::parse(&entry.record.principal);

@@ -64,7 +64,7 @@ pub(crate) struct Access {
     /// The id under which the sources have pinned it for that region.
     pub ticket: TaskId,
     pub sources: Vec<MemberId>,
-    /// The reader may reuse the chunks that it has of this project of the home.
+    /// The reader may reuse the chunks that it has of this project of the home. Another region gets a pseudonym.
     pub project: String,
 }
 

@@ -146,9 +146,11 @@ impl DatasetRepair {
     /// of a dataset, which then share their chunks.
     fn candidates(&self, (key, version): &Entry) -> Vec<MemberId> {
         let datasets = &self.datasets;
+        let policy = datasets.policy(&key.0);
         let mut candidates = Vec::new();
         for (member, known) in datasets.parts.members.load().iter() {
-            let is_trusted = self.trusted.is_empty() || self.trusted.contains(&known.place.region);
+            let is_listed = self.trusted.is_empty() || self.trusted.contains(&known.place.region);
+            let is_trusted = is_listed && policy.as_ref().is_ok_and(|policy| policy.allows_custodian(*member));
             let is_eligible =
                 *member == datasets.me || (known.active && is_trusted && !version.lost_in.contains(member));
             if is_eligible && !version.stored_in.contains(member) && datasets.check_admits("", version, *member).is_ok()

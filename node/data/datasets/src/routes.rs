@@ -8,11 +8,11 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use cpi::ids::{ContentDigest, MemberId};
-use cpi::residency::{CLASSIFICATION_SHAPE, is_area, is_classification};
 use cpi::task::job::DatasetRef;
 use node_api::access::Permission;
 use node_api::datasets::{DatasetCacheSettings, DatasetCacheView, DatasetView, NewDataset};
 use node_api::page::{Page, PageRequest};
+use node_api::places::{Declassification, Restrictions};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_artifacts::projects::may_read;
 use node_dependencies::internal::{Kind, Mode, Removal};
@@ -20,13 +20,14 @@ use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_runs::backends::Backends;
+use node_tasks::places::{authorize_lifting, remaining};
 use serde::Deserialize;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 
-/// The most entries in a list of areas, classifications or pools.
+/// The most entries in a list of pools.
 const LIST_MAX: usize = 64;
 const COPIES_MAX: u8 = 3;
 
@@ -42,6 +43,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         fetch => AnyProject(Outputs),
         copy => AnyProject(Submit),
         delete_copy => AnyProject(Cancel),
+        restrictions => AnyProject(View),
+        declassify => AnyProject(View),
         cache => Region(Inspect),
         set_cache => Region(Adapters),
         drop_guest => Region(Adapters),
@@ -241,17 +244,12 @@ async fn put(
     let latest = latest.unwrap_or_else(|| Version::new(random_id(), None, owner.user));
     let mut version = Version::new(random_id(), None, owner.user);
     version.files = new.files;
+    let (states_residency, states_classifications) = (new.residency.is_some(), new.classifications.is_some());
     version.residency = new.residency.unwrap_or(latest.residency);
     version.classifications = new.classifications.unwrap_or(latest.classifications);
     version.copies = latest.copies;
-    if version.residency.len() > LIST_MAX || !version.residency.iter().all(|area| is_area(area)) {
-        return Err(wrong(
-            "residency",
-            format!("expected at most {LIST_MAX} countries or provinces, such as CN or CN-LN"),
-        ));
-    }
-    if version.classifications.len() > LIST_MAX || !version.classifications.iter().all(|name| is_classification(name)) {
-        return Err(wrong("classifications", format!("expected at most {LIST_MAX} names of {CLASSIFICATION_SHAPE}")));
+    if let Some((field, expected)) = version.restrictions().problem() {
+        return Err(wrong(field, expected));
     }
     if new.copies.is_some_and(|copies| !(1..=COPIES_MAX).contains(&copies) || new.site_folder.is_some()) {
         return Err(wrong("copies", format!("expected 1 to {COPIES_MAX}, and none for a folder of the site")));
@@ -279,6 +277,20 @@ async fn put(
             datasets.store().project_bytes().check(project)?;
             datasets.uploaded(&state, &creator.caller, Content { digest, size_bytes }).await?;
             version.content = Some(Content { digest, size_bytes });
+
+            // The same bytes may be here under restrictions. What the request states in their place lifts them.
+            let inherited = datasets.inherited_by(Content { digest, size_bytes }).await?;
+            let mut kept = inherited.clone();
+            kept.residency.retain(|_| !states_residency);
+            kept.classifications.retain(|_| !states_classifications);
+            if !version.restrictions().implies(&kept) {
+                let both = version.restrictions().and(&kept);
+                version.restrict_to(both.map_err(|conflict| wrong("residency", conflict.to_string()))?);
+                datasets.check_admits(&dataset.name, &version, datasets.me)?;
+            }
+            if !version.restrictions().implies(&inherited) {
+                authorize_lifting(&state, &creator.caller, project, &inherited, &version.restrictions())?;
+            }
         }
         _ => return Err(wrong("digest", "give `digest` and `size_bytes`, or else `site_folder`")),
     }
@@ -287,6 +299,47 @@ async fn put(
     }
     let (entry, is_new) = datasets.add(project, &dataset, version).await?;
     Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(datasets.view(&entry)?)).into_response())
+}
+
+/// Returns what binds a version, and all that is made from it.
+#[utoipa::path(get, path = "/v1/datasets/{dataset}/restrictions", tag = "datasets",
+    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version")),
+    responses((status = 200, description = "The restrictions", body = Restrictions)))]
+async fn restrictions(
+    State(state): State<AppState>,
+    datasets: Served,
+    creator: Creator,
+    Path(dataset): Path<String>,
+) -> Result<Json<Restrictions>, ApiError> {
+    let project = creator.owner(&state, Permission::View)?.project;
+    let (_, version) = datasets?.0.entry(project, &dataset).await?;
+    Ok(Json(version.restrictions()))
+}
+
+/// Lifts restrictions from a version. It needs the role `declassifier` or `admin`.
+#[utoipa::path(post, path = "/v1/datasets/{dataset}/declassify", tag = "datasets", request_body = Declassification,
+    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version")),
+    responses((status = 200, description = "The restrictions that remain", body = Restrictions)))]
+async fn declassify(
+    State(state): State<AppState>,
+    datasets: Served,
+    creator: Creator,
+    Path(dataset): Path<String>,
+    Json(request): Json<Declassification>,
+) -> Result<Json<Restrictions>, ApiError> {
+    let project = creator.owner(&state, Permission::View)?.project;
+    let datasets = datasets?.0;
+    let (key, version) = datasets.entry(project, &dataset).await?;
+
+    let before = version.restrictions();
+    let after = remaining(&before, request)?;
+    node_http::audited::note("dataset", reference(&key));
+    authorize_lifting(&state, &creator.caller, project, &before, &after)?;
+
+    if !datasets.update(&key, |version, _| version.restrict_to(after.clone())).await? {
+        return Err(missing(project, &parse(&dataset)?));
+    }
+    Ok(Json(after))
 }
 
 /// Options of a deletion.

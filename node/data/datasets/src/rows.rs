@@ -28,6 +28,8 @@ pub(crate) const PURCHASES: Table<(TaskId, MemberId), Purchase> =
     Table::versioned::<1>(tables::DATASET_STATE).under(b"p");
 /// The copies that this region charges for, by home and rental id.
 pub(crate) const SALES: Table<(MemberId, TaskId), Sale> = Table::versioned::<1>(tables::DATASET_STATE).under(b"r");
+/// The deleted folders that a cache of this region may still have, by their keys there, with the time of the deletion.
+pub(crate) const PURGES: Table<ContentDigest, u64> = Table::plain(tables::PLACE_NOTES).under(b"c");
 pub(crate) const SETTINGS: Table<(), DatasetCacheSettings> = Table::versioned::<1>(tables::DATASET_STATE).under(b"s");
 
 pub(crate) fn version_key(project: &str, name: &str, version: u32) -> VersionKey {

@@ -9,10 +9,12 @@ use cpi::ids::{Epoch, Fence, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::DatasetRef;
 use node_api::datasets::DatasetView;
-use node_api::problem::ApiError;
+use node_api::places::Restrictions;
+use node_api::problem::{ApiError, Code};
 use node_api::time::now_ms;
 use node_api::volume_snapshots::{ARCHIVE, SnapshotOrder, VolumeSnapshotSettings};
 use node_artifacts::ArtifactStore;
+use node_tasks::places::volume_restrictions;
 use std::io::Read;
 
 fn fence_of(order: &SnapshotOrder) -> Fence {
@@ -21,18 +23,23 @@ fn fence_of(order: &SnapshotOrder) -> Fence {
 
 #[doc(hidden)]
 impl Datasets {
-    /// An empty version with a snapshot's restrictions. They are those of the last, unless `settings` states others.
+    /// An empty version with a snapshot's restrictions. They are its volume's, and those of `settings` or else of the last.
     fn restricted_version(
         &self,
         order: &SnapshotOrder,
         settings: &VolumeSnapshotSettings,
     ) -> Result<Version, ApiError> {
         let last = self.version_views(&order.project, &order.dataset)?.pop().unwrap_or_default();
-        Ok(Version {
-            residency: settings.residency.clone().unwrap_or(last.residency),
-            classifications: settings.classification.clone().map_or(last.classifications, |name| vec![name]),
-            ..Version::new(order.id, None, "")
-        })
+        let residency = settings.residency.clone().unwrap_or(last.residency);
+        let classifications = settings.classification.clone().map_or(last.classifications, |name| vec![name]);
+
+        let inherited = volume_restrictions(self.records(), order.volume)?;
+        let all = Restrictions::new(residency, classifications).and(&inherited);
+        let conflict = |error| ApiError::new(Code::Refused, format!("the volume {inherited}, and {error}"));
+
+        let mut version = Version::new(order.id, None, "");
+        version.restrict_to(all.map_err(conflict)?);
+        Ok(version)
     }
 
     /// Checks a snapshot's restrictions, and its project's quota or funds.

@@ -136,7 +136,10 @@ impl Datasets {
             },
         };
         let label = format!("{} of {}", input.from, self.region(home));
-        let entry = CacheEntry::new(cache_key(home, &content.digest), label, content.size_bytes);
+        let key = cache_key(home, &content.digest);
+        self.end_purge(&key).await?;
+
+        let entry = CacheEntry::new(key, label, content.size_bytes);
         let fill = |draft: PathBuf| self.fill(run, home, input, content, draft);
         self.parts.cache.deliver(run, &input.path, &entry, fill).await
     }

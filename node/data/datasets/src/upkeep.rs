@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const CALL_INTERVAL: Duration = Duration::from_millis(500);
+const PURGE_INTERVAL: Duration = Duration::from_secs(10);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// By this time after its start, the node has found all its runs again.
 const REATTACHED_AFTER: Duration = Duration::from_secs(900);
@@ -31,6 +32,9 @@ impl Datasets {
             // One task sends both, so that a deletion and an order for one region keep their sequence.
             this.send_drops(None).await?;
             this.send_orders().await
+        });
+        background::every("dataset_purges", PURGE_INTERVAL, stop, self.clone(), |this| async move {
+            this.repeat_purges().await
         });
         background::every("dataset_cache", SWEEP_INTERVAL, stop, self.clone(), move |this| async move {
             let (here, has_runs) = (Arc::clone(&this), began.elapsed() > REATTACHED_AFTER);
@@ -103,7 +107,8 @@ impl Datasets {
             _ if !self.is_reachable(member) => Err(format!("{region} cannot be reached")),
             // Only a new attempt needs a ticket. One that starts without fails at once, and is repeated.
             Some(CopyStatus::Fetching(_)) => {
-                Ok(crate::protocol::Access { content, ticket: id, sources: Vec::new(), project: order.project.clone() })
+                let project = self.project_for(member, &order.project)?;
+                Ok(crate::protocol::Access { content, ticket: id, sources: Vec::new(), project })
             }
             _ => self.access(&key, &version, content, member).await.map_err(|reason| reason.detail),
         };

@@ -17,6 +17,7 @@ mod owned;
 mod protocol;
 mod quotas;
 mod rent;
+mod restrictions;
 pub mod routes;
 #[doc(hidden)]
 pub mod snapshots;

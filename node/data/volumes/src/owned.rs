@@ -21,6 +21,7 @@ use node_api::time::{now, rfc3339};
 use node_api::volumes::{NewVolume, VolumeState, VolumeView};
 use node_mesh::CallError;
 use node_storage::{Table, tables};
+use node_tasks::places::{Policy, forget_volume};
 use node_telemetry::background::{self, Ticks};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -249,6 +250,7 @@ impl Volumes {
             })?,
             None => self.parts.mesh.me(),
         };
+        Policy::of(&self.parts.records, &self.parts.members, owner.project)?.check_provider(member)?;
         self.check_name(owner.project, &new.name)?;
         let mut id = TaskId(rand::random());
         id.0[..6].copy_from_slice(&now().0.to_be_bytes()[2..]);
@@ -509,7 +511,10 @@ impl Volumes {
         let rental = Rental::From(owned.member, key.0.clone());
         let is_reported = owned.rent.report(self.parts.accounts.as_ref(), id, rental).await;
         if owned.is_deleting && result.is_ok() && !owned.rent.is_due {
-            VOLUMES.remove(&self.parts.records, key).await.map_err(|error| SyncError::Unanswered(failed(error)))?;
+            let mut batch = RecordBatch::default();
+            VOLUMES.delete(&mut batch, key);
+            forget_volume(&mut batch, id);
+            self.parts.records.commit(batch).await.map_err(|error| SyncError::Unanswered(failed(error)))?;
         } else if is_reported {
             self.store(key, owned).await.map_err(SyncError::Unanswered)?;
         }

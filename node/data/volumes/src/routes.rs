@@ -1,8 +1,8 @@
 //! `/v1/volumes`: the volumes of the project that `X-Project` names. `/v1/hosted-volumes` and `/v1/volume-quotas`: the
 //! operator's side.
 
-use crate::Volumes;
 use crate::quotas::Holder;
+use crate::{Volumes, restrictions};
 use axum::extract::State;
 use axum::http::StatusCode;
 use cpi::ids::TaskId;
@@ -27,6 +27,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         get => AnyProject(View),
         resize => AnyProject(Submit),
         delete => AnyProject(Cancel),
+        restrictions::restrictions => AnyProject(View),
+        restrictions::declassify => AnyProject(View),
         list_hosted => Region(Inspect),
         delete_hosted => Region(Pools),
         list_quotas => SignedIn,

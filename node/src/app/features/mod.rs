@@ -59,6 +59,7 @@ features! {
     engine::start,
     operator::guard,
     work::tickets,
+    work::foreign_reads,
     work::quotas,
     work::planned_stop,
     work::expelled_origins,

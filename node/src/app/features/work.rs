@@ -128,6 +128,12 @@ pub(super) async fn tickets(app: &mut App) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) async fn foreign_reads(app: &mut App) -> anyhow::Result<()> {
+    let log = app.services.audit.clone().context("the audit log is not open")?;
+    app.placement()?.tasks.service().report_reads(log, &app.stop);
+    Ok(())
+}
+
 pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     let (members, runs, audit) =

@@ -17,6 +17,8 @@ pub mod image_tags;
 pub mod metrics;
 pub mod negotiation;
 pub mod observer;
+#[doc(hidden)] // for the features that place data
+pub mod places;
 pub mod port;
 pub mod quotas;
 pub mod readiness;

@@ -16,7 +16,7 @@ pub(crate) const CONTENT_ROUTES: &[&str] =
 #[derive(Debug, Default)]
 pub(super) struct RecentReads {
     since: Option<Instant>,
-    /// Principal, token, address and path.
+    /// Principal, token, address and object.
     seen: BTreeSet<(String, Option<String>, Option<String>, String)>,
 }
 
@@ -27,7 +27,10 @@ impl RecentReads {
             self.since = Some(now);
             self.seen.clear();
         }
-        self.seen.insert((entry.principal.clone(), entry.token_id.clone(), entry.address.clone(), entry.path.clone()))
+
+        // A name in the path may stand for another task by now.
+        let object = format!("{} {:?}", entry.path, entry.detail.get("task"));
+        self.seen.insert((entry.principal.clone(), entry.token_id.clone(), entry.address.clone(), object))
     }
 }
 

@@ -175,7 +175,9 @@ impl Snapshots {
         }
 
         let may_wait = operation.is_exporting || now_ms() < operation.began_ms + FIRST_RESPONSE_MS;
-        match mesh.call(EXPORT, order.host, &order).await {
+        // Another region learns no project's name.
+        let project = if order.host == order.home { order.project.clone() } else { String::new() };
+        match mesh.call(EXPORT, order.host, &SnapshotOrder { project, ..order.clone() }).await {
             Ok(ExportStatus::Running) if operation.is_exporting => return Ok(()),
             Ok(ExportStatus::Running) => operation.is_exporting = true,
             Ok(ExportStatus::Unsupported) | Err(CallError::Unsupported { .. }) => operation.export = None,

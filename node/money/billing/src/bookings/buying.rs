@@ -1,6 +1,7 @@
 //! The buyer's side. A request is on disk before it is sent, and is repeated until the provider has responded.
 
 use super::delivery::Delivery;
+use super::deposit::Deposit;
 use super::selling::{CHANGE, Request, Response};
 use super::{Bookings, Rows};
 use crate::inbox::now;
@@ -13,6 +14,7 @@ use futures::StreamExt as _;
 use node_api::problem::{ApiError, Code};
 use node_mesh::CallError;
 use node_storage::{Table, tables};
+use node_tasks::places::Policy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -173,6 +175,10 @@ impl Bookings {
         Ok(self.negotiate(move |machine, _| machine.take_booking_funds(&project, &currency, micro)).await??)
     }
 
+    pub(super) fn policy(&self, project: &str) -> Result<Policy, ApiError> {
+        Ok(Policy::of(self.records(), &self.accounts.members, project)?)
+    }
+
     /// Sends a booking's pending request, or reads it, and stores the response.
     pub(super) async fn exchange(&self, id: TaskId) -> Result<Bought, ApiError> {
         let row = self.bought.lock().await.get(&id).cloned();
@@ -180,7 +186,7 @@ impl Bookings {
         let request = row.pending.clone().unwrap_or(Request::Read(id));
         let record =
             Bought { pending: None, copy: None, delivery: None, problem: None, is_billed: false, ..row.clone() };
-        let change = (request.clone(), SignedPurchase::new(&self.identity, &record));
+        let change = (request.clone(), SignedPurchase::new(&self.identity, &Deposit::encrypt(&self.identity, &record)));
         let response = self.mesh.call(CHANGE, row.provider, &change).await;
         let mut rows = self.bought.lock().await;
         row = rows.get(&id).cloned().unwrap_or(row);
@@ -192,6 +198,8 @@ impl Bookings {
 
     /// Orders a booking. If an open one has the same name and terms, returns that.
     pub(super) async fn create(&self, row: Bought, has_start: bool) -> Result<Bought, ApiError> {
+        self.policy(&row.project)?.check_provider(row.provider)?;
+
         let mut rows = self.bought.lock().await;
         if let Some(known) = find(&rows, &row.project, &row.name).filter(|known| known.is_open()) {
             let terms = |it: &Bought| {
@@ -240,6 +248,8 @@ impl Bookings {
         if until < sold.until() {
             return Err(conflict("the booking already lasts longer; only a cancellation ends it early"));
         }
+        self.policy(project)?.check_provider(row.provider)?;
+
         row.order.until = until;
         row.order.price_hour_micro_max = price.or(sold.periods.last().map(|it| it.price_hour_micro)).unwrap_or(0);
         (row.pending, row.problem) = (Some(Request::Order(row.order.clone())), None);

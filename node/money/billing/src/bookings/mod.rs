@@ -11,6 +11,7 @@
 mod buying;
 mod delivery;
 mod dependants;
+mod deposit;
 mod recovery;
 pub(crate) mod routes;
 mod selling;

@@ -2,7 +2,7 @@
 //! It sells nothing until every buyer has responded.
 
 use super::Bookings;
-use super::buying::Bought;
+use super::deposit::Deposit;
 use super::selling::{Request, Response, SOLD, replacing};
 use consensus_billing::{SignedBooking, SignedPurchase};
 use consensus_core::negotiation::Booking;
@@ -103,7 +103,8 @@ impl Bookings {
         response: Response,
     ) -> Result<(), Failure> {
         let (me, federation) = (self.accounts.me, self.accounts.federation);
-        let signed = purchase.verified::<Bought>(&federation, |key| self.accounts.members.may_sign(me, key));
+        let signed = purchase.verified::<Deposit>(&federation, |key| self.accounts.members.may_sign(me, key));
+        let signed = signed.and_then(|deposit| deposit.open(&self.identity));
         let Some(mut row) = signed.filter(|row| row.provider == provider) else { return Ok(()) };
         let (id, mut rows) = (row.order.id, self.bought.lock().await);
         if let Some(known) = rows.get(&id) {

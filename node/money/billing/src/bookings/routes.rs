@@ -93,10 +93,15 @@ impl Bookings {
     }
 }
 
-/// Asks every region for the earliest time at which it would sell such servers.
+/// Asks every region that the project's policy allows for the earliest time at which it would sell such servers.
 #[utoipa::path(get, path = "/v1/booking-offers", tag = "bookings", params(OfferQuery),
     responses((status = 200, description = "The offers", body = BookingOffers)))]
-async fn offers(bookings: AfterBody, Query(asked): Query<OfferQuery>) -> Result<Json<BookingOffers>, ApiError> {
+async fn offers(
+    State(state): State<AppState>,
+    bookings: AfterBody,
+    creator: Creator,
+    Query(asked): Query<OfferQuery>,
+) -> Result<Json<BookingOffers>, ApiError> {
     let (mut query, duration_s) = (BookingQuery::default(), asked.duration_s.unwrap_or(86_400));
     if !DURATION_S.contains(&duration_s) {
         return Err(ApiError::parameter("duration_s", DURATION));
@@ -113,10 +118,17 @@ async fn offers(bookings: AfterBody, Query(asked): Query<OfferQuery>) -> Result<
         query.chip_models = models.await?;
         query.chip_models.push(model.chars().take(128).collect());
     }
-    let members: Vec<MemberId> = match &asked.region {
+    let mut members: Vec<MemberId> = match &asked.region {
         Some(region) => vec![bookings.member(region)?],
         None => bookings.accounts.members.load().iter().filter(|(_, it)| it.active).map(|(id, _)| *id).collect(),
     };
+    if let Ok(owner) = creator.owner(&state, Permission::View) {
+        let policy = bookings.policy(owner.project)?;
+        if asked.region.is_some() {
+            members.iter().try_for_each(|member| policy.check_provider(*member))?;
+        }
+        members.retain(|member| policy.allows_provider(*member));
+    }
     let ask = |member: MemberId| {
         let (mesh, query) = (bookings.mesh.clone(), query.clone());
         async move { (member, mesh.call(OFFERS, member, &query).await) }

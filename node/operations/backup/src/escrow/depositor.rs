@@ -13,6 +13,7 @@ use node_membership::known::KnownMembers;
 use node_mesh::{CallError, MeshHandle, PeerEvent};
 use node_storage::internal::layout::ESCROWED;
 use node_storage::internal::restore::EscrowBarrier;
+use node_tasks::places::escrow_holders;
 use node_telemetry::background;
 use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,6 @@ use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
-const HOLDERS: usize = 2;
 /// Tables are read one by one. Those that were written meanwhile are read again, so that a deposit has whole batches.
 const READS_MAX: usize = 3;
 /// The interval at which files and members are checked, and failed deposits are repeated.
@@ -160,20 +160,9 @@ impl Driver {
         }
     }
 
-    /// The active members of this region's country that follow it by id, so that each holds few deposits.
-    fn holders(&self) -> Vec<MemberId> {
-        let me = self.mesh.me();
-        let members = self.members.load();
-        let Some(own) = members.get(&me) else { return Vec::new() };
-
-        let others = members.range(me..).skip(1).chain(members.range(..me));
-        let eligible = others.filter(|(_, other)| other.active && other.place.country == own.place.country);
-        eligible.map(|(member, _)| *member).take(HOLDERS).collect()
-    }
-
     /// Returns the regions that have the current deposit.
     async fn round(&mut self) -> Result<Vec<String>, EscrowError> {
-        let holders = self.holders();
+        let holders = escrow_holders(&self.records, &self.members, self.mesh.me())?;
         for holder in &holders {
             self.peers.entry(*holder).or_default();
         }

@@ -24,7 +24,7 @@ mod tests;
 
 pub(crate) use history::CheckpointHistory;
 pub(crate) use protocol::{CheckpointRecord, CopyStatus, position};
-pub(crate) use resume::ResumeSource;
+pub(crate) use resume::{DIGEST_VARIABLE as RESUMED_DIGEST_VARIABLE, ResumeSource};
 
 use crate::records::copies::{COPIES, CopyState};
 use crate::records::{TaskRecords, TaskRecordsError};

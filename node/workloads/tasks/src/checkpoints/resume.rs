@@ -13,7 +13,7 @@ use node_runs::custodians::Checkpoint;
 use std::borrow::Cow;
 
 const TASK_VARIABLE: &str = "CAUSEWAY_RESUMED_FROM";
-const DIGEST_VARIABLE: &str = "CAUSEWAY_RESUMED_CHECKPOINT";
+pub(crate) const DIGEST_VARIABLE: &str = "CAUSEWAY_RESUMED_CHECKPOINT";
 const BEFORE_ANY_RUN: Fence = Fence { epoch: Epoch { counter: 0, member: MemberId(0) }, attempt: 0 };
 
 /// What a task resumes.

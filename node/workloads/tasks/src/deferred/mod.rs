@@ -322,6 +322,8 @@ impl DeferredTasks {
         for id in &expired {
             inner.tasks.remove(*id);
             DEFERRED.delete(&mut batch, id);
+            crate::places::DEFERRED_RESTRICTIONS.delete(&mut batch, id);
+            crate::places::forget_lifting(records.records(), &mut batch, *id);
         }
         drop(records.records().commit(batch));
         expired

@@ -19,7 +19,7 @@ type Update = Box<dyn FnOnce(&mut Negotiator, Now) + Send>;
 /// A request to the driver.
 pub(super) enum Control {
     /// An admitted task comes with its slot and the time at which it was sent.
-    Submit(Box<Submission>, TraceId, Option<(Slot, Instant)>, oneshot::Sender<Result<Durability, Reason>>),
+    Submit(Box<Extended<Submission>>, TraceId, Option<(Slot, Instant)>, oneshot::Sender<Result<Durability, Reason>>),
     Plan(String, Box<PlanRequest>, oneshot::Sender<Extended<PlanResult>>),
     Cancel(TaskId, String, oneshot::Sender<()>),
     Feed(Box<Input>),

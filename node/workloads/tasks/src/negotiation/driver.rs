@@ -298,7 +298,8 @@ impl Driver {
 
     fn control(&mut self, control: Control) {
         match control {
-            Control::Submit(submission, trace, slot, answer) => {
+            Control::Submit(tagged, trace, slot, answer) => {
+                let (submission, tags) = (Box::new(tagged.value), tagged.extensions);
                 let task = submission.task;
                 if self.submits.contains_key(&task) {
                     // The first submission is not durable yet. Its response belongs to its own caller, even if that
@@ -315,7 +316,7 @@ impl Driver {
                     self.undecided.insert(task, slot, since);
                 }
                 let proof = submission_proof(&self.seal.key, task, &submission.principal, &submission.document);
-                self.machine.handle_extended(self.now(), Input::Submit(submission), proof);
+                self.machine.handle_extended(self.now(), Input::Submit(submission), tags.with_all(&proof));
                 self.perform();
             }
             Control::Plan(project, request, answer) => {

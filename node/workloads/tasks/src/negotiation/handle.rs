@@ -8,7 +8,7 @@ use super::views::{NegotiationGauges, PoolSnapshot, PoolState, ProviderRun, Queu
 use crate::admission::{Admission, Slot};
 use arc_swap::ArcSwap;
 use consensus_core::custody::Durability;
-use consensus_core::extension::Extended;
+use consensus_core::extension::{Extended, Extensions};
 use consensus_core::internal::Shared;
 use consensus_core::negotiation::{
     Experience, Input, Negotiator, OriginStats, PlanRequest, PlanResult, ProviderStats, Submission,
@@ -84,14 +84,15 @@ impl NegotiationHandle {
 
     /// Submits a task. Returns once it is on disk, with the durability that it reached.
     pub async fn submit(&self, submission: Submission) -> Result<Durability, SubmitError> {
-        self.submit_admitted(submission, None).await
+        self.submit_admitted(submission, None, Extensions::default()).await
     }
 
-    /// Like [`Self::submit`]. The task holds `slot` until its first decision.
+    /// Like [`Self::submit`]. The task gets `tags`, and holds `slot` until its first decision.
     pub(crate) async fn submit_admitted(
         &self,
         mut submission: Submission,
         slot: Option<Slot>,
+        tags: Extensions,
     ) -> Result<Durability, SubmitError> {
         self.check_open().map_err(SubmitError::Refused)?;
         // A task with a plan was already scored when the plan was made.
@@ -102,7 +103,11 @@ impl NegotiationHandle {
         }
         let (answer, waiting) = oneshot::channel();
         let slot = slot.map(|slot| (slot, Instant::now()));
-        self.send(&self.work, Control::Submit(Box::new(submission), TraceId::current(), slot, answer)).await?;
+        self.send(
+            &self.work,
+            Control::Submit(Box::new(Extended::new(submission, tags)), TraceId::current(), slot, answer),
+        )
+        .await?;
         waiting.await.map_err(|_| HandleError::Stopped)?.map_err(SubmitError::Refused)
     }
 

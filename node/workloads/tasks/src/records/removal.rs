@@ -45,6 +45,7 @@ impl TaskRecords {
             TOMBSTONES.put(batch, &task.task, &custody.tombstone());
         }
         Self::delete_rows(batch, &task.task, Some(&self.records));
+        crate::places::forget_lifting(&self.records, batch, task.task);
         if let Some(key) = &task.idempotency_key {
             let row = idempotency_row(&task.principal, key);
             match self.repeated(&row)?.filter(|repeated| repeated.task == task.task) {

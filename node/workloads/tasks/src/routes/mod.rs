@@ -9,6 +9,7 @@ mod merged_logs;
 mod purchase;
 mod quotas;
 mod reports;
+mod restrictions;
 mod retry;
 mod storage;
 mod tasks;
@@ -37,6 +38,11 @@ pub fn router() -> OpenApiRouter<AppState> {
         tasks::explain => Task(View),
         tasks::places => Task(View),
         tasks::datum_places => AnyProject(View),
+        restrictions::restrictions => Task(View),
+        restrictions::declassify => Task(View),
+        restrictions::get_policy => SignedIn,
+        restrictions::set_policy => Region(Users),
+        restrictions::remove_policy => Region(Users),
         tasks::cancel => Task(Cancel),
         retry::retry => Task(Submit),
         tasks::ticket => Task(View),

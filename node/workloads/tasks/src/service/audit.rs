@@ -2,7 +2,6 @@
 //! because an index would slow down every submission.
 
 use super::TaskService;
-use super::data::data_of;
 use super::data::document;
 use super::error::TaskError;
 use super::list::boundary;
@@ -71,7 +70,9 @@ impl TaskService {
             before = Some(id);
             let Some(task) = self.read_model().task(id)?.filter(|task| self.is_visible(task, viewer)) else { continue };
             bytes += task.record.document.len();
-            if !data_of(&task, &document(&task)).uses(&page.digest).is_empty() {
+            let document = document(&task);
+            let written = self.datasets_written_by(&task, &document)?;
+            if !self.recorded_data(&task, &document, &written)?.uses(&page.digest).is_empty() {
                 let signed = self.signed_places(&task)?;
                 bytes += signed.statement.len();
                 page.items.push(signed);

@@ -20,8 +20,10 @@ pub(crate) fn data_of(task: &TaskEntry, document: &Value) -> TaskData {
     let earlier =
         task.past_runs.iter().flat_map(|run| run.logs.iter().flatten().filter(|log| is_stream(&log.path)).take(2));
     let last = outcome.iter().flat_map(|outcome| &outcome.logs).filter(|log| is_stream(&log.path));
+    let named = inputs.flat_map(|input| [&input["digest"], &input["dataset"]["digest"]]);
+    let resumed = &document["env"][crate::checkpoints::RESUMED_DIGEST_VARIABLE];
     TaskData {
-        inputs: inputs.filter_map(|input| input["digest"].as_str()).map(str::to_owned).collect(),
+        inputs: named.chain([resumed]).filter_map(Value::as_str).map(str::to_owned).collect(),
         outputs: outcome.iter().flat_map(|outcome| &outcome.outputs).map(digest).collect(),
         logs: last.chain(earlier).map(digest).collect(),
     }

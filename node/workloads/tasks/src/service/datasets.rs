@@ -6,12 +6,14 @@ use super::deferred::driver::stored_document;
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
 use async_trait::async_trait;
-use cpi::ids::{ContentDigest, TaskId};
+use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::residency::{admits, common_areas, narrowed};
 use cpi::task::job::{DATASET_SCHEME, DatasetRef, PinnedDataset, TaskDocument};
 use cpi::task::{Durability, FieldError, Placement};
 use node_api::access::Owner;
+use node_api::places::Restrictions;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The datasets of this region's projects.
@@ -28,6 +30,42 @@ pub trait DatasetCatalogue: Send + Sync {
     async fn add_result(&self, _project: &str, _dataset: &DatasetRef, _folder: ResultFolder) -> Result<(), Reason> {
         Err(Reason::new(cpi::reason::ReasonCode::BackendUnsupported, "this catalogue takes no results of tasks"))
     }
+
+    /// The restrictions of each version of `project` that has one of `digests` as its manifest or as a part.
+    #[doc(hidden)]
+    fn restrictions_of_content(
+        &self,
+        _project: &str,
+        _digests: &BTreeSet<ContentDigest>,
+    ) -> Result<Vec<Restrictions>, Reason> {
+        Ok(Vec::new())
+    }
+
+    /// The versions of `project` that have content.
+    #[doc(hidden)]
+    fn stored_versions(&self, _project: &str) -> Result<Vec<StoredVersion>, Reason> {
+        Ok(Vec::new())
+    }
+
+    /// The homes of the copies in this region that have `digest`.
+    #[doc(hidden)]
+    fn homes_of(&self, _digest: &ContentDigest) -> Result<Vec<MemberId>, Reason> {
+        Ok(Vec::new())
+    }
+}
+
+/// Where a version of a dataset is and has been.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct StoredVersion {
+    /// `NAME@VERSION`.
+    pub reference: String,
+    pub digest: ContentDigest,
+    /// The task that wrote it.
+    pub task: Option<TaskId>,
+    pub stored_in: Vec<MemberId>,
+    /// The regions that were allowed to fetch it.
+    pub readers: Vec<MemberId>,
 }
 
 /// Outputs of a task as a stored folder, with the task's restrictions.
@@ -173,14 +211,25 @@ impl TaskService {
                 bound.map(|(from, dataset)| format!("{from} must stay in {}", dataset.residency.join(", "))).collect();
             return Err(wrong(format!("leaves no place for the task: {}", bound.join("; "))));
         };
-        let residency = self.residency_for(&areas, &classifications)?;
+        self.residency_under(spec, &Restrictions { residency: areas, classifications })
+    }
+
+    /// Like [`Self::task_residency`], under `restrictions`, which include those of `spec`.
+    pub(super) fn residency_under(
+        &self,
+        spec: &TaskDocument,
+        restrictions: &Restrictions,
+    ) -> Result<Vec<String>, FieldError> {
+        let wrong = |message| FieldError { field: "placement.residency".to_owned(), message, nearest: None };
+        let areas = &restrictions.residency;
+        let residency = self.residency_for(areas, &restrictions.classifications)?;
         if spec.job.pinned_datasets().all(|dataset| dataset.digest.is_some()) {
             return Ok(residency);
         }
         let (me, members) = (self.parts.mesh.me(), self.parts.members.load());
         let place = members.get(&me).map(|known| &known.place);
         let place = place.filter(|place| admits(&residency, me, &place.country, &place.city));
-        let entry = place.and_then(|place| narrowed(&areas, me, &place.country, &place.city));
+        let entry = place.and_then(|place| narrowed(areas, me, &place.country, &place.city));
         let excluded = || wrong("excludes this region, which a dataset of the task never leaves".to_owned());
         entry.map(|entry| vec![entry]).ok_or_else(excluded)
     }

@@ -32,6 +32,7 @@ mod repeats;
 mod reports;
 pub mod resolve;
 mod restored_inputs;
+mod restrictions;
 mod results;
 mod resume;
 pub mod retention;
@@ -130,6 +131,8 @@ pub struct TaskService {
     checkpoints: Option<Shared<TaskCheckpoints>>,
     datasets: std::sync::OnceLock<Arc<dyn datasets::DatasetCatalogue>>,
     retry_lock: Mutex<()>,
+    /// Read while a task with volumes is submitted, and written while a volume's restrictions change.
+    volume_lock: Arc<tokio::sync::RwLock<()>>,
     resolvers: std::sync::RwLock<Vec<Arc<dyn resolve::Resolver>>>,
     /// Tasks that the notifier has yet to follow.
     subscribed: std::sync::Mutex<std::collections::BTreeSet<TaskId>>,
@@ -184,6 +187,7 @@ impl TaskService {
             checkpoints: None,
             datasets: Default::default(),
             retry_lock: Mutex::default(),
+            volume_lock: Arc::default(),
             resolvers: Default::default(),
             subscribed: Default::default(),
         }
@@ -311,11 +315,11 @@ impl TaskService {
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
         let unpinned = if deferred::is_deferred(&spec) { document_of(&spec)? } else { Bytes::new() };
         self.pin_datasets(project, &mut spec).await?;
-        let (document, need, wishes) = self.read(&spec, true, &[])?;
+        let (document, mut need, mut wishes) = self.read(&spec, true, &[])?;
         self.check_secrets(project, &spec).map_err(TaskError::Refused)?;
         if deferred::is_deferred(&spec) {
             let key = idempotency_key.as_deref().map(|key| (key, ContentDigest::of(&unpinned)));
-            let task = self.defer(principal, key, spec, need, plan.is_some()).await?;
+            let task = self.defer(principal, key, spec, need, wishes, plan.is_some()).await?;
             return Ok(AcceptedTask { task, created: true, _guards: guards });
         }
         // A plan's id becomes the task's, so refuse it before anything reveals whether such a task exists.
@@ -334,6 +338,8 @@ impl TaskService {
                 return Err(TaskError::Refused(reason));
             }
         }
+        let inherited = self.inherited_by(project, &spec, &[]).await?;
+        let confinement = self.confine(project, &spec, &inherited, &mut need, &mut wishes).await?;
         let need = self.with_shares(project, &spec, need, &wishes).await?;
         let document = expanded(document, task)?;
         self.subscribe(task, spec.job.notify.clone()).await?;
@@ -355,8 +361,8 @@ impl TaskService {
             plan,
             scores,
         };
-        match self.parts.negotiation.submit_admitted(submission, slot).await {
-            Ok(_) => {
+        match self.submit_confined(submission, slot, confinement).await {
+            Ok(()) => {
                 inputs.into_iter().for_each(|digest| self.parts.store.count_for(project, digest));
                 Ok(AcceptedTask { task, created: true, _guards: guards })
             }

@@ -3,6 +3,7 @@
 
 use super::data::data_of;
 use super::data::document;
+use super::datasets::StoredVersion;
 use super::error::TaskError;
 use super::{TaskService, now_ms};
 use crate::negotiation::TaskEntry;
@@ -12,9 +13,13 @@ use consensus_core::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::residency::{cleared, province};
 use cpi::resource::RegionPlace;
-use node_api::tasks::places::{PlacesView, ResidencyRecord, TaskPlace};
+use cpi::task::job::DATASET_SCHEME;
+use node_api::access::Owner;
+use node_api::places::Restrictions;
+use node_api::tasks::places::{PlacesView, ResidencyRecord, TaskData, TaskPlace};
 use node_api::time::rfc3339;
 use node_membership::known::KnownMembers;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Events read at once.
@@ -56,19 +61,20 @@ impl TaskService {
         let stays = self.read_model().records().stays(id)?;
         let (me, members) = (self.parts.mesh.me(), &self.parts.members);
         let document = document(task);
-        let placement = &document["placement"];
+        let restrictions = self.recorded_restrictions(task, &document)?;
+        let written = self.datasets_written_by(task, &document)?;
         let now = now_ms();
         let mut record = ResidencyRecord {
             task: id.to_string(),
             stated_by: members.region(me),
             member: me.to_string(),
             at: rfc3339(Timestamp(now)),
-            residency: serde_json::from_value(placement["residency"].clone()).unwrap_or_default(),
-            classification: placement["classification"].as_str().map(str::to_owned),
+            classification: Some(restrictions.classifications.join(", ")).filter(|names| !names.is_empty()),
+            residency: restrictions.residency,
             cleared: cleared(&task.record.need.residency).map(|member| member.to_string()).collect(),
-            data: data_of(task, &document),
+            data: self.recorded_data(task, &document, &written)?,
             complete: is_complete(task, &events, me),
-            places: places(task, &events, &stays, members),
+            places: places(task, &events, &stays, &written, members),
         };
         let body = fit(&mut record);
         // Unique sequence number: the time, followed by 20 random bits.
@@ -76,6 +82,52 @@ impl TaskService {
         let (federation, key) = (self.parts.federation, &self.parts.signing_key);
         let statement = Envelope::seal(StatementKind::Residency, federation, key, sequence, body).to_bytes();
         Ok(PlacesView { record, statement: data_encoding::BASE64.encode(&statement) })
+    }
+
+    /// What bound the task when it ran. A later declassification does not change that.
+    fn recorded_restrictions(&self, task: &TaskEntry, document: &Value) -> Result<Restrictions, TaskError> {
+        let names = |list: &Value| serde_json::from_value::<Vec<String>>(list.clone()).unwrap_or_default();
+        let placement = &document["placement"];
+        let classification = placement["classification"].as_str().map(str::to_owned);
+        let own = Restrictions::new(names(&placement["residency"]), Vec::from_iter(classification));
+
+        let datasets = document["inputs"].as_array().into_iter().flatten().map(|input| &input["dataset"]);
+        let datasets = datasets.map(|it| Restrictions::new(names(&it["residency"]), names(&it["classifications"])));
+        let inherited = datasets.chain([self.inherited_at_submission(task.record.task)?]);
+
+        // A task without a common area was refused.
+        Ok(inherited.fold(own, |all, other| all.and(&other).unwrap_or(all)))
+    }
+
+    /// The versions of datasets that the task has written. Only its origin knows them.
+    pub(super) fn datasets_written_by(
+        &self,
+        task: &TaskEntry,
+        document: &Value,
+    ) -> Result<Vec<StoredVersion>, TaskError> {
+        let mut targets = document["outputs"].as_array().into_iter().flatten().filter_map(|it| it["to"].as_str());
+        let writes = task.custody.origin == self.parts.mesh.me() && targets.any(|to| to.starts_with(DATASET_SCHEME));
+        let Some(catalogue) = self.datasets.get().filter(|_| writes) else { return Ok(Vec::new()) };
+
+        let project = Owner::parse(&task.record.principal).project;
+        let mut versions = catalogue.stored_versions(project).map_err(TaskError::Refused)?;
+        versions.retain(|version| version.task == Some(task.record.task));
+        Ok(versions)
+    }
+
+    /// The digests that the task's records name, with its latest checkpoint and the datasets that it has `written`.
+    pub(super) fn recorded_data(
+        &self,
+        task: &TaskEntry,
+        document: &Value,
+        written: &[StoredVersion],
+    ) -> Result<TaskData, TaskError> {
+        let mut data = data_of(task, document);
+        let checkpoint = self.read_model().records().checkpoints(task.record.task)?.latest.map(|it| it.digest);
+
+        let digests = written.iter().map(|version| version.digest).chain(checkpoint);
+        data.outputs.extend(digests.map(|digest| digest.to_string()));
+        Ok(data)
     }
 }
 
@@ -95,7 +147,13 @@ struct Involvement<'a> {
     fence: Option<Fence>,
 }
 
-fn places(task: &TaskEntry, events: &[TaskEvent], stays: &[Stay], members: &KnownMembers) -> Vec<TaskPlace> {
+fn places(
+    task: &TaskEntry,
+    events: &[TaskEvent],
+    stays: &[Stay],
+    written: &[StoredVersion],
+    members: &KnownMembers,
+) -> Vec<TaskPlace> {
     let (custody, submitted) = (&task.custody, task.record.submitted);
     let seen = |member, role| Involvement { member, role, noted: None, from: None, until: None, fence: None };
     let mut all = vec![Involvement { from: Some(submitted), ..seen(custody.origin, "origin") }];
@@ -137,6 +195,10 @@ fn places(task: &TaskEntry, events: &[TaskEvent], stays: &[Stay], members: &Know
     }));
 
     let ran: BTreeSet<MemberId> = runs.values().map(|(member, ..)| *member).collect();
+    let copied = written.iter().flat_map(|version| version.stored_in.iter().chain(&version.readers));
+    let copied: BTreeSet<MemberId> = copied.copied().filter(|it| *it != custody.origin && !ran.contains(it)).collect();
+    all.extend(copied.into_iter().map(|member| seen(member, "copy")));
+
     let mut asked: BTreeMap<MemberId, (Timestamp, Timestamp)> = BTreeMap::new();
     for event in events.iter().filter(|event| !matches!(event.actor, Actor::Principal(_))) {
         if let Some(member) = event.member.filter(|member| *member != custody.origin && !ran.contains(member)) {
@@ -176,7 +238,6 @@ mod tests {
     use cpi::dictionary::Dictionary;
     use cpi::ids::Epoch;
     use cpi::resource::Quantity;
-    use node_api::tasks::places::TaskData;
     use node_membership::known::KnownMember;
     use std::sync::Arc;
 
@@ -243,7 +304,7 @@ mod tests {
             cleared: Vec::new(),
             data: TaskData { inputs: digests.clone(), outputs: digests, logs: BTreeSet::new() },
             complete: true,
-            places: places(&task(0), &events, &[], &KnownMembers::default()),
+            places: places(&task(0), &events, &[], &[], &KnownMembers::default()),
         };
         assert!(fit(&mut record).len() <= BODY_BYTES_MAX);
         assert!(!record.complete && record.places.len() > 400);
@@ -269,7 +330,7 @@ mod tests {
         // Region four was in another country when it had the run, and region six is a former custodian.
         let stays = [stay(4, Some(place("four", "CN")), Some(run)), stay(6, Some(place("six", "CN")), None)];
         let task = task(5);
-        let shown = places(&task, &events, &stays, &members);
+        let shown = places(&task, &events, &stays, &[], &members);
         let line = |place: &TaskPlace| {
             let country = place.country.clone().unwrap_or_default();
             format!("{} {} {country} {}", place.role, place.region, place.until.is_some())

@@ -31,6 +31,7 @@ impl TaskService {
     ) -> Result<PricedPlanView, TaskError> {
         self.pin_datasets(project, &mut spec).await?;
         let mut request = self.plan_request(&spec, hidden)?;
+        self.confine_plan(project, &spec, hidden, &mut request).await?;
         let (name, document) = (project.to_owned(), request.document.clone());
         let refusal = self.parts.negotiation.inspect(move |machine| machine.booking_refusal(&name, &document)).await?;
         if let Some(refusal) = refusal {

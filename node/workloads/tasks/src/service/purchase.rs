@@ -48,10 +48,11 @@ impl TaskService {
         if let Some(task) = self.read_model().task(id)?.filter(|task| !may_quote(task)) {
             return self.recorded_purchase(&spec, &task);
         }
-        let (project, request) = (self.get(id)?.project, self.plan_request(&spec, &[])?);
+        let (project, mut request) = (self.get(id)?.project, self.plan_request(&spec, &[])?);
         if !quote {
             return Ok(unplaced(&spec, &self.with_shares(&project, &spec, request.need, &request.wishes).await?, 0));
         }
+        self.confine_plan(&project, &spec, &[], &mut request).await?;
         let (_, quoted) = self.collect_offers(&project, &spec, request).await?;
         // The task may have been placed meanwhile.
         let decided = self.read_model().task(id)?.filter(is_decided);

@@ -1,4 +1,4 @@
-//! Chooses the checkpoint that a new task or a retried element starts from, within its project and its residency.
+//! Chooses the checkpoint that a new task or a retried element starts from, within its project.
 
 use super::deferred::driver::stored_document;
 use super::{TaskError, TaskService};
@@ -7,8 +7,8 @@ use consensus_core::internal::Shared;
 use consensus_core::negotiation::TaskState;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::{Placement, TaskDocument};
-use node_api::problem::{ApiError, Code, FieldError};
+use cpi::task::TaskDocument;
+use node_api::problem::{ApiError, Code};
 use node_api::tasks::checkpoint::{CheckpointTierView, TaskCheckpointList};
 use node_api::time::{now_ms, rfc3339};
 use node_runs::custodians::Checkpoint;
@@ -78,7 +78,6 @@ impl TaskService {
         let missing = || ApiError::new(Code::NotFound, format!("task {task} has no checkpoint to resume from"));
         spec.job.own_shards |= spec.job.checkpoint.is_none() && source.job.own_shards;
         spec.job.checkpoint.get_or_insert(source.job.checkpoint.clone().ok_or_else(missing)?);
-        inherit_residency(&mut spec.placement, &source.placement)?;
         if source.job.array.is_none() {
             self.resume_source(task, selector).await?.ok_or_else(missing)?.add_to(spec);
         } else if spec.job.array.is_some() && selector.is_none() {
@@ -148,51 +147,5 @@ impl TaskService {
             ReasonCode::InputLost,
             format!("the checkpoint of task {task} is no longer kept"),
         )))
-    }
-}
-
-/// A checkpoint must stay where its task had to. A new task takes over those rules, and may only narrow them.
-fn inherit_residency(new: &mut Placement, source: &Placement) -> Result<(), ApiError> {
-    let refuse = |field, rule: String| {
-        Err(ApiError::field(FieldError::new(field, format!("the resumed task's checkpoint {rule}"))))
-    };
-    if new.residency.is_empty() {
-        new.residency.clone_from(&source.residency);
-    }
-    // A province's code begins with its country's.
-    let is_inside = |area: &String| source.residency.iter().any(|allowed| area.starts_with(allowed));
-    if !source.residency.is_empty() && !new.residency.iter().all(is_inside) {
-        return refuse("placement.residency", format!("must stay in {}", source.residency.join(", ")));
-    }
-    match &source.classification {
-        Some(name) if new.classification.get_or_insert_with(|| name.clone()) != name => {
-            refuse("placement.classification", format!("is classified as {name}"))
-        }
-        _ => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_resumed_task_may_narrow_its_residency_but_not_widen_it() {
-        let placement = |areas: &str| Placement {
-            residency: areas.split_whitespace().map(str::to_owned).collect(),
-            ..Placement::default()
-        };
-        let cases = [
-            ("CN", "", Some("CN")),
-            ("CN", "CN-LN", Some("CN-LN")),
-            ("CN-LN", "CN", None),
-            ("CN", "CN DE", None),
-            ("", "DE", Some("DE")),
-        ];
-        for (source, new, expected) in cases {
-            let mut new = placement(new);
-            let inherited = inherit_residency(&mut new, &placement(source)).ok().map(|()| new.residency.join(" "));
-            assert_eq!(inherited.as_deref(), expected);
-        }
     }
 }

@@ -18,7 +18,9 @@ impl TaskService {
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
         self.promote_task_inputs(project, spec).await?;
         self.pin_datasets(project, spec).await?;
-        self.read(spec, true, &[])?;
+        let (_, mut need, mut wishes) = self.read(spec, true, &[])?;
+        let inherited = self.inherited_by(project, spec, &[]).await?;
+        self.narrow(project, spec, &inherited, &mut need, &mut wishes)?;
         self.check_secrets(project, spec).map_err(TaskError::Refused)
     }
 
@@ -61,9 +63,8 @@ impl TaskService {
 
     /// Whether this region lies inside the residency and the classification of a checked template.
     pub fn is_inside_residency(&self, spec: &TaskDocument) -> bool {
-        let (me, members) = (self.parts.mesh.me(), self.parts.members.load());
-        let (Ok(residency), Some(own)) = (self.task_residency(spec), members.get(&me)) else { return false };
-        cpi::residency::admits(&residency, me, &own.place.country, &own.place.city)
+        let residency = self.template_restrictions(spec).ok().and_then(|all| self.residency_under(spec, &all).ok());
+        residency.is_some_and(|residency| self.is_admitted(&residency, self.parts.mesh.me()))
     }
 
     /// The names of this region and of the active ones that it is connected to.

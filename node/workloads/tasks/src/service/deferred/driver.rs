@@ -197,7 +197,7 @@ impl TaskService {
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
         let mut spec = self.element_document(task, document, place).await?;
         // Validate first: a document may not set the variables itself.
-        let (_, need, wishes) = self.read(&spec, true, &[])?;
+        let (_, mut need, mut wishes) = self.read(&spec, true, &[])?;
         if let Some((array, index)) = place {
             spec.env.insert(ARRAY_INDEX_VARIABLE.to_owned(), index.to_string());
             spec.env.insert(ARRAY_ID_VARIABLE.to_owned(), array.to_string());
@@ -207,6 +207,8 @@ impl TaskService {
             self.resume_element(task, (array, index), &mut spec).await?;
         }
         let document = document_of(&spec)?;
+        let inherited = self.inherited_by_element(place.map_or(task, |(array, _)| array), &spec)?;
+        let confinement = self.confine(project, &spec, &inherited, &mut need, &mut wishes).await?;
         let need = self.with_shares(project, &spec, need, &wishes).await?;
         // If the submission fails, the pin stays for the next attempt, and retention removes it in the end.
         self.keep_inputs(task, &spec).await?;
@@ -222,7 +224,7 @@ impl TaskService {
             plan: None,
             scores: Scores::NotAsked,
         };
-        self.parts.negotiation.submit_admitted(submission, Some(slot)).await.map(drop).map_err(|error| match error {
+        self.submit_confined(submission, Some(slot), confinement).await.map_err(|error| match error {
             SubmitError::Handle(error) => error.into(),
             SubmitError::Refused(reason) => TaskError::Refused(reason),
         })

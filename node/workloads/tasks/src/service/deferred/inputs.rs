@@ -22,7 +22,7 @@ fn lost(detail: String) -> TaskError {
 }
 
 /// The array in `ARRAY.${CAUSEWAY_ARRAY_INDEX}`, by which each element names the element of the same index.
-pub(super) fn paired_array(task: &str) -> Option<&str> {
+pub(crate) fn paired_array(task: &str) -> Option<&str> {
     let (array, index) = task.strip_suffix(']').map_or_else(|| task.rsplit_once('.'), |rest| rest.rsplit_once('['))?;
     (index.strip_prefix('$')?.trim_matches(['{', '}']) == ARRAY_INDEX_VARIABLE).then_some(array)
 }
@@ -107,6 +107,8 @@ impl TaskService {
     /// `None` if it takes no outputs. The inputs that differ by element stay for [`Self::take_element_inputs`].
     pub(super) async fn take_inputs(&self, row: &Row) -> Result<Option<Bytes>, TaskError> {
         let mut spec = stored_document(&row.document)?;
+        self.inherit_from_dependencies(row, &spec).await?;
+
         if spec.job.datasets.iter().any(|input| input.pinned.is_none()) {
             // The dependencies have ended, and some of them wrote these datasets.
             self.pin_datasets(Owner::parse(&row.principal).project, &mut spec).await?;

@@ -11,7 +11,7 @@ use super::{TaskError, TaskService, document_of, new_id, now_ms};
 use crate::deferred::{DeferredTask, DeferredTasks, Row};
 use crate::records::TaskRecords;
 use bytes::Bytes;
-use consensus_core::negotiation::Need;
+use consensus_core::negotiation::{Need, Preferences};
 use consensus_core::time::Timestamp;
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, TaskId};
@@ -60,7 +60,8 @@ impl TaskService {
         principal: &str,
         idempotency: Option<(&str, ContentDigest)>,
         mut spec: TaskDocument,
-        need: Need,
+        mut need: Need,
+        mut wishes: Preferences,
         has_plan: bool,
     ) -> Result<TaskId, TaskError> {
         if has_plan {
@@ -73,6 +74,10 @@ impl TaskService {
         let (submitted, project) = (Timestamp(now_ms()), Owner::parse(principal).project);
         let after = self.resolve_dependencies(project, &mut spec).await?;
         let document = document_of(&spec)?;
+
+        // Each element is confined when it is created. This refuses at once what could never run.
+        let inherited = self.inherited_by(project, &spec, &[]).await?;
+        self.narrow(project, &spec, &inherited, &mut need, &mut wishes)?;
         self.check_room(project, need).await?;
         let origin = self.parts.mesh.me();
         let mut id = TaskId(new_id(origin));
@@ -87,6 +92,7 @@ impl TaskService {
         }
         self.parts.store.count_task(id, project);
         let mut batch = RecordBatch::default();
+        Self::note_deferred(&mut batch, id, &inherited);
         if let Some((key, as_submitted)) = idempotency {
             TaskRecords::put_expiring_key(&mut batch, (principal, key), id, as_submitted, submitted);
         }

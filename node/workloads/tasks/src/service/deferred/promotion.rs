@@ -3,13 +3,14 @@
 use super::driver::stored_document;
 use super::gather::{Part, PartKind};
 use super::invalid;
-use crate::service::datasets::{ResultFolder, restrictions_of};
+use crate::service::datasets::ResultFolder;
 use crate::service::{TaskError, TaskService};
 use adapter_files::folder::{ArchivePart, FilePart, Manifest};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
 use cpi::task::job::{DATASET_SCHEME, DatasetRef, TaskInput};
 use node_api::access::Owner;
+use node_api::places::Restrictions;
 
 impl TaskService {
     async fn resolve_in(&self, project: &str, task: &str) -> Result<TaskId, TaskError> {
@@ -46,7 +47,7 @@ impl TaskService {
         };
 
         let spec = stored_document(&self.document(id)?)?;
-        let (residency, classifications) = restrictions_of(&spec).unwrap_or_default();
+        let Restrictions { residency, classifications } = self.result_restrictions(id)?;
         let copies = crate::service::datasets::copies_of(&spec);
         Ok(ResultFolder {
             task: id,

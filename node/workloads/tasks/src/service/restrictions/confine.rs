@@ -1,0 +1,285 @@
+//! Turns a task's restrictions and its project's policy into the members that may run it and store it, and passes the
+//! restrictions on to its volumes.
+
+use super::inherit::stated;
+use super::{invalid, no_place};
+use crate::admission::Slot;
+use crate::negotiation::SubmitError;
+use crate::places::{Policy, set_volume_restrictions, volume_restrictions};
+use crate::service::deferred::driver::stored_document;
+use crate::service::{TaskError, TaskService};
+use consensus_core::extension::{Extensions, tags};
+use consensus_core::negotiation::{Need, PlanRequest, Preferences, Submission};
+use cpi::ids::{ContentDigest, MemberId, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::residency::{admits, narrowed};
+use cpi::task::job::DATASET_SCHEME;
+use cpi::task::{Durability, TaskDocument};
+use node_api::places::Restrictions;
+use std::sync::Arc;
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
+
+/// A task needs this many other custodians, or has none.
+const OTHER_CUSTODIANS: usize = 2;
+
+/// What a submission stores beyond its need.
+#[derive(Default)]
+pub(crate) struct Confinement {
+    tags: Extensions,
+    /// The volumes that the task makes more restricted.
+    volumes: Vec<NarrowedVolume>,
+    /// Held until the task is stored, so that no other task changes the restrictions of its volumes meanwhile.
+    _reading: Option<OwnedRwLockReadGuard<()>>,
+    _narrowing: Option<OwnedRwLockWriteGuard<()>>,
+}
+
+struct NarrowedVolume {
+    id: TaskId,
+    name: String,
+    before: Restrictions,
+    after: Restrictions,
+}
+
+/// Whether a task only copies its volume into that volume's snapshots, whose restrictions then say nothing about it.
+fn is_snapshot(spec: &TaskDocument) -> bool {
+    let job = &spec.job;
+    let ([volume], [output]) = (&job.lasting_volumes[..], &job.dataset_outputs[..]) else { return false };
+
+    let has_inputs = !spec.inputs.is_empty() || !job.folders.is_empty() || !job.downloads.is_empty();
+    !has_inputs && job.datasets.is_empty() && output.to == format!("{DATASET_SCHEME}volume.{}", volume.name)
+}
+
+impl TaskService {
+    /// Adds the restrictions of the task's volumes.
+    pub(crate) fn and_volumes(&self, mut all: Restrictions, spec: &TaskDocument) -> Result<Restrictions, TaskError> {
+        for site in spec.job.lasting_volumes.iter().filter_map(|volume| volume.site.as_ref()) {
+            let volume = volume_restrictions(self.store_of_records(), site.id).map_err(TaskError::Refused)?;
+            all = all.and(&volume).map_err(no_place)?;
+        }
+        Ok(all)
+    }
+
+    /// Narrows `need` and `wishes` by what the task inherits and by its project's policy. It stores and locks nothing.
+    pub(crate) fn narrow(
+        &self,
+        project: &str,
+        spec: &TaskDocument,
+        inherited: &Restrictions,
+        need: &mut Need,
+        wishes: &mut Preferences,
+    ) -> Result<Confinement, TaskError> {
+        let inherited = self.and_volumes(inherited.clone(), spec)?;
+        let all = stated(spec)?.and(&inherited).map_err(no_place)?;
+        let mut confinement = Confinement::default();
+
+        if !inherited.is_empty() {
+            need.residency = self.residency_under(spec, &all).map_err(|error| TaskError::Invalid(vec![error]))?;
+            let tag = (inherited.residency.clone(), inherited.classifications.clone());
+            confinement.tags.set(tags::INHERITED_RESTRICTIONS, &tag);
+
+            if let Some(regions) = self.excluded_choice(spec, &need.residency) {
+                let why = format!("what the task reads {inherited}, so it cannot run in {regions}");
+                return Err(invalid("placement.regions", why));
+            }
+        }
+        confinement.volumes = self.narrowed_volumes(spec, if is_snapshot(spec) { &inherited } else { &all }, need)?;
+
+        let policy = Policy::of(self.store_of_records(), &self.parts.members, project).map_err(TaskError::Refused)?;
+        self.apply_policy(&policy, spec, &all, need, wishes, &mut confinement.tags)?;
+        Ok(confinement)
+    }
+
+    pub(crate) fn is_admitted(&self, residency: &[String], member: MemberId) -> bool {
+        let members = self.parts.members.load();
+        members.get(&member).is_some_and(|it| admits(residency, member, &it.place.country, &it.place.city))
+    }
+
+    /// The regions to which the task's volumes or its `placement` limit it, if `residency` admits none of them.
+    fn excluded_choice(&self, spec: &TaskDocument, residency: &[String]) -> Option<String> {
+        let members = self.parts.members.load();
+        let chosen: Vec<MemberId> = match spec.job.lasting_volumes.iter().find_map(|volume| volume.site.as_ref()) {
+            Some(site) => vec![site.member],
+            None => {
+                let named = members.iter().filter(|(_, it)| spec.placement.regions.contains(&it.place.region));
+                named.map(|(member, _)| *member).collect()
+            }
+        };
+
+        let is_excluded = !chosen.is_empty() && !chosen.iter().any(|member| self.is_admitted(residency, *member));
+        let names = chosen.iter().map(|member| self.parts.members.region(*member));
+        is_excluded.then(|| names.collect::<Vec<_>>().join(", "))
+    }
+
+    fn narrowed_volumes(
+        &self,
+        spec: &TaskDocument,
+        written: &Restrictions,
+        need: &Need,
+    ) -> Result<Vec<NarrowedVolume>, TaskError> {
+        let mut volumes = Vec::new();
+        for volume in &spec.job.lasting_volumes {
+            let Some(site) = &volume.site else { continue };
+            let before = volume_restrictions(self.store_of_records(), site.id).map_err(TaskError::Refused)?;
+            if before.implies(written) {
+                continue;
+            }
+
+            if !self.is_admitted(&need.residency, site.member) {
+                let region = self.parts.members.region(site.member);
+                return Err(invalid(
+                    "volumes",
+                    format!("volume {} is in {region}, but the task {written}", volume.name),
+                ));
+            }
+            volumes.push(NarrowedVolume { id: site.id, name: volume.name.clone(), before, after: written.clone() });
+        }
+        Ok(volumes)
+    }
+
+    fn apply_policy(
+        &self,
+        policy: &Policy,
+        spec: &TaskDocument,
+        restrictions: &Restrictions,
+        need: &mut Need,
+        wishes: &mut Preferences,
+        extensions: &mut Extensions,
+    ) -> Result<(), TaskError> {
+        let Some(rules) = &policy.rules else { return Ok(()) };
+        let refused = |what: String| TaskError::Refused(policy.refusal(&what));
+        let no_provider = || match restrictions.is_empty() {
+            true => refused("allows no provider for the task".to_owned()),
+            false => refused(format!("allows no provider for a task that {restrictions}")),
+        };
+
+        let bound = restrictions.and(&Restrictions::new(rules.areas.clone(), Vec::new())).map_err(|_| no_provider())?;
+        let residency = self.residency_under(spec, &bound).map_err(|_| no_provider())?;
+
+        // Without a list, the areas also admit the members that join later.
+        let members = self.parts.members.load();
+        let entries = |allows: &dyn Fn(MemberId) -> bool| -> Vec<String> {
+            let allowed = members.iter().filter(|(id, _)| allows(**id) && self.is_admitted(&residency, **id));
+            allowed.filter_map(|(id, it)| narrowed(&bound.residency, *id, &it.place.country, &it.place.city)).collect()
+        };
+
+        need.residency = residency.clone();
+        if rules.providers.is_some() {
+            need.residency = entries(&|member| policy.allows_provider(member));
+            if need.residency.is_empty() {
+                return Err(no_provider());
+            }
+        }
+        if let Some(regions) = self.excluded_choice(spec, &need.residency) {
+            return Err(refused(format!("does not allow the task in {regions}")));
+        }
+
+        let mut custody = residency.clone();
+        if rules.custodians.is_some() {
+            let me = self.parts.mesh.me();
+            custody = entries(&|member| member != me && policy.allows_custodian(member));
+            if custody.len() < OTHER_CUSTODIANS {
+                wishes.durability = Some(Durability::Local);
+                return Ok(());
+            }
+        }
+        if custody != need.residency && wishes.durability != Some(Durability::Local) {
+            extensions.set(tags::CUSTODY_RESIDENCY, &custody);
+        }
+        Ok(())
+    }
+
+    /// Narrows a plan as its task would be, since the regions that it asks get the document.
+    pub(crate) async fn confine_plan(
+        &self,
+        project: &str,
+        spec: &TaskDocument,
+        hidden: &[ContentDigest],
+        request: &mut PlanRequest,
+    ) -> Result<(), TaskError> {
+        let inherited = self.inherited_by(project, spec, hidden).await?;
+        self.narrow(project, spec, &inherited, &mut request.need, &mut request.wishes).map(drop)
+    }
+
+    /// Like [`Self::narrow`], for a task that [`Self::submit_confined`] is about to store.
+    pub(crate) async fn confine(
+        &self,
+        project: &str,
+        spec: &TaskDocument,
+        inherited: &Restrictions,
+        need: &mut Need,
+        wishes: &mut Preferences,
+    ) -> Result<Confinement, TaskError> {
+        if spec.job.lasting_volumes.is_empty() {
+            return self.narrow(project, spec, inherited, need, wishes);
+        }
+
+        let reading = Arc::clone(&self.volume_lock).read_owned().await;
+        let confinement = self.narrow(project, spec, inherited, need, wishes)?;
+        if confinement.volumes.is_empty() {
+            return Ok(Confinement { _reading: Some(reading), ..confinement });
+        }
+        drop(reading);
+
+        let narrowing = Arc::clone(&self.volume_lock).write_owned().await;
+        let confinement = self.narrow(project, spec, inherited, need, wishes)?;
+        confinement.volumes.iter().try_for_each(|volume| self.check_volume_users(volume))?;
+        Ok(Confinement { _narrowing: Some(narrowing), ..confinement })
+    }
+
+    /// The open tasks of this origin that have a volume.
+    #[doc(hidden)]
+    pub fn users_of_volume(&self, volume: TaskId) -> Result<Vec<TaskId>, TaskError> {
+        let mut users = Vec::new();
+        for task in self.read_model().tasks_before(|state| !state.is_ended(), None, usize::MAX)? {
+            let may_use = str::from_utf8(&task.record.document).is_ok_and(|text| text.contains("\"volumes\""));
+            if task.custody.origin == self.parts.mesh.me() && may_use {
+                let volumes = stored_document(&task.record.document)?.job.lasting_volumes;
+                let has_it = volumes.iter().any(|it| it.site.as_ref().is_some_and(|site| site.id == volume));
+                users.extend(has_it.then_some(task.record.task));
+            }
+        }
+        Ok(users)
+    }
+
+    /// Refuses to restrict a volume while a less restricted task could read it, and pass its files on.
+    fn check_volume_users(&self, volume: &NarrowedVolume) -> Result<(), TaskError> {
+        for id in self.users_of_volume(volume.id)? {
+            if !self.result_restrictions(id)?.implies(&volume.after) {
+                let why = format!(
+                    "this task {}, and would pass that on to volume {}, which task {id} uses without it: wait for that \
+                     task, or stop it",
+                    volume.after, volume.name
+                );
+                return Err(TaskError::Refused(Reason::new(ReasonCode::PolicyRefused, why)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Restricts the task's volumes, and then submits it.
+    pub(crate) async fn submit_confined(
+        &self,
+        submission: Submission,
+        slot: Option<Slot>,
+        confinement: Confinement,
+    ) -> Result<(), SubmitError> {
+        let records = self.store_of_records();
+        for volume in &confinement.volumes {
+            set_volume_restrictions(records, volume.id, &volume.after).await.map_err(SubmitError::Refused)?;
+        }
+
+        let submitted = self.parts.negotiation.submit_admitted(submission, slot, confinement.tags.clone()).await;
+        if matches!(submitted, Err(SubmitError::Refused(_))) {
+            for volume in &confinement.volumes {
+                set_volume_restrictions(records, volume.id, &volume.before).await.map_err(SubmitError::Refused)?;
+            }
+        }
+        submitted.map(drop)
+    }
+
+    /// Waits until no task with a volume is being submitted, and keeps it so. Hold it to lift a volume's restrictions.
+    #[doc(hidden)]
+    pub async fn lock_volume_restrictions(&self) -> OwnedRwLockWriteGuard<()> {
+        Arc::clone(&self.volume_lock).write_owned().await
+    }
+}

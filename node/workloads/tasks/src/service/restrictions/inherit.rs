@@ -1,0 +1,201 @@
+//! Finds the restrictions of all that a task can read, and of all that it has written.
+
+use super::{no_place, unreadable};
+use crate::checkpoints::ResumeSource;
+use crate::deferred::Row;
+use crate::places::{DEFERRED_RESTRICTIONS, LIFTED};
+use crate::service::data::{data_of, document};
+use crate::service::datasets::restrictions_of;
+use crate::service::deferred::driver::stored_document;
+use crate::service::deferred::inputs::paired_array;
+use crate::service::inputs::named_inputs;
+use crate::service::{TaskError, TaskService};
+use consensus_core::extension::tags;
+use consensus_store::Records;
+use cpi::ids::{ContentDigest, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::TaskDocument;
+use node_api::access::Owner;
+use node_api::places::Restrictions;
+use node_artifacts::projects::ProjectArtifacts;
+use std::collections::BTreeSet;
+
+/// The restrictions that a document shows: its own, and those of its datasets.
+pub(super) fn stated(spec: &TaskDocument) -> Result<Restrictions, TaskError> {
+    let conflict = || super::invalid("placement.residency", "the task's datasets have no area in common".to_owned());
+    let (residency, classifications) = restrictions_of(spec).ok_or_else(conflict)?;
+    Ok(Restrictions::new(residency, classifications))
+}
+
+impl TaskService {
+    pub(crate) fn store_of_records(&self) -> &Records {
+        self.read_model().records().records()
+    }
+
+    /// What binds the outputs, logs and checkpoints of a task, or of all elements of an array.
+    #[doc(hidden)]
+    pub fn result_restrictions(&self, id: TaskId) -> Result<Restrictions, TaskError> {
+        let array = self.deferred().read_parent(id, |array, _| array.row.id);
+        for lifted in [Some(id), array].into_iter().flatten() {
+            if let Some(remaining) = LIFTED.get(self.store_of_records(), &lifted).map_err(unreadable)? {
+                return Ok(remaining);
+            }
+        }
+
+        let deferred = self.deferred().read(id, |task| {
+            let document = task.row.prepared.as_ref().unwrap_or(&task.row.document).clone();
+            (document, task.created())
+        });
+        let Some((document, elements)) = deferred else {
+            let spec = stored_document(&self.find(id)?.record.document)?;
+            return stated(&spec)?.and(&self.inherited_at_submission(id)?).map_err(no_place);
+        };
+
+        let mut all = stated(&stored_document(&document)?)?.and(&self.deferred_restrictions(id)?).map_err(no_place)?;
+        for element in elements.into_iter().map(|(_, element)| element).chain([id]) {
+            all = all.and(&self.inherited_at_submission(element)?).map_err(no_place)?;
+        }
+        Ok(all)
+    }
+
+    pub(crate) fn inherited_at_submission(&self, id: TaskId) -> Result<Restrictions, TaskError> {
+        let tag = self.read_model().records().task_extensions(id)?.get(tags::INHERITED_RESTRICTIONS);
+        let (residency, classifications) = tag.unwrap_or_default();
+        Ok(Restrictions::new(residency, classifications))
+    }
+
+    fn deferred_restrictions(&self, id: TaskId) -> Result<Restrictions, TaskError> {
+        Ok(DEFERRED_RESTRICTIONS.get(self.store_of_records(), &id).map_err(unreadable)?.unwrap_or_default())
+    }
+
+    /// Adds the restrictions of the results of `source`. A task that is gone has no results to read.
+    fn and_results(&self, all: Restrictions, source: TaskId) -> Result<Restrictions, TaskError> {
+        match self.result_restrictions(source) {
+            Err(TaskError::NotFound { .. }) => Ok(all),
+            found => all.and(&found?).map_err(no_place),
+        }
+    }
+
+    /// Adds the restrictions of the tasks whose outputs or checkpoints `spec` names. An unknown name is reported elsewhere.
+    async fn and_sources(
+        &self,
+        mut all: Restrictions,
+        project: &str,
+        spec: &TaskDocument,
+    ) -> Result<Restrictions, TaskError> {
+        let mut sources = BTreeSet::from_iter(ResumeSource::of(spec).map(|source| source.task));
+        for input in &spec.job.task_inputs {
+            let name = paired_array(&input.task).unwrap_or(&input.task);
+            let project = project.to_owned();
+            match self.resolve(name, move |of| of == project).await {
+                Ok(id) => drop(sources.insert(id)),
+                Err(TaskError::Unnamed(_) | TaskError::Ambiguous(_) | TaskError::NotFound { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+
+        for source in sources {
+            all = self.and_results(all, source)?;
+        }
+        Ok(all)
+    }
+
+    /// What a new task of `project` inherits from its inputs and its checkpoint, apart from the `hidden` inputs.
+    pub(crate) async fn inherited_by(
+        &self,
+        project: &str,
+        spec: &TaskDocument,
+        hidden: &[ContentDigest],
+    ) -> Result<Restrictions, TaskError> {
+        let mut inputs = named_inputs(spec);
+        if hidden.is_empty() {
+            // The folders of a plan may not be here yet. A submission has been checked before.
+            inputs.extend(self.folder_parts(spec).unwrap_or_default());
+        }
+        let digests: Vec<_> = inputs.iter().map(|input| input.digest).filter(|it| !hidden.contains(it)).collect();
+
+        self.and_sources(self.content_restrictions(&digests)?, project, spec).await
+    }
+
+    /// All that binds the tasks of a checked template, whose inputs from tasks have become datasets.
+    pub(crate) fn template_restrictions(&self, spec: &TaskDocument) -> Result<Restrictions, TaskError> {
+        let content = self.content_restrictions(&self.find_inputs(spec)?)?;
+        self.and_volumes(stated(spec)?.and(&content).map_err(no_place)?, spec)
+    }
+
+    /// What binds stored content that is named only by its digests: the results of tasks, and the files of datasets.
+    #[doc(hidden)]
+    pub fn content_restrictions(&self, digests: &[ContentDigest]) -> Result<Restrictions, TaskError> {
+        let store = &self.parts.store;
+        let uploads = ProjectArtifacts::new(store.clone(), self.store_of_records().clone());
+        let unreadable_owners =
+            |error: node_api::problem::ApiError| TaskError::Refused(Reason::new(ReasonCode::Internal, error.detail));
+
+        let mut all = Restrictions::default();
+        let mut projects = BTreeSet::new();
+        let mut uploaded = BTreeSet::new();
+        for digest in digests.iter().filter(|digest| store.size(digest).is_some_and(|bytes| bytes > 0)) {
+            // A file that a user has uploaded stays free even if a restricted task returns it too.
+            let uploaders = uploads.uploaders(digest).map_err(unreadable_owners)?;
+            if uploaders.is_empty() {
+                for writer in self.writers_of(digest)? {
+                    all = self.and_results(all, writer)?;
+                }
+            } else {
+                projects.extend(uploaders);
+                uploaded.insert(*digest);
+            }
+        }
+
+        // The files of a dataset count as uploads of its project.
+        let Some(catalogue) = self.datasets.get() else { return Ok(all) };
+        for project in projects {
+            for dataset in catalogue.restrictions_of_content(&project, &uploaded).map_err(TaskError::Refused)? {
+                all = all.and(&dataset).map_err(no_place)?;
+            }
+        }
+        Ok(all)
+    }
+
+    /// The tasks that returned `digest`. Once those are gone, the tasks that have read it stand in for them.
+    fn writers_of(&self, digest: &ContentDigest) -> Result<BTreeSet<TaskId>, TaskError> {
+        let users = self.parts.store.tasks_with(digest);
+        let text = digest.to_string();
+
+        let mut writers = BTreeSet::new();
+        for id in &users {
+            if let Some(task) = self.read_model().task(*id)? {
+                let data = data_of(&task, &document(&task));
+                writers.extend((data.outputs.contains(&text) || data.logs.contains(&text)).then_some(*id));
+            }
+        }
+        Ok(if writers.is_empty() { users } else { writers })
+    }
+
+    /// Stores what a new array or waiting task inherits, since its sources may be gone before its elements are created.
+    pub(crate) fn note_deferred(batch: &mut consensus_store::RecordBatch, id: TaskId, inherited: &Restrictions) {
+        if !inherited.is_empty() {
+            DEFERRED_RESTRICTIONS.put(batch, &id, inherited);
+        }
+    }
+
+    /// Adds the restrictions of a deferred task's sources, which are final now that those have ended. Durable on return.
+    pub(crate) async fn inherit_from_dependencies(&self, row: &Row, spec: &TaskDocument) -> Result<(), TaskError> {
+        let before = self.deferred_restrictions(row.id)?;
+        let after = self.and_sources(before.clone(), Owner::parse(&row.principal).project, spec).await?;
+        if after != before {
+            DEFERRED_RESTRICTIONS.store(self.store_of_records(), &row.id, &after).await.map_err(unreadable)?;
+        }
+        Ok(())
+    }
+
+    /// What an element inherits: all that its array has, and the restrictions of the checkpoint that it resumes.
+    pub(crate) fn inherited_by_element(&self, array: TaskId, spec: &TaskDocument) -> Result<Restrictions, TaskError> {
+        let inherited = self.deferred_restrictions(array)?;
+        match ResumeSource::of(spec) {
+            // An array as a source was counted once, for all elements.
+            Some(source) if !self.deferred().contains(source.task) => self.and_results(inherited, source.task),
+            _ => Ok(inherited),
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! Applies [`crate::places`] to tasks: `inherit` finds what binds a task, `confine` turns that and the project's policy
+//! into its providers and custodians, `policy` shows the effects of a policy, and `reads` reports reads to origins.
+
+mod confine;
+mod inherit;
+mod policy;
+mod reads;
+
+use super::TaskError;
+use cpi::task::FieldError;
+use node_api::places::NoCommonArea;
+
+fn invalid(field: &str, message: String) -> TaskError {
+    TaskError::Invalid(vec![FieldError { field: field.to_owned(), message, nearest: None }])
+}
+
+fn no_place(conflict: NoCommonArea) -> TaskError {
+    invalid("placement.residency", format!("the task must stay where all that it reads may be, but {conflict}"))
+}
+
+fn unreadable(error: consensus_store::StoreError) -> TaskError {
+    TaskError::Records(error.into())
+}

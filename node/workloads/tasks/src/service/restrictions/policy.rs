@@ -1,0 +1,137 @@
+//! Stores a project's policy, and shows what it allows and which older objects lie outside it.
+
+use crate::negotiation::TaskEntry;
+use crate::places::{POLICIES, Policy, escrow_holders, failed};
+use crate::service::TaskService;
+use cpi::ids::{ContentDigest, MemberId};
+use cpi::residency::{admits, is_area};
+use node_api::access::Owner;
+use node_api::places::{LIST_MAX, ProjectPolicy, ProjectPolicyView};
+use node_api::problem::{ApiError, FieldError};
+use node_dependencies::internal::{Dependencies, Id, Kind};
+
+const OUTSIDE_MAX: usize = 100;
+
+fn invalid(field: &str, message: impl Into<String>) -> ApiError {
+    ApiError::field(FieldError::new(field, message))
+}
+
+impl TaskService {
+    /// Replaces or removes a policy. Durable on return.
+    pub(crate) async fn set_policy(&self, project: &str, rules: Option<&ProjectPolicy>) -> Result<(), ApiError> {
+        if let Some(rules) = rules {
+            self.check_policy(rules)?;
+        }
+        Ok(POLICIES.write(self.store_of_records(), project, rules).await.map_err(failed)?)
+    }
+
+    /// Stands for `name` at other regions, which cannot find the name from it. It changes with this region's keys.
+    #[doc(hidden)]
+    pub fn pseudonym(&self, name: &str) -> String {
+        // The input has a fixed length, so a prefixed key is enough.
+        let name = ContentDigest::of(name.as_bytes());
+        let input = [&b"causeway/pseudonym/1\0"[..], self.parts.signing_key.as_bytes(), &name.0].concat();
+        ContentDigest::of(&input).hex()[..32].to_owned()
+    }
+
+    fn check_policy(&self, rules: &ProjectPolicy) -> Result<(), ApiError> {
+        if rules.areas.len() > LIST_MAX || !rules.areas.iter().all(|area| is_area(area)) {
+            let expected = format!("expected at most {LIST_MAX} countries or provinces, such as CN or CN-LN");
+            return Err(invalid("areas", expected));
+        }
+        if rules.providers.as_ref().is_some_and(Vec::is_empty) {
+            return Err(invalid("providers", "expected at least one region, or null for all"));
+        }
+
+        let members = self.parts.members.load();
+        let is_known = |name: &String| members.values().any(|member| member.place.region.as_str() == name.as_str());
+        for (field, names) in [("providers", &rules.providers), ("custodians", &rules.custodians)] {
+            let names = names.as_deref().unwrap_or_default();
+            if names.len() > LIST_MAX {
+                return Err(invalid(field, format!("expected at most {LIST_MAX} regions")));
+            }
+            if let Some(name) = names.iter().find(|name| !is_known(name)) {
+                let name: String = name.chars().take(64).collect();
+                return Err(invalid(
+                    field,
+                    format!("there is no region {name:?}; `causeway member list` shows the names"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn policy_view(
+        &self,
+        project: &str,
+        dependencies: Option<&Dependencies>,
+    ) -> Result<ProjectPolicyView, ApiError> {
+        let me = self.parts.mesh.me();
+        let members = &self.parts.members;
+        let policy = Policy::of(self.store_of_records(), members, project)?;
+
+        let mut outside = Vec::new();
+        if policy.rules.is_some() {
+            outside.extend(self.rented_outside(project, &policy, dependencies).await?);
+            outside.extend(self.datasets_outside(project, &policy)?);
+            outside.extend(self.tasks_outside(project, &policy)?);
+            outside.truncate(OUTSIDE_MAX);
+        }
+
+        let known = members.load();
+        let active = || known.iter().filter(|(_, it)| it.active).map(|(member, _)| *member);
+        let holders = escrow_holders(self.store_of_records(), members, me).map_err(failed)?;
+        let name = |member: MemberId| members.region(member);
+        Ok(ProjectPolicyView {
+            project: project.to_owned(),
+            providers: active().filter(|member| policy.allows_provider(*member)).map(name).collect(),
+            custodians: active().filter(|member| *member != me && policy.allows_custodian(*member)).map(name).collect(),
+            escrow: holders.into_iter().map(name).collect(),
+            outside,
+            policy: policy.rules.clone(),
+        })
+    }
+
+    /// The volumes and bookings in other regions that may be no providers.
+    async fn rented_outside(
+        &self,
+        project: &str,
+        policy: &Policy,
+        dependencies: Option<&Dependencies>,
+    ) -> Result<Vec<String>, ApiError> {
+        let Some(dependencies) = dependencies else { return Ok(Vec::new()) };
+        let mut excluded: Vec<MemberId> = self.parts.members.load().keys().copied().collect();
+        excluded.retain(|member| *member != self.parts.mesh.me() && !policy.allows_provider(*member));
+        let targets: Vec<Id> = excluded.iter().map(|it| Kind::Member.named(self.parts.members.region(*it))).collect();
+
+        let ids = dependencies.dependants(&targets).await?.into_iter().map(|dependant| dependant.object.id);
+        let own = ids.filter(|id| id.project.as_deref() == Some(project));
+        Ok(own.filter(|id| matches!(id.kind, Kind::Volume | Kind::Booking)).map(|id| id.to_string()).collect())
+    }
+
+    fn datasets_outside(&self, project: &str, policy: &Policy) -> Result<Vec<String>, ApiError> {
+        let Some(catalogue) = self.datasets.get() else { return Ok(Vec::new()) };
+        let is_allowed = |member: &MemberId| *member == self.parts.mesh.me() || policy.allows_storage(*member);
+
+        let mut versions = catalogue.stored_versions(project)?;
+        versions.retain(|version| !version.stored_in.iter().all(is_allowed));
+        Ok(versions.into_iter().map(|version| format!("dataset {}", version.reference)).collect())
+    }
+
+    /// The open tasks that have a custodian, or may get a provider, that the policy does not allow.
+    fn tasks_outside(&self, project: &str, policy: &Policy) -> Result<Vec<String>, ApiError> {
+        let me = self.parts.mesh.me();
+        let members = self.parts.members.load();
+        let is_outside = |task: &TaskEntry| {
+            let residency = &task.record.need.residency;
+            let mut providers =
+                members.iter().filter(|(id, it)| admits(residency, **id, &it.place.country, &it.place.city));
+            providers.any(|(member, _)| !policy.allows_provider(*member))
+                || task.custody.seats().any(|member| member != me && !policy.allows_custodian(member))
+        };
+
+        let mut tasks = self.read_model().tasks_before(|state| !state.is_ended(), None, usize::MAX).map_err(failed)?;
+        tasks.retain(|task| task.custody.origin == me && Owner::parse(&task.record.principal).project == project);
+        Ok(tasks.iter().filter(|task| is_outside(task)).map(|task| format!("task {}", task.record.task)).collect())
+    }
+}
