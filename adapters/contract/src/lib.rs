@@ -14,6 +14,8 @@ pub mod host;
 mod image;
 pub mod job;
 pub mod limits;
+#[doc(hidden)]
+pub mod platform;
 mod plugin;
 mod replica;
 pub mod resources;

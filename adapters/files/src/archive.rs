@@ -4,19 +4,32 @@
 //! program is changing, so every path is opened relative to a descriptor and the kernel never follows a link
 //! (`tree`). All calls block.
 
+#[cfg(any(windows, test))]
+#[cfg_attr(test, allow(dead_code, reason = "on Linux, only its own tests use it"))]
+mod by_path;
+#[cfg(target_os = "linux")]
 mod export;
+mod headers;
 mod merge;
+#[cfg(target_os = "linux")]
 mod pack;
 #[cfg(test)]
 pub(crate) mod tests;
+#[cfg(unix)]
 pub(crate) mod tree;
 mod unpack;
+#[cfg(unix)]
+mod writing;
 
+#[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub use export::export;
+pub(crate) use headers::{header, relative_link};
 pub use merge::Merge;
+#[cfg(target_os = "linux")]
 pub use pack::{Packed, Skipped, pack, pack_to_file};
-pub(crate) use pack::{Packer, header, relative_link, to_file};
+#[cfg(target_os = "linux")]
+pub(crate) use pack::{Packer, to_file};
 pub use unpack::{UnpackOptions, Unpacked, is_safe_link, move_file, place_file, unpack, unpack_only, unpack_read_only};
 
 use cpi::reason::{Reason, ReasonCode};

@@ -43,9 +43,8 @@ impl Chunk {
 
     /// Hashes `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
-        let mut hasher = crate::store::Hasher::default();
-        hasher.update(bytes);
-        Self::new(hasher.finish(), bytes.len() as u64)
+        let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
+        Self::new(ContentDigest(digest.as_ref().try_into().expect("SHA-256 has 32 bytes")), bytes.len() as u64)
     }
 
     /// Fails with `InvalidData` unless `bytes` are this chunk.
@@ -113,7 +112,7 @@ impl ChunkList {
     /// A list of `chunks`, which may be shorter than [`Self::parse`] allows.
     #[doc(hidden)]
     pub fn of(chunks: &[Chunk]) -> Self {
-        Self(crate::store::encode_chunks(chunks))
+        Self(chunks.iter().flat_map(|chunk| chunk.to_entry()).collect())
     }
 
     /// The encoded list.

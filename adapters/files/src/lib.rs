@@ -1,5 +1,5 @@
 //! The files of a run, shared by the CLI, the node, the `local` backend and the runner: folders, archives, URL transfers
-//! and logs.
+//! and logs. For other systems than Linux, only the parts that the client needs are built.
 
 pub mod archive;
 #[cfg(target_os = "linux")]
@@ -8,21 +8,39 @@ pub mod cache;
 pub mod checkpoint;
 pub mod chunks;
 #[doc(hidden)]
+#[cfg(target_os = "linux")]
 pub mod delivery;
 #[doc(hidden)]
+#[cfg(target_os = "linux")]
 pub mod engine;
 pub mod folder;
+#[cfg(target_os = "linux")]
 pub mod limits;
+#[cfg(target_os = "linux")]
 pub mod log;
+#[cfg(target_os = "linux")]
 pub mod mirror;
+#[cfg(target_os = "linux")]
 pub mod outputs;
+#[cfg(not(target_os = "linux"))]
+#[path = "outputs/names.rs"]
+pub mod outputs;
+#[doc(hidden)]
+pub mod portable;
+#[cfg(target_os = "linux")]
 pub mod ranks;
 #[doc(hidden)]
+#[cfg(target_os = "linux")]
 pub mod registry;
+#[cfg(target_os = "linux")]
 pub mod remote;
 #[doc(hidden)]
+#[cfg(target_os = "linux")]
 pub mod space;
+#[cfg(target_os = "linux")]
 pub mod start;
 #[doc(hidden)]
+#[cfg(target_os = "linux")]
 pub mod store;
+#[cfg(target_os = "linux")]
 pub mod volume;

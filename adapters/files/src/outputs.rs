@@ -4,6 +4,7 @@
 mod ending;
 #[doc(hidden)]
 pub mod gang;
+pub(crate) mod inputs;
 mod left_behind;
 mod names;
 mod packing;
@@ -21,15 +22,18 @@ use crate::folder::{Pattern, Position, digest_of, is_pattern, split_pattern};
 use adapter_contract::chunks::PartName;
 use adapter_contract::contract::{OutputFound, RunOutput};
 use cpi::reason::{Reason, ReasonCode};
+use inputs::{Inputs, Sources, Tally};
 use packing::Packing;
 use report::{NoteKind, Report};
 use rustix::fs::FileType;
 use rustix::io::Errno;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::rc::Rc;
 
 /// Disk space allowed for archive headers, on top of the output size limit. It needs its own bound because empty files
 /// with long paths cost the run no storage.
@@ -61,52 +65,26 @@ impl Collected {
 /// out and fails the run, optional or not.
 pub fn collect(work: &Path, wanted: &[RunOutput], archives: &Path, bytes_max: u64) -> Collected {
     let packing = Packing { work, archives, rank: None, in_chunks: false };
-    collect_with_report(packing, wanted, bytes_max, &mut Report::default())
+    Collector::new(packing, bytes_max, &Sources::default(), Inputs::default()).collect(wanted, &mut Report::default())
 }
 
-fn collect_with_report(packing: Packing<'_>, wanted: &[RunOutput], bytes_max: u64, report: &mut Report) -> Collected {
-    let disk_left = bytes_max.saturating_add(HEADER_BYTES_MAX);
-    let mut collector = Collector { packing, bytes_left: bytes_max, disk_left, hashed: BTreeMap::new() };
-    let mut all = Collected::default();
-    let (mut missing, mut escaping) = (Vec::new(), Vec::new());
-    for (index, RunOutput { path, optional }) in wanted.iter().enumerate() {
-        let (found, skipped) = match collector.output(index, path) {
-            Ok(collected) => collected,
-            Err(error) if error.is_not_found() => (None, Vec::new()),
-            Err(ArchiveError::TooLarge(_)) => {
-                let why = format!("with it the outputs are longer than {bytes_max} bytes; raise `resources.storage`");
-                report.note(path, NoteKind::NotReturned, &why);
-                all.warnings.push(format!("output {path}: {why}"));
-                missing.push(format!("{path}: {why}"));
-                continue;
-            }
-            Err(error) => {
-                let is_unsafe = matches!(error, ArchiveError::Unsafe { .. });
-                (None, vec![Skipped { message: error.to_string(), is_unsafe }])
-            }
-        };
-        all.warnings.extend(skipped.iter().map(|entry| format!("output {path}: not returned: {}", entry.message)));
-        let kind = if found.is_some() { NoteKind::EntrySkipped } else { NoteKind::NotReturned };
-        skipped.iter().for_each(|entry| report.note(path, kind, &entry.message));
-        if !optional && found.is_none() {
-            escaping.extend(skipped.iter().filter(|entry| entry.is_unsafe).map(|entry| entry.message.clone()));
-            let absent = if is_pattern(path) { "nothing matches" } else { "no such file or folder" };
-            missing.push(skipped.first().map_or_else(|| format!("{path}: {absent}"), |why| why.message.clone()));
-        }
-        // `a` and `a/` are the same archive.
-        let is_new = |found: &OutputFound| all.found.iter().all(|earlier| earlier.path != found.path);
-        let found = found.filter(is_new);
-        all.found.extend(found);
-    }
-    all.failure = [(ReasonCode::UnsafePath, escaping), (ReasonCode::OutputMissing, missing)]
-        .into_iter()
-        .find(|(_, details)| !details.is_empty())
-        .map(|(code, details)| Reason::new(code, details.join("; ")));
-    all
+/// What is at the place of a declared output.
+enum Output {
+    Returned {
+        found: Option<OutputFound>,
+        skipped: Vec<Skipped>,
+        /// The inputs among its files.
+        untouched_files: u64,
+    },
+    /// Only inputs, which are not returned.
+    Untouched,
 }
 
 struct Collector<'a> {
     packing: Packing<'a>,
+    sources: &'a Sources,
+    inputs: Rc<Inputs>,
+    bytes_max: u64,
     bytes_left: u64,
     /// Disk space left for further archives, including their headers.
     disk_left: u64,
@@ -114,15 +92,105 @@ struct Collector<'a> {
     hashed: BTreeMap<(u64, u64), OutputFound>,
 }
 
-impl Collector<'_> {
-    fn output(&mut self, index: usize, declared: &str) -> Result<(Option<OutputFound>, Vec<Skipped>), ArchiveError> {
+impl<'a> Collector<'a> {
+    fn new(packing: Packing<'a>, bytes_max: u64, sources: &'a Sources, inputs: Inputs) -> Self {
+        let disk_left = bytes_max.saturating_add(HEADER_BYTES_MAX);
+        let inputs = Rc::new(inputs);
+        Self { packing, sources, inputs, bytes_max, bytes_left: bytes_max, disk_left, hashed: BTreeMap::new() }
+    }
+
+    fn collect(mut self, wanted: &[RunOutput], report: &mut Report) -> Collected {
+        let bytes_max = self.bytes_max;
+        let mut all = Collected::default();
+        let (mut missing, mut escaping) = (Vec::new(), Vec::new());
+        for (index, RunOutput { path, optional }) in wanted.iter().enumerate() {
+            let (found, skipped) = match self.output(index, path) {
+                Ok(Output::Returned { found, skipped, untouched_files }) => {
+                    self.note_inputs(path, untouched_files, report);
+                    (found, skipped)
+                }
+                Ok(Output::Untouched) => {
+                    if self.is_first_rank() {
+                        report.note(path, NoteKind::Unchanged, "it is an input that the run did not change");
+                    }
+                    continue;
+                }
+                Err(error) if error.is_not_found() => (None, Vec::new()),
+                Err(ArchiveError::TooLarge(_)) => {
+                    let why =
+                        format!("with it the outputs are longer than {bytes_max} bytes; raise `resources.storage`");
+                    report.note(path, NoteKind::NotReturned, &why);
+                    all.warnings.push(format!("output {path}: {why}"));
+                    missing.push(format!("{path}: {why}"));
+                    continue;
+                }
+                Err(error) => {
+                    let is_unsafe = matches!(error, ArchiveError::Unsafe { .. });
+                    (None, vec![Skipped { message: error.to_string(), is_unsafe }])
+                }
+            };
+            all.warnings.extend(skipped.iter().map(|entry| format!("output {path}: not returned: {}", entry.message)));
+            let kind = if found.is_some() { NoteKind::EntrySkipped } else { NoteKind::NotReturned };
+            skipped.iter().for_each(|entry| report.note(path, kind, &entry.message));
+            if !optional && found.is_none() {
+                escaping.extend(skipped.iter().filter(|entry| entry.is_unsafe).map(|entry| entry.message.clone()));
+                let absent = if is_pattern(path) { "nothing matches" } else { "no such file or folder" };
+                missing.push(skipped.first().map_or_else(|| format!("{path}: {absent}"), |why| why.message.clone()));
+            }
+            // `a` and `a/` are the same archive.
+            let is_new = |found: &OutputFound| all.found.iter().all(|earlier| earlier.path != found.path);
+            let found = found.filter(is_new);
+            all.found.extend(found);
+        }
+        all.failure = [(ReasonCode::UnsafePath, escaping), (ReasonCode::OutputMissing, missing)]
+            .into_iter()
+            .find(|(_, details)| !details.is_empty())
+            .map(|(code, details)| Reason::new(code, details.join("; ")));
+        all
+    }
+
+    fn is_first_rank(&self) -> bool {
+        self.packing.rank.is_none_or(|rank| rank.number == 0)
+    }
+
+    fn note_inputs(&self, declared: &str, count: u64, report: &mut Report) {
+        // Whoever asks for the run's whole folder expects the inputs in it.
+        if count == 0 || self.inputs.has_run_failed || !self.is_first_rank() || Path::new(declared) == Path::new(".") {
+            return;
+        }
+
+        let what = if count == 1 { "an input file".to_owned() } else { format!("{count} input files") };
+        report.note(declared, NoteKind::HasInputs, &format!("it holds {what} that the run did not change"));
+    }
+
+    /// Whether a folder or pattern with these entries is no result.
+    fn is_withheld(&self, declared: &str, tally: Tally) -> bool {
+        if tally.untouched_files == 0 || tally.has_new_files {
+            return false;
+        }
+
+        // Another rank may have written into the folder, which is then returned whole.
+        let is_stray = self.packing.rank.is_none()
+            && Path::new(declared) != Path::new(".")
+            && self.sources.is_from_workdir(declared);
+        self.inputs.has_run_failed || (is_stray && !tally.has_changed_folders)
+    }
+
+    fn output(&mut self, index: usize, declared: &str) -> Result<Output, ArchiveError> {
         let root = Folder::root(self.packing.work)?;
         let literal = match root.resolve(Path::new(declared)) {
             Ok(Resolved::Leaf(..)) if declared.ends_with('/') => {
                 return Err(ArchiveError::io(Path::new(declared), Errno::NOTDIR));
             }
             Ok(Resolved::Leaf(folder, name)) => {
-                return Ok((Some(self.file(index, declared, &folder, &name)?), Vec::new()));
+                let is_untouched =
+                    folder.open(&name).is_ok_and(|(_, meta)| self.inputs.is_untouched(Path::new(declared), &meta));
+                if is_untouched && (self.inputs.has_run_failed || self.sources.is_from_workdir(declared)) {
+                    return Ok(Output::Untouched);
+                }
+
+                let found = Some(self.file(index, declared, &folder, &name)?);
+                return Ok(Output::Returned { found, skipped: Vec::new(), untouched_files: is_untouched.into() });
             }
             Ok(Resolved::Folder(folder)) => Some(folder),
             Err(ArchiveError::Io { .. }) if is_pattern(declared) => None,
@@ -132,22 +200,30 @@ impl Collector<'_> {
         let rest = split_pattern(declared).1;
         let name = PartName::Output(index);
         let path = archive_name(declared);
+        let tally = Cell::new(Tally::default());
         let (packed, found) = self.packing.folder(name, &path, self.bytes_left, self.disk_left, &|packer| {
             packer.skips_broken_links = true;
             packer.rank = self.packing.rank;
-            match &literal {
+            packer.inputs = Rc::clone(&self.inputs);
+            let added = match &literal {
                 Some(folder) if !is_pattern(declared) => packer.add_contents(folder),
                 Some(_) => packer.add_target(&base, OsStr::new(rest), Path::new(rest)),
                 None => {
                     let pattern = Pattern::new(rest);
                     add_matches(packer, &pattern, &pattern.start(), &base, Path::new(""))
                 }
-            }
+            };
+            tally.set(packer.tally);
+            added
         })?;
+        if self.is_withheld(declared, tally.get()) {
+            return Ok(Output::Untouched);
+        }
 
         self.bytes_left -= packed.bytes;
         self.disk_left = self.disk_left.saturating_sub(found.size_bytes);
-        Ok(((packed.entries > 0 || !is_pattern(declared)).then_some(found), packed.skipped))
+        let found = (packed.entries > 0 || !is_pattern(declared)).then_some(found);
+        Ok(Output::Returned { found, skipped: packed.skipped, untouched_files: tally.get().untouched_files })
     }
 
     fn file(

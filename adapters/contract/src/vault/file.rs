@@ -1,12 +1,12 @@
 //! The vault file and its key file. Both are replaced atomically: write a temporary file, sync, rename.
 
 use super::Secret;
+use crate::platform::{create_mode, shared_mode, sync_folder};
 use chacha20poly1305::aead::{Aead as _, KeyInit as _, Payload};
 use chacha20poly1305::{Key, XChaCha20Poly1305, XNonce};
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use zeroize::Zeroizing;
@@ -115,8 +115,8 @@ struct Contents {
     of: Option<FileMark>,
 }
 
-/// Identifies a version of a file: inode, mtime seconds, mtime nanoseconds, length.
-type FileMark = (u64, i64, i64, u64);
+/// Identifies a version of a file: inode, modification time, length.
+type FileMark = (u64, std::time::SystemTime, u64);
 
 impl std::fmt::Debug for Vault {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -234,7 +234,12 @@ impl Vault {
 
 fn mark(path: &Path) -> Option<FileMark> {
     let about = path.metadata().ok()?;
-    Some((about.ino(), about.mtime(), about.mtime_nsec(), about.size()))
+    #[cfg(unix)]
+    let inode = std::os::unix::fs::MetadataExt::ino(&about);
+    #[cfg(windows)]
+    let inode = 0;
+
+    Some((inode, about.modified().ok()?, about.len()))
 }
 
 fn read(path: &Path, cipher: &XChaCha20Poly1305) -> Result<Contents, OpenVaultError> {
@@ -254,8 +259,7 @@ fn read(path: &Path, cipher: &XChaCha20Poly1305) -> Result<Contents, OpenVaultEr
 fn read_key(path: &Path) -> Result<Zeroizing<[u8; KEY_BYTES]>, OpenVaultError> {
     let in_file = |source| OpenVaultError::File { path: path.to_owned(), source };
     let file = File::open(path).map_err(in_file)?;
-    let mode = file.metadata().map_err(in_file)?.mode() & 0o777;
-    if mode & 0o077 != 0 {
+    if let Some(mode) = shared_mode(&file.metadata().map_err(in_file)?) {
         return Err(OpenVaultError::KeyMode { path: path.to_owned(), mode });
     }
     let mut bytes = Zeroizing::new(Vec::with_capacity(KEY_BYTES + 1));
@@ -273,11 +277,11 @@ pub fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     name.push(".new");
     let draft = folder.join(name);
     let _ = std::fs::remove_file(&draft);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
+    let mut file = create_mode(0o600).write(true).create_new(true).open(&draft)?;
     file.write_all(content)?;
     file.sync_all()?;
     std::fs::rename(&draft, path)?;
-    File::open(folder)?.sync_all()
+    sync_folder(folder)
 }
 
 /// Returns magic, nonce and ciphertext. The plaintext alternates names and secrets, each prefixed with a big-endian u32

@@ -4,15 +4,14 @@
 use super::unpack::Writer;
 use super::{ArchiveError, UnpackOptions, Unpacked};
 use crate::folder::{FileIndex, digest_of, link_digest};
+use crate::portable::{changed, path_from_bytes};
 use cpi::ids::ContentDigest;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 /// The longest name that leaves room for the suffix of a second version.
 const NAME_BYTES_MAX: usize = 220;
@@ -72,10 +71,7 @@ impl Merge {
         let place = folder.join(name);
         // Elsewhere, a file that differs from what was sent may just be an older result. Downloads and `mv` keep
         // modification times, so compare the time of the status change.
-        let is_recent = place.symlink_metadata().is_ok_and(|meta| {
-            let changed = Duration::new(meta.ctime().max(0) as u64, meta.ctime_nsec() as u32);
-            SystemTime::UNIX_EPOCH + changed >= self.submitted
-        });
+        let is_recent = place.symlink_metadata().is_ok_and(|meta| changed(&meta) >= self.submitted);
         if !(is_recent || (self.is_source && sent.is_some())) {
             return Ok(Some(name.to_owned()));
         }
@@ -86,9 +82,10 @@ impl Merge {
         if [None, sent, returned].contains(&digest_at(&place)?) {
             return Ok(Some(name.to_owned()));
         }
-        let (stem, mut number) = (OsStr::from_bytes(&name.as_bytes()[..name.len().min(NAME_BYTES_MAX)]), 1);
+        let stem = path_from_bytes(&name.as_encoded_bytes()[..name.len().min(NAME_BYTES_MAX)]).into_os_string();
+        let mut number = 1;
         loop {
-            let mut other = stem.to_owned();
+            let mut other = stem.clone();
             other.push(format!(".from-{}", self.label));
             if number > 1 {
                 other.push(format!("-{number}"));

@@ -7,9 +7,10 @@
 //! | something outside the root | a [`Skipped`] entry that is marked unsafe |
 
 use super::tree::{Folder, Resolved, kind};
-use super::{ArchiveError, Limits, is_safe_link};
+use super::{ArchiveError, Limits, header, is_safe_link, relative_link};
 use crate::delivery::snapshot::Snapshot;
 use crate::folder::Hashing;
+use crate::outputs::inputs::{Inputs, Tally};
 use crate::ranks::Rank;
 use crate::store::{Content, Entry};
 use cpi::ids::ContentDigest;
@@ -19,7 +20,8 @@ use std::fs::{File, Metadata};
 use std::io::{self, BufWriter, Read as _, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use tar::{EntryType, Header};
+use std::rc::Rc;
+use tar::EntryType;
 
 /// Skipped entries that are listed by name.
 const SKIPPED_MAX: usize = 20;
@@ -83,24 +85,6 @@ pub(crate) fn to_file(
     Ok((packed, digest, size_bytes))
 }
 
-/// A header without owner, and without setuid, setgid and sticky bits.
-pub(crate) fn header(kind: EntryType, mode: u32, size: u64, mtime: u64) -> Header {
-    let mut header = Header::new_gnu();
-    header.set_entry_type(kind);
-    header.set_mode(mode & 0o777);
-    header.set_size(size);
-    header.set_mtime(mtime);
-    header.set_uid(0);
-    header.set_gid(0);
-    header
-}
-
-/// The target of a link that is `depth` folders below the top, to `path` relative to the top.
-pub(crate) fn relative_link(depth: usize, path: &Path) -> PathBuf {
-    let target: PathBuf = std::iter::repeat_n(OsStr::new(".."), depth).chain(path).collect();
-    if target.as_os_str().is_empty() { PathBuf::from(".") } else { target }
-}
-
 fn mtime(meta: &Metadata) -> u64 {
     u64::try_from(meta.mtime()).unwrap_or(0)
 }
@@ -125,6 +109,9 @@ pub(crate) struct Packer<'a, 's> {
     pub skips_broken_links: bool,
     /// Limits the files to this rank's part.
     pub rank: Option<Rank>,
+    /// These are counted in `tally`, and left out if the run has failed.
+    pub inputs: Rc<Inputs>,
+    pub tally: Tally,
 }
 
 impl<'a, 's> Packer<'a, 's> {
@@ -137,7 +124,16 @@ impl<'a, 's> Packer<'a, 's> {
     }
 
     fn with_target(target: Target<'a, 's>, limits: Limits) -> Self {
-        Self { target, limits, packed: Packed::default(), scopes: Vec::new(), skips_broken_links: false, rank: None }
+        Self {
+            target,
+            limits,
+            packed: Packed::default(),
+            scopes: Vec::new(),
+            skips_broken_links: false,
+            rank: None,
+            inputs: Rc::default(),
+            tally: Tally::default(),
+        }
     }
 
     pub fn finish(self) -> Result<Packed, ArchiveError> {
@@ -181,6 +177,9 @@ impl<'a, 's> Packer<'a, 's> {
     }
 
     fn children(&mut self, folder: &Folder, path: &Path) -> Result<(), ArchiveError> {
+        let is_untouched = folder.file().metadata().is_ok_and(|meta| self.inputs.is_untouched(folder.path(), &meta));
+        self.tally.has_changed_folders |= !is_untouched;
+
         for name in folder.list(self.limits.entries_max)? {
             match self.entry(folder, &name, &path.join(&name)) {
                 Err(error) if error.is_not_found() => self.packed.has_changed = true,
@@ -215,6 +214,13 @@ impl<'a, 's> Packer<'a, 's> {
         let (file, meta) = folder.open(name).map_err(|error| ArchiveError::io(&folder.path().join(name), error))?;
         let mut header = header(EntryType::Regular, meta.mode(), meta.len(), mtime(&meta));
         if self.rank.is_some_and(|rank| !rank.includes(&meta, &mut header)) {
+            return Ok(());
+        }
+
+        let is_untouched = self.inputs.is_untouched(&folder.path().join(name), &meta);
+        self.tally.untouched_files += u64::from(is_untouched);
+        self.tally.has_new_files |= !is_untouched;
+        if is_untouched && self.inputs.has_run_failed {
             return Ok(());
         }
         self.admit(meta.len())?;

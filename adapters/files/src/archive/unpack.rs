@@ -4,16 +4,19 @@
 //! has real folders above it. Such a link goes up through real folders and then only down, so no chain of them can
 //! leave the root, whatever their order and whichever archive made them. Folders are never replaced or moved.
 
+#[cfg(windows)]
+use super::by_path::{Folder, Resolved, set_mode, set_owner};
+#[cfg(unix)]
 use super::tree::{Folder, Resolved};
+#[cfg(unix)]
+use super::writing::{set_mode, set_owner};
 use super::{ArchiveError, Limits, Merge};
 use crate::folder::FileIndex;
-use rustix::fs::{AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
-use rustix::io::Errno;
+use crate::portable::{local_path, path_bytes};
 use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, BufReader, Read, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -84,7 +87,7 @@ pub(super) fn extract(
     only: &Path,
 ) -> Result<Unpacked, ArchiveError> {
     let options = writer.options;
-    let into = inside(Path::new(into))?;
+    let into = inside(into.as_bytes())?;
     if into.starts_with(only) {
         writer.folder(&into)?;
     }
@@ -94,7 +97,7 @@ pub(super) fn extract(
     for entry in tar.entries().map_err(ArchiveError::Malformed)? {
         let mut entry = entry.map_err(ArchiveError::Malformed)?;
         let (size, entry_type) = (entry.size(), entry.header().entry_type());
-        let path = into.join(inside(&entry.path().map_err(ArchiveError::Malformed)?)?);
+        let path = into.join(inside(&entry.path_bytes())?);
         if !path.starts_with(only) {
             allowance.set(size.saturating_add(HEADER_BYTES_MAX));
             continue;
@@ -103,7 +106,7 @@ pub(super) fn extract(
         writer.entries = done.entries;
         writer.check_entries()?;
         let mode = entry.header().mode().map_err(ArchiveError::Malformed)?;
-        let target = entry.link_name().map_err(ArchiveError::Malformed)?.unwrap_or_default().into_owned();
+        let target = entry.link_name_bytes().unwrap_or_default().into_owned();
         match entry_type {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 let mtime = entry.header().mtime().unwrap_or(0);
@@ -112,7 +115,7 @@ pub(super) fn extract(
             }
             EntryType::Directory if path == into => {}
             EntryType::Directory => writer.folder_entry(&path, mode)?,
-            EntryType::Symlink => writer.link(&path, &target)?,
+            EntryType::Symlink => writer.link(&path, &local_path(&target))?,
             EntryType::Link => writer.hard_link(&path, &into.join(inside(&target)?), mode)?,
             // On a user's machine, an archive must not change files that it does not contain.
             EntryType::XGlobalHeader if options.apply_umask => {}
@@ -145,21 +148,24 @@ pub fn move_file(
     options: &UnpackOptions,
     merge: Option<&Merge>,
 ) -> Result<(), ArchiveError> {
-    let (mut writer, relative) = (Writer::open(root, options, merge)?, inside(Path::new(path))?);
+    let (mut writer, relative) = (Writer::open(root, options, merge)?, inside(path.as_bytes())?);
     let (parent, name) = writer.parent_of(&relative)?;
     let (draft, failed) = (Draft::new(&parent), |error: io::Error| ArchiveError::io(&relative, error));
-    match rustix::fs::renameat(rustix::fs::CWD, from, parent.file(), &draft.name) {
+    match parent.move_in(from, draft.name.as_ref()) {
         Ok(()) => writer.commit(draft, name).map_err(failed),
-        Err(Errno::XDEV) => writer.place(path, mode, &mut File::open(from).map_err(failed)?).map(drop),
-        Err(error) => Err(failed(error.into())),
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+            writer.place(path, mode, &mut File::open(from).map_err(failed)?).map(drop)
+        }
+        Err(error) => Err(failed(error)),
     }
 }
 
-/// `path` without `.` components, if it is relative and has no `..`.
-fn inside(path: &Path) -> Result<PathBuf, ArchiveError> {
+/// The local form of `path`, without `.` components, if it is relative and has no `..`.
+fn inside(path: &[u8]) -> Result<PathBuf, ArchiveError> {
+    let path = local_path(path);
     let name = |part| match part {
         Component::Normal(name) => Ok(name),
-        _ => Err(ArchiveError::Unsafe { path: path.to_owned(), why: "is absolute or contains `..`" }),
+        _ => Err(ArchiveError::Unsafe { path: path.clone(), why: "is absolute or contains `..`" }),
     };
     path.components().filter(|part| *part != Component::CurDir).map(name).collect()
 }
@@ -206,7 +212,7 @@ impl<'a> Writer<'a> {
     }
 
     pub fn place(&mut self, path: &str, mode: u32, content: &mut dyn Read) -> Result<u64, ArchiveError> {
-        self.file(&inside(Path::new(path))?, mode, 0, content, None)
+        self.file(&inside(path.as_bytes())?, mode, 0, content, None)
     }
 
     /// Applies one header of a file index. What it lists may have been replaced by another input, and is then skipped.
@@ -214,21 +220,14 @@ impl<'a> Writer<'a> {
         let mut index = FileIndex::default();
         index.read_header(header).map_err(ArchiveError::Malformed)?;
         for (path, item) in index.items {
-            let path = into.join(inside(&path)?);
+            let path = into.join(inside(&path_bytes(&path))?);
             let Some((parent, name)) = path.parent().zip(path.file_name()) else { continue };
             if self.last.as_ref().is_none_or(|(last, _)| last != parent) {
                 self.last = self.root.folder(parent).ok().map(|folder| (parent.to_owned(), folder));
             }
             let Some((_, folder)) = &self.last else { continue };
-            let times = Timestamps {
-                last_access: Timespec { tv_sec: 0, tv_nsec: rustix::fs::UTIME_OMIT },
-                last_modification: Timespec { tv_sec: item.modified.0, tv_nsec: item.modified.1.into() },
-            };
-            match rustix::fs::utimensat(folder.file(), name, &times, AtFlags::SYMLINK_NOFOLLOW) {
-                // Some network file systems do not let times be set.
-                Ok(()) | Err(Errno::NOENT | Errno::PERM | Errno::NOTSUP) => {}
-                Err(error) => return Err(ArchiveError::io(&path, error)),
-            }
+            let (seconds, nanos) = item.modified;
+            folder.set_time(name, seconds, nanos).map_err(|error| ArchiveError::io(&path, error))?;
         }
         Ok(())
     }
@@ -243,10 +242,6 @@ impl<'a> Writer<'a> {
 
     fn commit(&self, draft: Draft<'_>, name: &OsStr) -> io::Result<()> {
         self.destination(&draft, name)?.map_or(Ok(()), |name| draft.rename(&name))
-    }
-
-    fn own(&self, file: &File) -> io::Result<()> {
-        self.options.owner.map_or(Ok(()), |id| std::os::unix::fs::fchown(file, Some(id), Some(id)))
     }
 
     /// Opens the folder `path`, creating what is missing. Existing links are followed while they stay below the root.
@@ -273,15 +268,16 @@ impl<'a> Writer<'a> {
     /// Opens a subfolder, and returns whether it had to be created.
     fn subfolder(&self, parent: &Folder, name: &OsStr, mode: u32) -> Result<(Folder, bool), ArchiveError> {
         let failed = |error: io::Error| ArchiveError::io(&parent.path().join(name), error);
-        match rustix::fs::mkdirat(parent.file(), name, Mode::from_raw_mode(mode as _)) {
-            Ok(()) => parent.child(name).and_then(|made| self.own(made.file()).map(|()| (made, true))).map_err(failed),
-            Err(Errno::EXIST) => Ok((parent.folder(Path::new(name))?, false)),
-            Err(error) => Err(failed(error.into())),
+        match parent.create_folder(name, mode, self.options.owner) {
+            Ok(created) => Ok((created, true)),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok((parent.folder(Path::new(name))?, false)),
+            Err(error) => Err(failed(error)),
         }
     }
 
     fn parent_of<'p>(&mut self, path: &'p Path) -> Result<(Folder, &'p OsStr), ArchiveError> {
-        let (parent, name) = path.parent().zip(path.file_name()).ok_or_else(|| ArchiveError::io(path, Errno::ISDIR))?;
+        let (parent, name) =
+            path.parent().zip(path.file_name()).ok_or_else(|| ArchiveError::io(path, io::ErrorKind::IsADirectory))?;
         Ok((self.folder(parent)?, name))
     }
 
@@ -291,8 +287,7 @@ impl<'a> Writer<'a> {
         let (folder, _) = self.subfolder(&parent, name, mode)?;
         // A link may lead back to the root, whose mode is not the archive's to change.
         if !self.options.apply_umask && folder.depth() > 0 {
-            let mode = Permissions::from_mode(mode);
-            folder.file().set_permissions(mode).map_err(|error| ArchiveError::io(path, error))?;
+            folder.set_mode(mode).map_err(|error| ArchiveError::io(path, error))?;
         }
         Ok(())
     }
@@ -313,8 +308,7 @@ impl<'a> Writer<'a> {
             true => 0o555,
             false => (mode & 0o777) | 0o400,
         };
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let create = |name: &OsStr| rustix::fs::openat(parent.file(), name, flags, Mode::from_raw_mode(mode as _));
+        let create = |name: &OsStr| parent.create_file(name, mode);
         let (opened, draft) = match self.is_read_only.then(|| create(name)) {
             Some(Ok(file)) => (Ok(file), None),
             _ => {
@@ -322,7 +316,7 @@ impl<'a> Writer<'a> {
                 (create(OsStr::new(&draft.name)), Some(draft))
             }
         };
-        let mut file = File::from(opened.map_err(|error| failed(error.into()))?);
+        let mut file = opened.map_err(failed)?;
         let mut written = 0;
         loop {
             match content.read(&mut self.buffer) {
@@ -338,9 +332,9 @@ impl<'a> Writer<'a> {
         if size.is_some_and(|size| size != written) {
             return Err(ArchiveError::Malformed(io::Error::other(format!("it ends within {path:?}"))));
         }
-        self.own(&file).map_err(failed)?;
+        set_owner(&file, self.options.owner).map_err(failed)?;
         if !self.options.apply_umask && !self.is_read_only {
-            file.set_permissions(Permissions::from_mode(mode)).map_err(failed)?;
+            set_mode(&file, mode).map_err(failed)?;
         }
         if let Some(time) = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(mtime)).filter(|_| mtime > 0) {
             file.set_modified(time).map_err(failed)?;
@@ -357,14 +351,10 @@ impl<'a> Writer<'a> {
         if !is_safe_link(target, parent.depth()) || matches!(parent.resolve(target), Err(ArchiveError::Unsafe { .. })) {
             return Err(ArchiveError::leaves(path));
         }
-        let failed = |error: Errno| ArchiveError::io(path, error);
+        let failed = |error: io::Error| ArchiveError::io(path, error);
         let draft = Draft::new(&parent);
-        rustix::fs::symlinkat(target, parent.file(), &draft.name).map_err(failed)?;
-        if let Some(id) = self.options.owner {
-            let (user, group) = (Some(Uid::from_raw(id)), Some(Gid::from_raw(id)));
-            rustix::fs::chownat(parent.file(), &draft.name, user, group, AtFlags::SYMLINK_NOFOLLOW).map_err(failed)?;
-        }
-        self.commit(draft, name).map_err(|error| ArchiveError::io(path, error))
+        parent.create_link(draft.name.as_ref(), target, self.options.owner).map_err(failed)?;
+        self.commit(draft, name).map_err(failed)
     }
 
     /// Also sets the mode, so that a link from a file to itself gives one to a file that was placed earlier.
@@ -374,15 +364,14 @@ impl<'a> Writer<'a> {
         let (parent, name) = self.parent_of(path)?;
         let failed = |error: io::Error| ArchiveError::io(path, error);
         let draft = Draft::new(&parent);
-        rustix::fs::linkat(from.file(), &source, parent.file(), &draft.name, AtFlags::empty())
-            .map_err(|error| failed(error.into()))?;
+        parent.create_hard_link(draft.name.as_ref(), &from, &source).map_err(failed)?;
         let (file, _) = parent.open(OsStr::new(&draft.name)).map_err(|_| refused())?;
         if !self.options.apply_umask {
-            file.set_permissions(Permissions::from_mode((mode & 0o777) | 0o400)).map_err(failed)?;
+            set_mode(&file, (mode & 0o777) | 0o400).map_err(failed)?;
         }
         let Some(name) = self.destination(&draft, name).map_err(failed)? else { return Ok(()) };
         // Renaming onto another name of the same file leaves both, so let the draft remove its own.
-        rustix::fs::renameat(parent.file(), &draft.name, parent.file(), name).map_err(|error| failed(error.into()))
+        parent.rename(draft.name.as_ref(), &name).map_err(failed)
     }
 }
 
@@ -402,7 +391,7 @@ impl<'a> Draft<'a> {
     }
 
     fn rename(mut self, name: &OsStr) -> io::Result<()> {
-        rustix::fs::renameat(self.folder.file(), &self.name, self.folder.file(), name)?;
+        self.folder.rename(self.name.as_ref(), name)?;
         self.name.clear();
         Ok(())
     }
@@ -411,7 +400,7 @@ impl<'a> Draft<'a> {
 impl Drop for Draft<'_> {
     fn drop(&mut self) {
         if !self.name.is_empty() {
-            let _ = rustix::fs::unlinkat(self.folder.file(), &self.name, AtFlags::empty());
+            let _ = self.folder.remove_file(self.name.as_ref());
         }
     }
 }

@@ -4,13 +4,11 @@
 //! archive consists of pax global headers, which older releases skip. docs/internals/folder-format.md specifies it.
 
 use crate::archive::header;
+use crate::portable::{modified, path_bytes, path_from_bytes};
 use cpi::ids::ContentDigest;
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
 use std::fs::Metadata;
 use std::io::{self, Read};
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use tar::EntryType;
 
@@ -40,15 +38,11 @@ pub(crate) struct Item {
 
 /// The digest that stands for a symbolic link.
 pub(crate) fn link_digest(target: &Path) -> ContentDigest {
-    ContentDigest::of(&[b"link\0", target.as_os_str().as_bytes()].concat())
-}
-
-pub(super) fn modified(meta: &Metadata) -> (i64, u32) {
-    (meta.mtime(), meta.mtime_nsec() as u32)
+    ContentDigest::of(&[&b"link\0"[..], &*path_bytes(target)].concat())
 }
 
 fn folder_digest(folder: &Path) -> Option<ContentDigest> {
-    Some(ContentDigest::of(folder.canonicalize().ok()?.as_os_str().as_bytes()))
+    Some(ContentDigest::of(folder.canonicalize().ok()?.as_os_str().as_encoded_bytes()))
 }
 
 impl FileIndex {
@@ -89,7 +83,7 @@ impl FileIndex {
         let mut value = Vec::new();
         for (path, Item { modified: (seconds, nanos), digest }) in &self.items {
             value.extend_from_slice(format!("{seconds} {nanos} {} ", text(*digest)).as_bytes());
-            value.extend_from_slice(path.as_os_str().as_bytes());
+            value.extend_from_slice(&path_bytes(path));
             value.push(0);
             if value.len() >= HEADER_BYTES {
                 append(FILES_KEY, &std::mem::take(&mut value));
@@ -138,5 +132,5 @@ fn parse_item(item: &[u8]) -> Option<(PathBuf, Item)> {
     let mut fields = item.splitn(4, |byte| *byte == b' ');
     let modified = (parse(fields.next()?)?, parse::<u32>(fields.next()?).filter(|nanos| *nanos < 1_000_000_000)?);
     let digest = parse(fields.next()?);
-    Some((OsStr::from_bytes(fields.next()?).into(), Item { modified, digest }))
+    Some((path_from_bytes(fields.next()?), Item { modified, digest }))
 }

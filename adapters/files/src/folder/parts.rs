@@ -8,12 +8,11 @@ use super::manifest::PATH_BYTES_MAX;
 use super::{ArchivePart, FilePart, Hashing, Manifest};
 use crate::archive::{ArchiveError, header};
 use crate::chunks::{BackgroundChunker, CHUNKED_BYTES_MIN, ChunkList};
+use crate::portable::{path_bytes, read_exact_at};
 use cpi::ids::ContentDigest;
 use std::fs::{File, Metadata};
 use std::io::{self, BufWriter, Write};
 use std::ops::Range;
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -74,7 +73,7 @@ impl SourceFile {
         let mut buffer = vec![0; self.size_bytes.min(BUFFER_BYTES) as usize];
         for at in (range.start..range.end).step_by(BUFFER_BYTES as usize) {
             let piece = &mut buffer[..(range.end - at).min(BUFFER_BYTES) as usize];
-            file.read_exact_at(piece, at).map_err(failed)?;
+            read_exact_at(&file, piece, at).map_err(failed)?;
             out.write_all(piece).map_err(ArchiveError::Write)?;
         }
         Ok(())
@@ -120,7 +119,7 @@ impl Entry {
     }
 
     fn path_hash(&self) -> u64 {
-        let hash = ContentDigest::of(self.path.as_os_str().as_bytes()).0;
+        let hash = ContentDigest::of(&path_bytes(&self.path)).0;
         u64::from_be_bytes(*hash.first_chunk().expect("a digest has 32 bytes"))
     }
 
@@ -320,7 +319,7 @@ pub(super) fn split_with(
             if let Some(hashed) = &mut hashed {
                 hashed(&entry.path, digest);
             }
-            files.push(FilePart { path: path.to_owned(), digest, size_bytes, executable });
+            files.push(FilePart { path: path.replace(std::path::MAIN_SEPARATOR, "/"), digest, size_bytes, executable });
             parts.push(part);
             Entry { path: entry.path.clone(), mode: entry.mode, kind: EntryKind::Mode }
         } else {

@@ -5,13 +5,12 @@
 
 use super::IGNORE_FILE;
 use crate::archive::ArchiveError;
+use crate::portable::path_from_bytes;
 use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::io;
 use std::ops::Bound;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -149,5 +148,5 @@ fn git(folder: &Path, arguments: &[&str]) -> Vec<PathBuf> {
     command.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
     let printed = command.output().ok().filter(|done| done.status.success()).map(|done| done.stdout);
     let items = printed.iter().flat_map(|bytes| bytes.split(|byte| *byte == 0)).filter(|item| !item.is_empty());
-    items.map(|item| OsStr::from_bytes(item).into()).collect()
+    items.map(path_from_bytes).collect()
 }

@@ -1,15 +1,15 @@
 //! Lists what a folder input or a pattern selects on the submitter's machine.
 
 use super::dvc::DvcOutputs;
-use super::index::{FileIndex, Item, link_digest, modified};
+use super::index::{FileIndex, Item, link_digest};
 use super::parts::{Entry, EntryKind, Part, SourceFile, split_with};
 use super::pattern::{Pattern, Position};
 use super::rules::{Inherited, Rules, ignored_by_git};
 use crate::archive::{ArchiveError, ENTRIES_MAX, is_safe_link};
+use crate::portable::{mode_of, modified};
 use std::ffi::OsStr;
 use std::fs::Metadata;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 /// The ignore file whose rules take precedence over `.gitignore`.
@@ -285,6 +285,7 @@ impl<'a> Scanner<'a> {
                 (target, _) => link = Some(target?),
             }
         }
+        let mode = mode_of(&source, &meta);
         let kind = match link {
             Some(target) => EntryKind::Link(target),
             None if meta.is_dir() => EntryKind::Folder,
@@ -299,7 +300,7 @@ impl<'a> Scanner<'a> {
             PLACEHOLDERS.iter().any(|name| path.ends_with(name)) || (self.selection.is_named && self.is_excluded);
         self.listing.has_content |= !meta.is_dir() && !is_placeholder;
         self.listing.times.push(modified(&meta));
-        self.listing.scan.entries.push(Entry { path: path.to_owned(), mode: meta.mode() & 0o777, kind });
+        self.listing.scan.entries.push(Entry { path: path.to_owned(), mode, kind });
         if meta.is_dir() { self.folder(path, None) } else { Ok(()) }
     }
 

@@ -1,10 +1,11 @@
 //! Gathers all that an ended run returns: its outputs, the uploads that did not arrive, the files that it left behind,
 //! and its report. The supervisor and the runner share this.
 
+use super::inputs::{Inputs, Sources};
 use super::left_behind::{self, Covered};
 use super::packing::Packing;
 use super::report::{LEFT_BEHIND_OUTPUT, NoteKind, REPORT_OUTPUT, Report};
-use super::{Collected, collect_with_report, is_result_of};
+use super::{Collected, Collector, is_result_of};
 use crate::delivery::content_bytes;
 use crate::limits::LimitHit;
 use crate::ranks::Rank;
@@ -28,6 +29,7 @@ pub struct Ending {
     wanted: Vec<RunOutput>,
     uploads: Vec<Upload>,
     checkpoint: Option<String>,
+    sources: Sources,
     /// Why the command failed or was stopped.
     pub failure: Option<Reason>,
     /// What the upload step reported.
@@ -60,6 +62,7 @@ impl Ending {
             wanted,
             uploads: options.uploads.clone(),
             checkpoint: options.checkpoint.as_ref().map(|checkpoint| checkpoint.path.clone()),
+            sources: Sources::of(options),
             failure: None,
             upload_events: Vec::new(),
             upload_failure: None,
@@ -75,6 +78,12 @@ impl Ending {
 
     /// Records which files are inputs. Call this just before the command starts. Blocking.
     pub fn record_inputs(&self) {
+        // A node that asks for no report could not explain why an output is absent.
+        if self.wants(REPORT_OUTPUT) {
+            let declared: Vec<&str> = self.wanted.iter().map(|output| output.path.as_str()).collect();
+            let _ = self.sources.record(&self.work, &self.archives, &declared);
+        }
+
         if self.wants(LEFT_BEHIND_OUTPUT) {
             // After a failure the inputs are kept too.
             let _ = left_behind::write_baseline(&self.work, &self.archives);
@@ -95,14 +104,17 @@ impl Ending {
         }
         let packing =
             Packing { work: &self.work, archives: &self.archives, rank: self.rank, in_chunks: self.in_chunks };
-        let mut all = collect_with_report(packing, &wanted, self.file_bytes_max, &mut report);
+        let inputs = Inputs::load(&self.archives, self.failure.is_some());
+        let mut all = Collector::new(packing, self.file_bytes_max, &self.sources, inputs).collect(&wanted, &mut report);
         let bytes_left = self.fit(&mut all, &mut report);
         let is_returned = self.note_uploads(&unsent, &mut all, &mut report);
         let upload_failure = self.upload_failure.clone().map(|reason| final_reason(reason, is_returned));
         all.failure = self.failure.clone().or(upload_failure).or(all.failure);
         if self.wants(LEFT_BEHIND_OUTPUT) {
             let (covered, bytes_max) = (self.covered(&wanted, &all), bytes_left.min(self.file_bytes_max));
-            if let Some((summary, archive)) = left_behind::collect(packing, &covered, bytes_max) {
+            if let Some((summary, archive)) =
+                left_behind::collect(packing, &covered, self.checkpoint.as_deref(), bytes_max)
+            {
                 report.left_behind = Some(summary);
                 all.found.extend(archive);
             }

@@ -1,7 +1,7 @@
 //! Combines the outputs of an ended gang's ranks. Folders are merged, and of a single file the lowest rank's is returned.
 
 use super::report::{LEFT_BEHIND_OUTPUT, NoteKind, REPORT_BYTES_MAX, REPORT_OUTPUT, Report};
-use super::{is_archive, write_report};
+use super::{is_archive, is_result_of, write_report};
 use crate::delivery::Descriptor;
 use adapter_contract::contract::{OutputFound, RunEnd};
 use cpi::reason::{Reason, ReasonCode};
@@ -58,6 +58,10 @@ pub fn combine(mut end: RunEnd, ranks: &[Option<RunEnd>], folder: &Path) -> io::
         }
         end.outputs.push(found);
     }
+
+    // Another rank than the first may have written the output.
+    let is_returned = |path: &str| end.outputs.iter().any(|found| is_result_of(path, &found.path));
+    report.outputs.retain(|note| note.kind != NoteKind::Unchanged || !is_returned(&note.path));
     if !report.is_empty() {
         end.outputs.extend(write_report(&report, folder, REPORT_BYTES_MAX).ok());
     }

@@ -127,6 +127,7 @@ struct NewFile {
 pub(super) fn collect(
     packing: Packing<'_>,
     covered: &Covered,
+    checkpoint: Option<&str>,
     bytes_max: u64,
 ) -> Option<(LeftBehind, Option<OutputFound>)> {
     let Packing { work, archives, .. } = packing;
@@ -151,7 +152,15 @@ pub(super) fn collect(
         size_bytes: file.size_bytes,
         kept: file.is_kept,
     };
-    summary.largest = files.iter().take(NAMED_MAX).map(named).collect();
+
+    // The shards of a checkpoint must not hide the other files.
+    let is_saved = |file: &&NewFile| checkpoint.is_some_and(|folder| file.path.starts_with(folder));
+    let (saved, others): (Vec<&NewFile>, Vec<&NewFile>) = files.iter().partition(is_saved);
+    summary.checkpoint_files = saved.len() as u64;
+    summary.checkpoint_bytes = saved.iter().map(|file| file.size_bytes).fold(0, u64::saturating_add);
+    summary.largest = others.into_iter().chain(saved).take(NAMED_MAX).map(named).collect();
+    summary.largest.sort_by_key(|file| Reverse(file.size_bytes));
+
     files.retain(|file| file.is_kept);
     files.sort_by(|a, b| a.path.cmp(&b.path));
     let archive = pack(packing, &files, &mut summary).map_err(|error| summary.lose(error.to_string()));

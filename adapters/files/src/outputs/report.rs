@@ -62,6 +62,8 @@ impl Report {
         let all = self.left_behind.get_or_insert_default();
         all.files = all.files.saturating_add(other.files);
         all.size_bytes = all.size_bytes.saturating_add(other.size_bytes);
+        all.checkpoint_files = all.checkpoint_files.saturating_add(other.checkpoint_files);
+        all.checkpoint_bytes = all.checkpoint_bytes.saturating_add(other.checkpoint_bytes);
         all.kept_files = all.kept_files.saturating_add(other.kept_files);
         all.kept_bytes = all.kept_bytes.saturating_add(other.kept_bytes);
         all.bytes_max = all.bytes_max.saturating_add(other.bytes_max);
@@ -103,6 +105,10 @@ pub enum NoteKind {
     NotUploaded,
     /// It exists and could not be collected.
     NotReturned,
+    /// It is an input that the run did not touch, and so was not returned.
+    Unchanged,
+    /// It was returned with inputs that the run did not touch.
+    HasInputs,
     /// A kind of a later release.
     #[serde(other)]
     Other,
@@ -117,6 +123,10 @@ pub struct LeftBehind {
     pub files: u64,
     /// Their total length.
     pub size_bytes: u64,
+    /// How many of them are in the checkpoint folder.
+    pub checkpoint_files: u64,
+    /// The total length of those.
+    pub checkpoint_bytes: u64,
     /// How many are in the archive.
     pub kept_files: u64,
     /// The total length of those.

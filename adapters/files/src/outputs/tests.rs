@@ -3,7 +3,7 @@
 use super::report::{LEFT_BEHIND_OUTPUT, REPORT_OUTPUT};
 use super::*;
 use crate::remote::{UploadEvent, UploadOutcome};
-use adapter_contract::job::{RunCheckpoint, RunOptions};
+use adapter_contract::job::{RunArchive, RunCheckpoint, RunOptions};
 use cpi::ids::ContentDigest;
 use cpi::task::job::Upload;
 use std::process::Command;
@@ -159,4 +159,60 @@ fn an_upload_that_another_element_may_overwrite_is_kept() {
     assert_eq!(reason, None);
     assert_eq!(names, [LEFT_BEHIND_OUTPUT, REPORT_OUTPUT]);
     assert_eq!(kept_names(report), ["one/score"]);
+}
+
+/// Runs `script` in a workdir with earlier results. Returns the outputs, with the files of archives, and the notes.
+fn after_earlier_results(script: &str, has_failed: bool) -> (Vec<String>, Vec<(String, NoteKind)>) {
+    let work = tempfile::tempdir().unwrap();
+    let archives = tempfile::tempdir().unwrap();
+    let shell =
+        |script| assert!(Command::new("sh").args(["-ec", script]).current_dir(&work).status().unwrap().success());
+
+    let declared = ["metrics.json", "model/", "*.csv", "saved/", REPORT_OUTPUT];
+    let wanted = declared.map(|path| RunOutput { path: path.into(), optional: false });
+    let mut options = RunOptions::default();
+    options.archives = vec![RunArchive { input: "part".into(), into: ".".into() }];
+    options.checkpoint = Some(RunCheckpoint { path: "saved".into(), every_ms: 1 });
+    let mut ending = Ending::new(work.path().into(), archives.path().into(), wanted.into(), &options);
+
+    shell("mkdir model saved; touch -d yesterday metrics.json model/config model/old a.csv saved/state model");
+    ending.record_inputs();
+    shell(script);
+    ending.failure = has_failed.then(|| ReasonCode::ExitNonzero.into());
+    let mut collected = ending.collect();
+    assert_eq!(collected.failure.is_some(), has_failed);
+
+    let report = collected.found.pop_if(|found| found.path == REPORT_OUTPUT).map(|found| found.source);
+    let report: Option<Report> = report.map(|path| serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap());
+    let describe = |found: &OutputFound| {
+        if !is_archive(&found.path) {
+            return found.path.clone();
+        }
+        let mut archive = tar::Archive::new(std::fs::File::open(&found.source).unwrap());
+        let entries = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
+        entries.collect::<Vec<_>>().join(" ")
+    };
+
+    let notes = report.unwrap_or_default().outputs.into_iter().map(|note| (note.path, note.kind));
+    (collected.found.iter().map(describe).collect(), notes.collect())
+}
+
+#[test]
+fn an_earlier_result_is_not_returned_but_a_restored_checkpoint_is() {
+    for has_failed in [false, true] {
+        let (found, notes) = after_earlier_results("true", has_failed);
+        assert_eq!(found, ["state"]);
+        assert_eq!(notes, ["metrics.json", "model/", "*.csv"].map(|path| (path.to_owned(), NoteKind::Unchanged)));
+    }
+}
+
+#[test]
+fn a_folder_that_the_run_wrote_to_keeps_its_inputs_only_after_a_success() {
+    let script = "touch metrics.json model/weights; mv a.csv b.csv";
+    let (found, notes) = after_earlier_results(script, false);
+    assert_eq!(found, ["metrics.json", "config old weights", "b.csv", "state"]);
+    assert_eq!(notes, [("model/".to_owned(), NoteKind::HasInputs)]);
+
+    assert_eq!(after_earlier_results(script, true).0, ["metrics.json", "weights", "b.csv", "state"]);
+    assert_eq!(after_earlier_results("rm model/old", false).0, ["config", "state"]);
 }

@@ -1,7 +1,6 @@
 //! Points in time whose age includes system suspension. `Instant` stops during a suspension, so older data would look
 //! fresh after resume.
 
-use nix::time::{ClockId, clock_gettime};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// `Instant` lags the other clocks by more than this only after a suspension or a forward jump of the wall clock.
@@ -18,8 +17,7 @@ pub struct Moment {
 impl Moment {
     /// Reads both clocks.
     pub fn now() -> Self {
-        let boot = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("Linux has had the boot clock since 2.6.39");
-        Self { boot: boot.into(), wall: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() }
+        Self { boot: since_boot(), wall: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() }
     }
 
     /// A moment on a machine with this uptime.
@@ -53,6 +51,19 @@ impl Moment {
     pub fn age(self) -> Duration {
         self.age_at(Self::now())
     }
+}
+
+#[cfg(target_os = "linux")]
+fn since_boot() -> Duration {
+    use nix::time::{ClockId, clock_gettime};
+    clock_gettime(ClockId::CLOCK_BOOTTIME).expect("Linux has had the boot clock since 2.6.39").into()
+}
+
+/// Only the client is built for other systems. The wall clock still shows a suspension.
+#[cfg(not(target_os = "linux"))]
+fn since_boot() -> Duration {
+    static FIRST_READING: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);
+    FIRST_READING.elapsed()
 }
 
 /// Detects system suspension, after which ages that libraries measure with `Instant` are too small.

@@ -3,10 +3,10 @@
 //!
 //! The node keeps only its SHA-256 in memory. Any holder of the key is the node's operator.
 
+use adapter_contract::platform::{create_mode, shared_mode};
 use sha2::{Digest as _, Sha256};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
@@ -65,7 +65,7 @@ impl ApiKey {
     /// [`ApiKeyError`]; a file that others may read is refused.
     pub fn open_or_create(path: &Path) -> Result<Self, ApiKeyError> {
         let io = |source| ApiKeyError::Io { path: path.to_owned(), source };
-        match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
+        match create_mode(0o600).write(true).create_new(true).open(path) {
             Ok(mut file) => {
                 let key = Self::generate();
                 file.write_all(format!("{}\n", *key).as_bytes()).and_then(|()| file.sync_all()).map_err(io)?;
@@ -118,11 +118,10 @@ pub fn read_key(path: &Path) -> Result<Zeroizing<String>, ApiKeyError> {
     let io = |source| ApiKeyError::Io { path: path.to_owned(), source };
     let mut file = File::open(path).map_err(io)?;
     let metadata = file.metadata().map_err(io)?;
-    let mode = metadata.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    if let Some(mode) = shared_mode(&metadata) {
         return Err(ApiKeyError::Permissions { path: path.to_owned(), mode });
     }
-    if metadata.size() > 1024 {
+    if metadata.len() > 1024 {
         return Err(ApiKeyError::Malformed { path: path.to_owned() });
     }
     let mut text = Zeroizing::new(String::new());
@@ -137,6 +136,7 @@ pub fn read_key(path: &Path) -> Result<Zeroizing<String>, ApiKeyError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
     fn a_key_is_made_once_and_only_its_owner_may_read_it() {

@@ -5,10 +5,9 @@
 //! `$XDG_RUNTIME_DIR/causeway/nodes`, else `/run/causeway/nodes` for root and `~/.local/state/causeway/nodes` for other
 //! users. The files hold no secret, only the path of the API key file.
 
+use adapter_contract::platform::{create_mode, create_private_folder, is_root};
 use serde::{Deserialize, Serialize};
-use std::fs::{DirBuilder, OpenOptions};
 use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// Connection details of a running node.
@@ -70,7 +69,7 @@ impl NodeFile {
         self.write(&paths[0])?;
         if let Some(folder) = nodes_dirs().first() {
             let path = folder.join(format!("{}-{}.json", self.region, self.pid));
-            let written = DirBuilder::new().recursive(true).mode(0o700).create(folder).and_then(|()| self.write(&path));
+            let written = create_private_folder(folder).and_then(|()| self.write(&path));
             match written {
                 Ok(()) => paths.push(path),
                 Err(error) => {
@@ -84,7 +83,7 @@ impl NodeFile {
     fn write(&self, path: &Path) -> std::io::Result<()> {
         let staged = path.with_extension(format!("json.{}", self.pid));
         let _ = std::fs::remove_file(&staged);
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&staged)?;
+        let mut file = create_mode(0o600).write(true).create_new(true).open(&staged)?;
         file.write_all(&serde_json::to_vec_pretty(self).expect("a node file has only plain fields"))?;
         std::fs::rename(&staged, path)
     }
@@ -130,7 +129,7 @@ fn nodes_dirs() -> Vec<PathBuf> {
     if let Some(only) = folder("CAUSEWAY_NODES_DIR") {
         return vec![only];
     }
-    let lasting = if nix::unistd::geteuid().is_root() {
+    let lasting = if is_root() {
         Some(PathBuf::from("/run/causeway/nodes"))
     } else {
         folder("HOME").map(|home| home.join(".local/state/causeway/nodes"))

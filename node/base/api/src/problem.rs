@@ -207,6 +207,7 @@ impl ApiError {
     }
 }
 
+#[cfg(target_os = "linux")]
 impl axum::response::IntoResponse for ApiError {
     /// Stores the error in the response's extensions. The middleware, which knows the path, trace id and region, writes
     /// the body.

@@ -36,7 +36,8 @@ pub struct OutputNoteView {
     /// The output.
     pub path: String,
     /// `entry_skipped`: it lacks one entry. `not_uploaded`: it is among the task's artifacts instead of in its object
-    /// store. `not_returned`: it could not be collected. More kinds may be added.
+    /// store. `not_returned`: it could not be collected. `unchanged`: it is an input that the run did not touch, and was
+    /// not returned. `has_inputs`: it was returned with such inputs. More kinds may be added.
     pub kind: String,
     /// The cause.
     pub detail: String,
@@ -63,13 +64,19 @@ pub struct LeftBehindView {
     pub files: u64,
     /// Their total length.
     pub size_bytes: u64,
+    /// How many of them are in the task's checkpoint folder.
+    #[serde(default)]
+    pub checkpoint_files: u64,
+    /// The total length of those.
+    #[serde(default)]
+    pub checkpoint_bytes: u64,
     /// How many were kept.
     pub kept_files: u64,
     /// The total length of those.
     pub kept_bytes: u64,
     /// The most that could be kept of this run.
     pub bytes_max: u64,
-    /// The 20 largest, in descending order.
+    /// The 20 largest, in descending order. Those outside the checkpoint folder are preferred.
     pub largest: Vec<LeftFileView>,
     /// A failure that prevented files from being kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
