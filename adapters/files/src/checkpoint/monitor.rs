@@ -117,7 +117,8 @@ impl Monitor {
         self.is_for_logs = state.lacks_only_logs(&listing);
         let can_wait = self.is_for_logs && now_ms < self.staged_ms.saturating_add(self.every_ms);
         if can_wait || !state.lacks(&listing) {
-            let is_late = age_ms >= self.every_ms.saturating_mul(2).clamp(3000, 60_000);
+            // A program loads its data and trains for a while before its first save.
+            let is_late = age_ms >= self.every_ms.saturating_mul(2).max(3000);
             let why = self.why_empty(&listing).or_else(|| {
                 (state.latest.is_none() && !state.baseline.exists()).then(|| self.about("holds only the task's inputs"))
             });
