@@ -5,6 +5,7 @@ use crate::apps::AppsSection;
 use crate::backup::BackupSection;
 use crate::paths::paths;
 use crate::pool::Pool;
+use crate::sessions::SessionsSection;
 use crate::storage::StorageSection;
 use crate::{
     AlertsSection, ArtifactsConfig, AuditSection, BillingSection, DataConfig, HttpConfig, IdentifiersSection,
@@ -32,6 +33,8 @@ pub struct Config {
     pub portal: PortalSection,
     /// Single sign-on.
     pub oidc: OidcSection,
+    /// How long logins last.
+    pub sessions: SessionsSection,
     /// Reverse proxies in front of the HTTP interface.
     pub proxy: ProxySection,
     /// Limits on each user and client address.

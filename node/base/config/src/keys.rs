@@ -30,6 +30,7 @@ pub(crate) const SECTIONS: &[(&str, SectionDoc)] = &[
     ("http", crate::HttpConfig::REFERENCE),
     ("portal", crate::PortalSection::REFERENCE),
     ("oidc", crate::OidcSection::REFERENCE),
+    ("sessions", crate::sessions::SessionsSection::REFERENCE),
     ("proxy", crate::ProxySection::REFERENCE),
     ("rate_limits", crate::RateLimitsSection::REFERENCE),
     ("alerts", crate::AlertsSection::REFERENCE),

@@ -39,6 +39,7 @@ mod print;
 mod probes;
 mod section;
 mod sections;
+mod sessions;
 mod standby;
 mod storage;
 #[cfg(test)]
@@ -93,5 +94,6 @@ pub mod internal {
     pub use crate::pool::Pool;
     pub use crate::pool::SoftwareSettings;
     pub use crate::print::print;
+    pub use crate::sessions::SessionsSection;
     pub use crate::storage::StorageSection;
 }

@@ -39,6 +39,7 @@ pub(crate) fn validate(config: &Config) -> Vec<ConfigProblem> {
     check.package_mirrors(&config.environments);
     check.service_gateway(&config.gateway);
     check.standby(&config.standby);
+    check.sessions(&config.sessions);
     check.backup(&config.backup, &config.data.dir);
     check.apps(&config.apps);
     check.problems

@@ -281,6 +281,17 @@ pub trait TaskPort: Send + Sync {
     ) -> Result<TaskId, ApiError> {
         text.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("id", error.to_string()))
     }
+    /// Like [`Self::resolve`], for a task that `caller` will stop or whose results it will delete.
+    #[doc(hidden)]
+    async fn resolve_target(
+        &self,
+        text: &str,
+        caller: &crate::caller::Caller,
+        project: Option<&str>,
+        _intent: node_api::tasks::table::Intent,
+    ) -> Result<TaskId, ApiError> {
+        self.resolve(text, caller.rights(), project).await
+    }
     /// Returns one task.
     async fn get(&self, id: TaskId) -> Result<TaskView, ApiError>;
     /// Waits a few seconds for results that are being transferred to this node. Fails with `Busy` if they are still in

@@ -6,8 +6,9 @@ use crate::caller::Caller;
 use crate::state::AppState;
 use axum::http::HeaderMap;
 use cpi::ids::TaskId;
-use node_api::access::PROJECT_HEADER;
+use node_api::access::{PROJECT_HEADER, Permission};
 use node_api::problem::ApiError;
+use node_api::tasks::table::{INTENT_HEADER, Intent};
 use percent_encoding::percent_decode_str;
 
 /// A request extension: the task that the path names by something other than its id. The `Path` extractor returns it.
@@ -29,7 +30,21 @@ pub(crate) async fn resolve(
         return Ok(None);
     }
     let project = headers.get(PROJECT_HEADER).and_then(|value| value.to_str().ok()).filter(|name| !name.is_empty());
-    let id = state.services().tasks()?.resolve(&text, caller.rights(), project).await?;
+    let tasks = state.services().tasks()?;
+    let id = match intent(permission, path, headers) {
+        Some(intent) => tasks.resolve_target(&text, caller, project, intent).await?,
+        None => tasks.resolve(&text, caller.rights(), project).await?,
+    };
+
     audited::note("task", id.to_string());
     Ok(Some(NamedTask(id)))
+}
+
+/// The routes that need the permission `cancel` stop a task or delete its results.
+fn intent(permission: Permission, path: &str, headers: &HeaderMap) -> Option<Intent> {
+    match permission {
+        Permission::Cancel if path.ends_with("/cancel") => Some(Intent::Stop),
+        Permission::Cancel => Some(Intent::Delete),
+        _ => headers.get(INTENT_HEADER).is_some_and(|value| value == "stop").then_some(Intent::Stop),
+    }
 }

@@ -315,6 +315,9 @@ tables! {
     TASK_CHECKPOINT_HISTORY = b'<';
     /// Where the files of tasks are copied, and how long they are kept.
     TASK_COPIES = 0xb9;
+    /// The Git commit of each task, and the numbers of its `metrics.json`.
+    #[doc(hidden)]
+    TASK_NOTES = 0xbe;
     /// When each artifact was last downloaded.
     ARTIFACT_DOWNLOADS = 0xba;
     /// Arrays, and tasks that wait for other tasks.

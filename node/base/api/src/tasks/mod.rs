@@ -9,6 +9,8 @@ mod plan;
 pub mod purchase;
 pub mod regions;
 pub mod report;
+#[doc(hidden)]
+pub mod table;
 pub mod ticket;
 pub mod usage;
 
