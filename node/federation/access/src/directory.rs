@@ -65,6 +65,9 @@ pub(crate) struct Token {
     pub project: Option<String>,
     pub created: Timestamp,
     pub expires: Timestamp,
+    /// Set for a session that each use renews: it ends this long after the last, or at `expires`.
+    #[serde(default)]
+    pub idle_s: Option<u64>,
     pub revoked: Option<Timestamp>,
     /// Set for a session that a login link began.
     #[serde(default)]
@@ -120,6 +123,8 @@ pub(crate) struct Directory {
     pub invitations: BTreeMap<String, Invitation>,
     /// Counts the changes that may affect anyone's rights.
     pub revision: u64,
+    /// How long logins last.
+    pub sessions: node_config::internal::SessionsSection,
     /// Token ids by user.
     tokens_by_user: BTreeSet<(String, String)>,
 }

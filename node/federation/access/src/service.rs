@@ -101,6 +101,10 @@ impl Access {
         self.0.directory.read().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn write(&self) -> std::sync::RwLockWriteGuard<'_, Directory> {
+        self.0.directory.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn hasher(&self) -> &Hasher {
         &self.0.hasher
     }
@@ -121,7 +125,7 @@ impl Access {
         decide: impl FnOnce(&Directory) -> Result<(Vec<Change>, T), ApiError>,
     ) -> Result<T, ApiError> {
         let (written, result) = {
-            let mut directory = self.0.directory.write().unwrap_or_else(PoisonError::into_inner);
+            let mut directory = self.write();
             let (changes, result) = decide(&directory)?;
             if changes.is_empty() {
                 return Ok(result);

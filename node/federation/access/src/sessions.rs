@@ -1,14 +1,19 @@
-//! Sessions: short-lived tokens that a login issues.
+//! Sessions: the tokens that a login issues.
+//!
+//! A browser's session has a fixed lifetime. That of the CLI or the SDK is renewed by each use, up to a bound, so that a
+//! laptop can be closed for as long as a task runs.
 
 use crate::directory::{Change, Directory, Token};
 use crate::service::{Access, now};
 use jiff::{SignedDuration, Timestamp};
-use node_api::access::Identity;
+use node_api::access::{Identity, token_id};
 use node_api::problem::{ApiError, Code};
+use node_config::internal::SessionsSection;
 use node_http::audited;
 use node_http::caller::Caller;
 use node_http::guard::PasswordGate;
 
+/// Of a browser's session.
 const LIFETIME: SignedDuration = SignedDuration::from_hours(12);
 /// Active sessions of one user. A further login ends the oldest.
 const ACTIVE_MAX: usize = 50;
@@ -18,6 +23,10 @@ pub(crate) struct Started {
     pub user: String,
     pub token: String,
     pub expires: Timestamp,
+}
+
+fn seconds(count: u64) -> SignedDuration {
+    SignedDuration::from_secs(count.cast_signed())
 }
 
 impl Directory {
@@ -33,7 +42,8 @@ impl Directory {
         method: &str,
         limit: impl FnOnce(Token) -> Token,
     ) -> (Vec<Change>, Started) {
-        let (id, text, token) = Token::generate(user, method.to_owned(), true, now() + LIFETIME);
+        let lifetime = LIFETIME.min(seconds(self.sessions.max_s));
+        let (id, text, token) = Token::generate(user, method.to_owned(), true, now() + lifetime);
         let token = limit(token);
         let expires = token.expires;
         audited::note_login(user, &id, method);
@@ -50,6 +60,36 @@ impl Directory {
 }
 
 impl Access {
+    /// Sets how long logins last, and shortens those that began under higher limits. Call it before serving requests.
+    #[doc(hidden)]
+    pub async fn limit_sessions(&self, limits: &SessionsSection) -> Result<(), ApiError> {
+        self.write().sessions = limits.clone();
+
+        let shorten = |(id, token): (&String, &Token)| {
+            let expires = token.expires.min(token.created + seconds(limits.max_s));
+            let idle_s = token.idle_s.map(|idle_s| idle_s.min(limits.idle_s));
+            let is_shortened = token.session && (expires, idle_s) != (token.expires, token.idle_s);
+            is_shortened.then(|| {
+                Change::Token(id.clone(), Some(Token { expires, idle_s, caller: Default::default(), ..token.clone() }))
+            })
+        };
+        self.change(&Caller::operator(), |directory| Ok((directory.tokens.iter().filter_map(shorten).collect(), ())))
+            .await
+    }
+
+    /// Lets each use renew a session that has just begun.
+    pub(crate) async fn make_renewing(&self, started: Started) -> Result<Started, ApiError> {
+        self.change(&Caller::operator(), |directory| {
+            let found = token_id(&started.token).and_then(|id| directory.tokens.get_key_value(id));
+            let Some((id, token)) = found else { return Ok((Vec::new(), started)) };
+
+            let expires = token.created + seconds(directory.sessions.max_s);
+            let renewing = Token { expires, idle_s: Some(directory.sessions.idle_s), ..token.clone() };
+            Ok((vec![Change::Token(id.clone(), Some(renewing))], Started { expires, ..started }))
+        })
+        .await
+    }
+
     /// Logs a user in. The refusal is the same for an unknown user and a wrong password.
     pub(crate) async fn log_in(&self, user: &str, password: String, gate: &PasswordGate) -> Result<Started, ApiError> {
         // People type names with capitals, and in the form that `whoami` prints.

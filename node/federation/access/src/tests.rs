@@ -177,3 +177,31 @@ async fn no_sequence_of_changes_exceeds_the_callers_rights() {
     }
     assert!(applied > 500, "only {applied} changes were accepted");
 }
+
+#[tokio::test]
+async fn a_login_is_renewed_by_use_up_to_its_bound_and_can_be_revoked() {
+    let access = region().await;
+    access.user_with("ann", "submitter", Some("a")).await;
+    let log_in = async || {
+        let begun = access.change(&Caller::operator(), |directory| Ok(directory.begin_session("ann", "password")));
+        access.make_renewing(begun.await.unwrap()).await.unwrap().token
+    };
+    let works_on = |token: &str, day: i64| {
+        let at = Timestamp::now() + SignedDuration::from_hours(24 * day);
+        access.read().authenticate(token.as_bytes(), at).is_ok()
+    };
+
+    let used = log_in().await;
+    assert_eq!([21, 50, 79, 89, 91].map(|day| works_on(&used, day)), [true, true, true, true, false]);
+    assert!(!works_on(&log_in().await, 31));
+
+    let revoked = log_in().await;
+    access.log_out(&access.caller(&revoked)).await.unwrap();
+    assert!(!works_on(&revoked, 0));
+
+    let earlier = log_in().await;
+    let mut limits = node_config::internal::SessionsSection::default();
+    limits.max_s = 2 * 86_400;
+    access.limit_sessions(&limits).await.unwrap();
+    assert!(works_on(&earlier, 1) && !works_on(&earlier, 3));
+}

@@ -42,6 +42,7 @@ impl Token {
             project: None,
             created: now(),
             expires,
+            idle_s: None,
             revoked: None,
             issuer: None,
             last_used: Arc::default(),
@@ -62,8 +63,18 @@ impl Token {
         self.session && self.issuer.as_ref().is_none_or(|issuer| issuer.is_login)
     }
 
+    /// When it expires, unless a use renews it before.
+    pub fn ends(&self) -> Timestamp {
+        let Some(idle_s) = self.idle_s else { return self.expires };
+        let used_s = self.last_used.load(Ordering::Relaxed).max(self.created.as_second());
+
+        // The last use is known only to the second.
+        let idle_until = Timestamp::from_second(used_s.saturating_add_unsigned(idle_s + 1));
+        idle_until.map_or(self.expires, |until| until.min(self.expires))
+    }
+
     pub fn is_active(&self, now: Timestamp) -> bool {
-        self.revoked.is_none() && now < self.expires
+        self.revoked.is_none() && now < self.ends()
     }
 
     fn view(&self, id: &str) -> TokenView {
@@ -82,7 +93,7 @@ impl Token {
             permissions: self.permissions,
             project: self.project.clone(),
             created_at: self.created.to_string(),
-            expires_at: self.expires.to_string(),
+            expires_at: self.ends().to_string(),
             last_used_at: last_used.and_then(|second| Timestamp::from_second(second).ok()).map(|at| at.to_string()),
         }
     }
@@ -141,8 +152,8 @@ impl Directory {
         if let Some(at) = token.revoked {
             return Err(refused(format!("the {kind} was revoked at {at}")));
         }
-        if now >= token.expires {
-            return Err(refused(format!("the {kind} expired at {}", token.expires)));
+        if now >= token.ends() {
+            return Err(refused(format!("the {kind} expired at {}", token.ends())));
         }
         if token.user == OPERATOR {
             return Ok(Rights::all());
@@ -169,7 +180,7 @@ impl Directory {
     /// The changes that store the uses since `since`, and remove tokens that ended long ago.
     pub fn sweep_tokens(&self, since: Timestamp, now: Timestamp) -> Vec<Change> {
         let change = |(id, token): (&String, &Token)| {
-            if now.duration_since(token.revoked.unwrap_or(token.expires)) > ENDED_KEPT {
+            if now.duration_since(token.revoked.unwrap_or(token.ends())) > ENDED_KEPT {
                 return Some(Change::Token(id.clone(), None));
             }
             let was_used = token.last_used.load(Ordering::Relaxed) >= since.as_second();

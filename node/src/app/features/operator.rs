@@ -37,6 +37,8 @@ pub(super) async fn backup(app: &mut App) -> anyhow::Result<()> {
 pub(super) async fn access(app: &mut App) -> anyhow::Result<()> {
     let access = Access::open(app.config.region.name.as_str(), Some(app.records.clone()));
     let access = app.provide(access.context("reading users and tokens")?);
+    let limited = access.limit_sessions(&app.config.sessions).await;
+    limited.map_err(|error| anyhow::anyhow!("applying `sessions` to the stored logins: {}", error.detail))?;
     app.provide(access.authority());
     if let Some(sso) = node_access::Sso::new(&app.config.oidc, &access)? {
         app.provide(sso);

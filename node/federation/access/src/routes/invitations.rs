@@ -108,5 +108,5 @@ pub(super) async fn register(
 ) -> Result<Response, ApiError> {
     let as_cookie = request.cookie;
     let started = access.register(request).await?;
-    Ok(respond(&state, scheme, &access, started, as_cookie))
+    respond(&state, scheme, &access, started, as_cookie).await
 }

@@ -57,5 +57,5 @@ pub(super) async fn redeem(
     scheme: Scheme,
     Json(request): Json<RedeemLoginLink>,
 ) -> Result<Response, ApiError> {
-    Ok(respond(&state, scheme, &access, access.redeem_link(&request.code).await?, true))
+    respond(&state, scheme, &access, access.redeem_link(&request.code).await?, true).await
 }

@@ -21,13 +21,14 @@ pub(super) fn set_cookie(state: &AppState, scheme: Scheme, token: &str, lifetime
 }
 
 /// The response to a login.
-pub(super) fn respond(
+pub(super) async fn respond(
     state: &AppState,
     scheme: Scheme,
     access: &Access,
     started: Started,
     as_cookie: bool,
-) -> Response {
+) -> Result<Response, ApiError> {
+    let started = if as_cookie { started } else { access.make_renewing(started).await? };
     let Started { user, token, expires } = started;
     let cookie =
         as_cookie.then(|| set_cookie(state, scheme, &token, expires.as_second() - jiff::Timestamp::now().as_second()));
@@ -37,10 +38,10 @@ pub(super) fn respond(
         principal: access.principal(&user),
         expires_at: expires.to_string(),
     };
-    (StatusCode::CREATED, cookie, [(header::CACHE_CONTROL, "no-store")], Json(session)).into_response()
+    Ok((StatusCode::CREATED, cookie, [(header::CACHE_CONTROL, "no-store")], Json(session)).into_response())
 }
 
-/// Logs in with a password. The session lasts 12 hours.
+/// Logs in with a password. A cookie's session lasts 12 hours. Each use renews another, until its `expires_at`.
 #[utoipa::path(post, path = "/v1/sessions", tag = "sessions", security(()), request_body = NewSession,
     responses((status = 201, description = "Logged in", body = Session)))]
 pub(super) async fn create(
@@ -51,7 +52,7 @@ pub(super) async fn create(
     Json(request): Json<NewSession>,
 ) -> Result<Response, ApiError> {
     let started = access.log_in(&request.user, request.password, &gate).await?;
-    Ok(respond(&state, scheme, &access, started, request.cookie))
+    respond(&state, scheme, &access, started, request.cookie).await
 }
 
 /// Logs out: ends the caller's session and clears its cookie.

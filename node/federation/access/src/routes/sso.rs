@@ -140,6 +140,6 @@ pub(super) async fn poll_device(
 ) -> Result<Response, ApiError> {
     Ok(match configured(&state)?.poll_device(address, &request.handle).await.inspect_err(log_failure)? {
         Polled::Pending(interval_s) => (StatusCode::ACCEPTED, Json(DevicePending { interval_s })).into_response(),
-        Polled::Approved(started) => respond(&state, scheme, &access, started, false),
+        Polled::Approved(started) => respond(&state, scheme, &access, started, false).await?,
     })
 }
