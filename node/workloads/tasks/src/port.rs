@@ -11,7 +11,9 @@ use cpi::task::job::TaskDocument;
 use node_api::access::{Owner, Permission, Rights};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
+use node_api::tasks::table::Intent;
 use node_api::tasks::{EventView, ExplainView, LogPiece, PlanView, Submitted, TaskPage, TaskQuery, TaskView};
+use node_http::caller::Caller;
 use node_http::ports::TaskPort;
 use node_runs::logs::ReadLogError;
 use node_telemetry::background;
@@ -86,6 +88,13 @@ impl From<TaskError> for ApiError {
     }
 }
 
+/// Accepts the projects whose tasks `viewer` may view, or `only` one of them.
+fn visible_to(viewer: &Rights, only: Option<&str>) -> impl Fn(&str) -> bool + Send + use<> {
+    let viewer = viewer.clone();
+    let only = only.map(str::to_owned);
+    move |project| only.as_ref().is_none_or(|only| only == project) && viewer.in_project(project).has(Permission::View)
+}
+
 /// The `TaskPort` implementation.
 pub struct Tasks {
     service: Arc<TaskService>,
@@ -153,11 +162,18 @@ impl TaskPort for Tasks {
     }
 
     async fn resolve(&self, text: &str, viewer: &Rights, project: Option<&str>) -> Result<TaskId, ApiError> {
-        let (viewer, only) = (viewer.clone(), project.map(str::to_owned));
-        let may_see = move |project: &str| {
-            only.as_ref().is_none_or(|only| only == project) && viewer.in_project(project).has(Permission::View)
-        };
-        Ok(self.service.resolve(text, may_see).await?)
+        Ok(self.service.resolve(text, visible_to(viewer, project)).await?)
+    }
+
+    async fn resolve_target(
+        &self,
+        text: &str,
+        caller: &Caller,
+        project: Option<&str>,
+        intent: Intent,
+    ) -> Result<TaskId, ApiError> {
+        let actor = Some((caller.user().to_owned(), intent));
+        Ok(self.service.resolve_for(text, visible_to(caller.rights(), project), actor).await?)
     }
 
     async fn get(&self, id: TaskId) -> Result<TaskView, ApiError> {

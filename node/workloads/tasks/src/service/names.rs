@@ -4,10 +4,13 @@
 
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskReadModel;
+use crate::negotiation::labels::Labels;
+use consensus_core::negotiation::TaskState;
 use cpi::crockford;
 use cpi::ids::TaskId;
 use node_api::access::Owner;
 use node_api::tasks::array::SHORT_ID_CHARS;
+use node_api::tasks::table::{Intent, NAME_SEPARATOR};
 use node_telemetry::internal::spawn_blocking;
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -48,6 +51,43 @@ impl IdPart {
     }
 }
 
+/// Whether `text` is a task's name, or a part of a default name other than its random end.
+fn is_named(name: &str, text: &str) -> bool {
+    let stem = name.rsplit_once(NAME_SEPARATOR).map(|(stem, _)| stem);
+    name == text || stem.is_some_and(|stem| stem.split(NAME_SEPARATOR).any(|part| part == text))
+}
+
+/// A task with the name that a user gave.
+struct Namesake {
+    id: TaskId,
+    user: String,
+    is_open: bool,
+}
+
+/// Chooses the task to stop or delete: the user's own if there is any, and never one of several users'.
+fn choose(mut tasks: Vec<Namesake>, text: &str, user: &str, intent: Intent) -> Result<Option<TaskId>, TaskError> {
+    if tasks.iter().any(|task| task.user == user) {
+        tasks.retain(|task| task.user == user);
+    }
+    if intent == Intent::Stop && tasks.iter().any(|task| task.is_open) {
+        tasks.retain(|task| task.is_open);
+    }
+    tasks.sort_by_key(|task| std::cmp::Reverse(task.id));
+
+    let mut users = BTreeSet::new();
+    tasks.retain(|task| users.insert(task.user.clone()));
+    if tasks.len() <= 1 {
+        return Ok(tasks.first().map(|task| task.id));
+    }
+
+    let describe = |task: &Namesake| format!("{} of {}", short_id(task.id), task.user);
+    let some: Vec<String> = tasks.iter().take(CANDIDATES_SHOWN).map(describe).collect();
+    Err(TaskError::Ambiguous(format!(
+        "{text:?} names tasks of several users, such as {}: use the short id of the one that you mean",
+        some.join(", ")
+    )))
+}
+
 /// Splits `ARRAY[3]` and `ARRAY.3`.
 fn split_element(text: &str) -> Option<(&str, u32)> {
     let (array, index) = text.strip_suffix(']').map_or_else(|| text.rsplit_once('.'), |rest| rest.rsplit_once('['))?;
@@ -61,9 +101,19 @@ impl TaskService {
         text: &str,
         may_see: impl Fn(&str) -> bool + Send + 'static,
     ) -> Result<TaskId, TaskError> {
+        self.resolve_for(text, may_see, None).await
+    }
+
+    /// Like [`Self::resolve`]. With `actor`, for a user who will stop the task or delete its results.
+    pub(crate) async fn resolve_for(
+        &self,
+        text: &str,
+        may_see: impl Fn(&str) -> bool + Send + 'static,
+        actor: Option<(String, Intent)>,
+    ) -> Result<TaskId, TaskError> {
         let (read_model, text) = (Arc::clone(self.parts.negotiation.read_model()), text.to_owned());
         let found = spawn_blocking(move || {
-            Search { read_model: &read_model, may_see: &|principal| may_see(Owner::parse(principal).project) }
+            Search { read_model: &read_model, may_see: &|principal| may_see(Owner::parse(principal).project), actor }
                 .resolve(&text)
         });
         found.await.map_err(std::io::Error::other)?
@@ -74,6 +124,7 @@ struct Search<'a> {
     read_model: &'a TaskReadModel,
     /// Takes a task's principal.
     may_see: &'a dyn Fn(&str) -> bool,
+    actor: Option<(String, Intent)>,
 }
 
 impl Search<'_> {
@@ -109,6 +160,22 @@ impl Search<'_> {
         found.flatten().unwrap_or_else(|| Err(format!("task {array} is not an array"))).map_err(TaskError::Unnamed)
     }
 
+    /// All visible tasks and arrays with this name.
+    fn namesakes(&self, text: &str) -> Vec<Namesake> {
+        let elements = self.read_model.deferred().elements();
+        let mut found = Vec::new();
+        let mut visit = |id: TaskId, state: TaskState, labels: &Labels| {
+            if is_named(&labels.name, text) && !elements.contains(id) && (self.may_see)(&labels.principal) {
+                let user = Owner::parse(&labels.principal).user.to_owned();
+                found.push(Namesake { id, user, is_open: !state.is_ended() });
+            }
+        };
+
+        self.read_model.deferred().each(&mut visit);
+        self.read_model.search(|_| true, &mut visit);
+        found
+    }
+
     /// The task with this id, or else the newest with this name, or else the only one whose id begins or ends so.
     fn find(&self, text: &str) -> Result<Option<TaskId>, TaskError> {
         if let Ok(id) = text.parse() {
@@ -122,13 +189,20 @@ impl Search<'_> {
             };
             return Ok(principal.is_some_and(|principal| (self.may_see)(&principal)).then_some(id));
         }
+        if let Some((user, intent)) = &self.actor
+            && let Some(id) = choose(self.namesakes(text), text, user, *intent)?
+        {
+            return Ok(Some(id));
+        }
+
         let (part, elements) = (IdPart::parse(text), self.read_model.deferred().elements());
         let (named, mut candidates) = (Cell::new(None), BTreeSet::new());
         // Returns whether the task has the name. Elements share their array's name and the beginning of its id.
         let mut visit = |id: TaskId, name: &str, principal: &str| {
-            let is_shared = (name == text || part.is_some_and(|part| part.begins(id))) && !elements.contains(id);
+            let has_name = is_named(name, text);
+            let is_shared = (has_name || part.is_some_and(|part| part.begins(id))) && !elements.contains(id);
             let matches = (is_shared || part.is_some_and(|part| part.ends(id))) && (self.may_see)(principal);
-            if matches && is_shared && name == text {
+            if matches && is_shared && has_name {
                 named.set(named.get().max(Some(id)));
                 return true;
             }
@@ -156,5 +230,38 @@ impl Search<'_> {
             "{text:?} matches several tasks, such as {}: use the short id that `causeway task list` shows",
             some.join(", ")
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_name_is_found_by_its_program_and_its_script() {
+        for text in ["python~train.py~k3f9", "python", "train.py"] {
+            assert!(is_named("python~train.py~k3f9", text), "{text}");
+        }
+        assert!(!is_named("python~train.py~k3f9", "k3f9") && !is_named("train-lora", "train"));
+    }
+
+    #[test]
+    fn a_user_stops_their_own_task_and_never_one_of_several_users() {
+        // Oldest first. A capital letter is an open task of that user.
+        let chosen = |users: &str, intent| {
+            let task = |(user, at): (char, u8)| Namesake {
+                id: TaskId([at; 16]),
+                user: user.to_lowercase().to_string(),
+                is_open: user.is_uppercase(),
+            };
+            choose(users.chars().zip(0..).map(task).collect(), "sh", "a", intent).map(|id| id.unwrap().0[0]).ok()
+        };
+
+        assert_eq!(chosen("AaB", Intent::Stop), Some(0));
+        assert_eq!(chosen("aB", Intent::Stop), Some(0));
+        assert_eq!(chosen("BBc", Intent::Stop), Some(1));
+        assert_eq!(chosen("BC", Intent::Stop), None);
+        assert_eq!(chosen("Aab", Intent::Delete), Some(1));
+        assert_eq!(chosen("bC", Intent::Delete), None);
     }
 }
