@@ -64,6 +64,11 @@ pub(crate) fn of_purchase(store: &NodeStore, receipt: &Receipt) -> Result<Option
     Ok(LABELS.get(&store.records, &id_of(receipt))?.or_else(|| of_task(store, receipt.run.task)))
 }
 
+/// The labels of a task, machine, volume or reservation.
+pub(crate) fn stored(store: &NodeStore, id: TaskId) -> Result<Option<Labels>, StoreError> {
+    Ok(LABELS.get(&store.records, &id)?.or_else(|| of_task(store, id)))
+}
+
 /// The user whose task, machine or reservation a purchase is for, if that is known. Blocking.
 pub fn user_of(records: &Records, receipt: &Receipt) -> Result<Option<String>, StoreError> {
     Ok(LABELS.get(records, &id_of(receipt))?.map(|labels| labels.user))

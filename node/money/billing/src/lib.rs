@@ -12,6 +12,7 @@ mod allocations;
 mod backlog;
 mod bookings;
 pub mod budgets;
+mod costs;
 mod credit_notes;
 mod dates;
 mod discounts;

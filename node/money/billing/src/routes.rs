@@ -35,6 +35,7 @@ pub fn router() -> OpenApiRouter<AppState> {
     .merge(crate::bookings::routes::router())
     .merge(crate::credit_notes::routes::router())
     .merge(crate::settlement::routes::router())
+    .merge(crate::costs::router())
     .merge(crate::tariffs::routes::router())
     .merge(crate::budgets::routes::router())
     .merge(crate::budgets::prepaid::routes::router())
@@ -154,13 +155,18 @@ async fn approve(
     accounts?.0.decide(decision).await.map(|()| StatusCode::NO_CONTENT)
 }
 
-/// Returns what a task has cost so far. Only its origin knows.
+/// Returns what a task, or all elements of an array, have cost so far. Only its origin knows.
 #[utoipa::path(get, path = "/v1/tasks/{id}/cost", tag = "billing",
     params(("id" = String, Path, description = "The task's id")),
     responses((status = 200, description = "The cost", body = TaskCostView)))]
-async fn cost(Service(accounts): Service<Accounts>, Path(id): Path<String>) -> Result<Json<TaskCostView>, ApiError> {
+async fn cost(
+    Service(accounts): Service<Accounts>,
+    Service(tasks): Service<std::sync::Arc<node_tasks::service::TaskService>>,
+    Path(id): Path<String>,
+) -> Result<Json<TaskCostView>, ApiError> {
     let task = task_id("id", &id)?;
-    accounts.query(move |accounts| accounts.cost(task)).await.map(Json)
+    let charges = accounts.query(move |accounts| tasks.charges_of(task, &|id| accounts.task_charges(id))).await?;
+    Ok(Json(TaskCostView { totals: charges.cost }))
 }
 
 /// Lists the balances of the ledger's accounts. A project's members see only its accounts.

@@ -119,7 +119,7 @@ impl Accounts {
     }
 
     /// Up to `limit` runs from `from` downwards, which omit none that matches the filter.
-    fn candidates(
+    pub(crate) fn candidates(
         &self,
         filter: &Filter,
         projects: Option<&[String]>,
@@ -221,7 +221,7 @@ impl Accounts {
         Ok(view)
     }
 
-    fn runs_of(&self, task: TaskId) -> Result<Vec<(Key, Run)>, ReadError> {
+    pub(crate) fn runs_of(&self, task: TaskId) -> Result<Vec<(Key, Run)>, ReadError> {
         let mut limit = 4;
         loop {
             let mut rows = store::runs(&self.store, store::keys_of(task).1, limit)?;

@@ -28,7 +28,7 @@ const PROBE_ROUND_EVERY: Duration = Duration::from_secs(1);
 const INPUT_ROUND_EVERY: Duration = Duration::from_secs(5);
 const SERVICES_PER_PROJECT_MAX: usize = 200;
 /// Begins the idempotency keys of replicas.
-pub(crate) const KEY_PREFIX: &str = "service:";
+pub(crate) const KEY_PREFIX: &str = node_tasks::table::SERVICE_KEY_PREFIX;
 
 /// Project and name.
 pub(crate) type Key = (String, String);

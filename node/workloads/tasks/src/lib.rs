@@ -28,6 +28,8 @@ pub mod routes;
 pub mod run_peers;
 pub mod secrets;
 pub mod service;
+#[doc(hidden)] // for billing, which adds the costs
+pub mod table;
 pub mod tickets;
 
 #[doc(hidden)] // for the program

@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 /// By project and name.
 pub(crate) const WORKSPACES: Table<Key, Row> = Table::versioned::<1>(tables::WORKSPACES);
 /// Begins the idempotency keys of their tasks.
-pub(crate) const KEY_PREFIX: &str = "workspace:";
+pub(crate) const KEY_PREFIX: &str = node_tasks::table::WORKSPACE_KEY_PREFIX;
 const ROUND_EVERY: Duration = Duration::from_secs(2);
 
 pub(crate) type Key = (String, String);

@@ -100,7 +100,7 @@ impl TaskService {
     }
 
     /// When the results of a task expire. Those of an element last as long as its array's.
-    pub(super) fn expiry_ms(&self, task: &TaskEntry) -> Result<Option<u64>, RepairError> {
+    pub(crate) fn expiry_ms(&self, task: &TaskEntry) -> Result<Option<u64>, RepairError> {
         let own = self.read_model().records().expiry_ms(&task.custody, self.parts.results_ms)?;
         Ok(match self.read_model().deferred().end_of_parent(task.record.task) {
             None => own,

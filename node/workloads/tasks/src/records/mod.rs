@@ -10,6 +10,7 @@ mod escrow;
 mod extensions;
 mod labels;
 mod log_copies;
+mod notes;
 pub(crate) mod quotas;
 pub mod recovery;
 mod removal;

@@ -87,6 +87,7 @@ impl TaskRecords {
         delete_of_task(&DECISIONS, batch, id, stored);
         delete_of_task(&STAYS, batch, id, stored);
         delete_of_task(&ENDED_RUNS, batch, id, stored);
+        Self::delete_notes(batch, id);
         Self::delete_extensions(batch, id, stored);
     }
 

@@ -17,6 +17,7 @@ use utoipa::IntoParams;
 /// Declares a query with the filters of the task list and further fields. A query string cannot be flattened.
 macro_rules! filters {
     ($name:ident { $($more:tt)* }) => {
+        /// The filters of the task list.
         #[derive(Debug, Deserialize, IntoParams)]
         #[into_params(parameter_in = Query)]
         #[serde(deny_unknown_fields)]
@@ -43,7 +44,7 @@ macro_rules! filters {
         }
 
         impl $name {
-            async fn filters(self, app: &AppState, caller: &Caller) -> Result<(TaskQuery, Search), ApiError> {
+            pub(crate) async fn filters(self, app: &AppState, caller: &Caller) -> Result<(TaskQuery, Search), ApiError> {
                 let Self { state, principal, project, name, region, q, submitted_after, submitted_before, array, .. } = self;
                 let array = match array {
                     Some(text) => Some(app.services().tasks()?.resolve(&text, caller.rights(), project.as_deref()).await?),
@@ -69,6 +70,19 @@ filters!(ListQuery {
     limit: Option<u32>,
     /// `next_page_token` from the previous page.
     page_token: Option<String>,
+});
+
+filters!(TableQuery {
+    /// Only the replicas of this service, including those that have ended.
+    pub service: Option<String>,
+    /// `name`, `state`, `chips`, `time`, `cost`, `commit`, `submitted`, `index`, `metrics.NAME`, `parameters.NAME`, or
+    /// the name of a metric or parameter alone. A leading `-` puts the largest first. Default: the newest first.
+    pub order_by: Option<String>,
+    /// Items in the page, 1 to 1000. Default 50.
+    #[param(minimum = 1, maximum = 1000, default = 50)]
+    pub limit: Option<usize>,
+    /// `next_page_token` from the previous page.
+    pub page_token: Option<String>,
 });
 
 fn unix_ms(parameter: &str, time: Option<String>) -> Result<Option<i64>, ApiError> {

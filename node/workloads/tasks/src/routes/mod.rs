@@ -3,7 +3,7 @@
 mod checkpoint;
 mod documents;
 mod events;
-mod list;
+pub(crate) mod list;
 mod logs;
 mod merged_logs;
 mod purchase;

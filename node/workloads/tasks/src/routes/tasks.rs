@@ -73,6 +73,7 @@ struct TaskWithWarnings {
 /// Submits a task. The response is sent once the task is on disk.
 #[utoipa::path(post, path = "/v1/tasks", tag = "tasks", request_body(content = ref("#/components/schemas/TaskSpec")),
     params(SubmitQuery, ("Idempotency-Key" = Option<String>, Header, description = "Repeating a submission with the same key at the same node returns the same task. A key of the form `origin:MEMBER:TEXT` is refused by all other members"),
+        ("X-Git-Commit" = Option<String>, Header, description = "The commit of the task's code, for the table of runs: 7 to 64 hexadecimal digits, and `-dirty` if files differ from it"),
         ("X-Ticket" = Option<bool>, Header, description = "With `true`, the response includes a ticket for the task's custodians")),
     responses(
         (status = 201, description = "Accepted", body = TaskWithWarnings),
@@ -90,6 +91,7 @@ pub async fn submit(
     let slot = if query.dry_run { None } else { admit(&service, &owner).await.inspect_err(refused)? };
     let mut spec = body.parse(&state)?;
     let key = key_of(&headers)?;
+    let git_commit = crate::table::git_commit_of(&headers)?;
     let plan: Option<PlanId> = query
         .plan
         .map(|text| {
@@ -129,6 +131,9 @@ pub async fn submit(
     if created && let Some(observer) = state.extension::<Arc<dyn crate::observer::SubmitObserver>>() {
         let traceparent = headers.get("traceparent").and_then(|value| value.to_str().ok());
         observer.submitted(task_id(&task.id)?, began.elapsed(), traceparent);
+    }
+    if created && let Some((commit, tasks)) = git_commit.zip(state.extension::<Arc<TaskService>>()) {
+        tasks.read_model().records().put_git_commit(task_id(&task.id)?, &commit);
     }
     if headers.get(TICKET_HEADER).is_some_and(|value| value == "true")
         && let Some(tickets) = state.extension::<Arc<Tickets>>()

@@ -92,7 +92,14 @@ pub fn sweep(
         let over = match read_model.task(id)? {
             // The task was refused after its inputs were pinned, or has been removed.
             None => true,
-            Some(task) => task.summary.ended.is_some_and(|at| at.0 <= results_before),
+            Some(task) if task.summary.ended.is_some_and(|at| at.0 <= results_before) => {
+                // The table of runs still shows the numbers of an expired output.
+                if !read_model.is_kept(id) {
+                    crate::table::metrics::of_task(read_model.records(), store, &task);
+                }
+                true
+            }
+            Some(_) => false,
         };
         if over {
             store.unpin(PinOwner::Task(id))?;
@@ -106,6 +113,7 @@ pub fn sweep(
     let tasks_before = now_ms.saturating_sub(retention.tasks_ms);
     for id in read_model.deferred().forget(read_model.records(), tasks_before, retention.tasks_max, &kept) {
         read_model.records().forget_checkpoints(id);
+        read_model.records().forget_notes(id);
         store.unpin(PinOwner::Task(id))?;
         swept.removed += 1;
     }

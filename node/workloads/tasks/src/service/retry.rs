@@ -89,7 +89,13 @@ impl TaskService {
             }
             submitted => submitted?.task,
         };
-        self.checkpoints()?.record_retry(last, new.id.parse().map_err(internal)?).await.map_err(internal)?;
+
+        let records = self.read_model().records();
+        let new_id = new.id.parse().map_err(internal)?;
+        if let Ok(Some(commit)) = records.git_commit(id) {
+            records.put_git_commit(new_id, &commit);
+        }
+        self.checkpoints()?.record_retry(last, new_id).await.map_err(internal)?;
         Ok(new)
     }
 

@@ -1,0 +1,266 @@
+//! What money was spent on: the routes of the table of runs, and a month's costs by task, array, service and volume.
+
+use crate::inbox::now;
+use crate::index::state_of;
+use crate::labels;
+use crate::routes::task_id;
+use crate::service::{Accounts, Filter, SCAN_ROWS, bad_token, internal};
+use axum::extract::State;
+use consensus_billing::allocation::Subject;
+use consensus_billing::period::Period;
+use consensus_billing::rental::kind_of;
+use consensus_billing::run::{Purchase, Run};
+use consensus_billing::store::{self, Key};
+use cpi::ids::TaskId;
+use node_api::access::Permission;
+use node_api::billing::statement::saturate;
+use node_api::billing::{CostView, ReceiptSide, ReceiptState};
+use node_api::page::PageRequest;
+use node_api::problem::ApiError;
+use node_api::tasks::table::{SpendingItem, SpendingView, TaskRow, TaskTable, add_cost};
+use node_http::caller::Caller;
+use node_http::extract::{Json, Path, Query, Service};
+use node_http::state::AppState;
+use node_tasks::service::TaskService;
+use node_tasks::table::{Charges, Selection, TableQuery, TaskGroup};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+
+/// The states of runs that may have cost more than both parties have signed.
+const UNSETTLED: [ReceiptState; 4] =
+    [ReceiptState::Running, ReceiptState::Interim, ReceiptState::Unconfirmed, ReceiptState::Disputed];
+
+pub(crate) fn router() -> OpenApiRouter<AppState> {
+    node_http::routes![task_table => AnyProject(View), task_row => Task(View), spending => AnyProject(Cost)]
+}
+
+/// Lists tasks with their chips, time, cost, Git commit, parameters and metrics.
+#[utoipa::path(get, path = "/v1/tasks:table", tag = "tasks", params(TableQuery),
+    responses((status = 200, description = "A page", body = TaskTable)))]
+async fn task_table(
+    State(state): State<AppState>,
+    Service(accounts): Service<Accounts>,
+    Service(tasks): Service<Arc<TaskService>>,
+    caller: Caller,
+    Query(query): Query<TableQuery>,
+) -> Result<Json<TaskTable>, ApiError> {
+    let selection = Selection::new(query, &state, &caller).await?;
+    accounts.query(move |accounts| tasks.table(selection, &caller, &|id| accounts.task_charges(id))).await.map(Json)
+}
+
+/// Returns a task's row of the table of runs.
+#[utoipa::path(get, path = "/v1/tasks/{id}/row", tag = "tasks",
+    params(("id" = String, Path, description = "The task's id")),
+    responses((status = 200, description = "The row", body = TaskRow)))]
+async fn task_row(
+    Service(accounts): Service<Accounts>,
+    Service(tasks): Service<Arc<TaskService>>,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<TaskRow>, ApiError> {
+    let id = task_id("id", &id)?;
+    accounts.query(move |accounts| tasks.row(tasks.get(id)?, &caller, &|id| accounts.task_charges(id))).await.map(Json)
+}
+
+/// Filters and paging for a month's spending.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct SpendingQuery {
+    /// A month such as `2026-01`, in the region's time zone. Default: the current one.
+    month: Option<String>,
+    /// Only what this project pays for.
+    project: Option<String>,
+    /// Only what this user submitted or ordered.
+    user: Option<String>,
+    /// Items in the page, 1 to 1000. Default 50.
+    #[param(minimum = 1, maximum = 1000, default = 50)]
+    limit: Option<usize>,
+    /// `next_page_token` of the previous page.
+    page_token: Option<String>,
+}
+
+/// Lists what the caller's projects have spent in a month, the most expensive first. Open runs are included.
+#[utoipa::path(get, path = "/v1/costs", tag = "billing", params(SpendingQuery),
+    responses((status = 200, description = "A page", body = SpendingView)))]
+async fn spending(
+    Service(accounts): Service<Accounts>,
+    Service(tasks): Service<Arc<TaskService>>,
+    caller: Caller,
+    Query(query): Query<SpendingQuery>,
+) -> Result<Json<SpendingView>, ApiError> {
+    accounts.query(move |accounts| accounts.spending(&tasks, &caller, &query)).await.map(Json)
+}
+
+/// The part of a run that falls into one month.
+struct Share {
+    cost: CostView,
+    run_ms: u64,
+}
+
+/// What both parties have signed for `month`. The current month also has the buyer's estimate of the rest.
+fn share_of(bought: &Purchase, state: ReceiptState, month: Period, is_current: bool) -> Option<Share> {
+    let total = bought.cost(now())?;
+    let agreed = bought.receipts.agreed();
+    let charges = || agreed.into_iter().flat_map(|receipt| receipt.charges());
+
+    let signed = charges().find(|charge| charge.period == month).map(|charge| charge.sums);
+    let agreed_micro = signed.as_ref().map_or(0, |sums| sums.amount_micro);
+    let mut amount_micro = agreed_micro;
+    let mut run_ms = signed.as_ref().map_or(0, |sums| sums.billed_ms);
+
+    if is_current && state != ReceiptState::Confirmed {
+        let billed_ms: i128 = charges().map(|charge| charge.sums.billed_ms).sum();
+        amount_micro += i128::from(total.micro().saturating_sub(agreed.map_or(0, |receipt| receipt.amount.micro())));
+        run_ms += (i128::from(bought.estimated_ms(now())) - billed_ms).max(0);
+    }
+
+    let currency = total.currency().to_string();
+    let cost = CostView { amount_micro: saturate(amount_micro), agreed_micro: saturate(agreed_micro), currency, state };
+    (amount_micro != 0).then(|| Share { cost, run_ms: u64::try_from(run_ms).unwrap_or(0) })
+}
+
+impl Accounts {
+    pub(crate) fn task_charges(&self, task: TaskId) -> Result<Charges, ApiError> {
+        let mut charges = Charges { cost: self.cost(task)?.totals, ..Charges::default() };
+        for (_, row) in self.runs_of(task).map_err(internal)? {
+            let Run::Purchase(bought) = row else { continue };
+            charges.run_ms = Some(charges.run_ms.unwrap_or(0).saturating_add(bought.estimated_ms(now())));
+
+            let receipt = bought.receipts.agreed().filter(|receipt| receipt.quantity.chip_milli > 0);
+            let model = receipt.and_then(|receipt| Some(receipt.basis.as_ref()?.chip.as_ref()?.model.to_string()));
+            charges.chip_model = charges.chip_model.or(model);
+        }
+        Ok(charges)
+    }
+
+    fn spending(&self, tasks: &TaskService, caller: &Caller, query: &SpendingQuery) -> Result<SpendingView, ApiError> {
+        let current = self.calendar.period_of(now());
+        let month = query.month.as_deref().map_or(Ok(current), str::parse::<Period>);
+        let month = month.map_err(|_| ApiError::parameter("month", "expected a month such as 2026-01"))?;
+        let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("spending {month}"))?;
+        if let Some(project) = &query.project {
+            caller.require(Permission::Cost, Some(project))?;
+        }
+
+        let mut items = BTreeMap::new();
+        self.each_purchase(month, month == current, &mut |key, bought, state| {
+            let is_wanted = query.project.as_ref().is_none_or(|project| bought.project == *project);
+            if is_wanted
+                && caller.may(Permission::Cost, &bought.project)
+                && let Some(share) = share_of(bought, state, month, month == current)
+            {
+                let item = self.item_of(tasks, key, bought, share)?;
+                if query.user.is_none() || item.user == query.user {
+                    add_item(&mut items, item);
+                }
+            }
+            Ok(())
+        })?;
+
+        let mut items: Vec<SpendingItem> = items.into_values().collect();
+        items.sort_by_key(|item| std::cmp::Reverse(item.cost.amount_micro));
+        let mut totals = Vec::new();
+        items.iter().for_each(|item| add_cost(&mut totals, &item.cost));
+
+        let skipped = page.after_text()?.map_or(Ok(0), |count| count.parse::<usize>()).map_err(|_| bad_token())?;
+        let end = skipped.saturating_add(page.limit);
+        Ok(SpendingView {
+            month: month.to_string(),
+            next_page_token: (end < items.len()).then(|| page.token(end.to_string().as_bytes())),
+            total: items.len() as u64,
+            totals,
+            items: items.into_iter().skip(skipped).take(page.limit).collect(),
+        })
+    }
+
+    /// Visits each purchase that has a signed charge in `month` and, with `is_current`, each unsettled one.
+    fn each_purchase(&self, month: Period, is_current: bool, visit: Visit<'_>) -> Result<(), ApiError> {
+        let mut unsettled = BTreeSet::new();
+        let newest = store::keys_of(TaskId([u8::MAX; 16])).1;
+        for state in UNSETTLED.into_iter().filter(|_| is_current) {
+            let filter = Filter { side: Some(ReceiptSide::Buyer), state: Some(state), ..Filter::default() };
+            for (key, row) in self.candidates(&filter, None, newest, UNSETTLED_MAX).map_err(internal)? {
+                if let (Run::Purchase(bought), Some(state)) = (&row, state_of(&row))
+                    && unsettled.insert(key)
+                {
+                    visit(key, bought, state)?;
+                }
+            }
+        }
+
+        let mut after = None;
+        loop {
+            let rows = store::charged_runs(&self.store, month, after, SCAN_ROWS.0).map_err(internal)?;
+            let Some((last, _)) = rows.last() else { return Ok(()) };
+            after = Some(*last);
+
+            for (key, row) in rows.iter().filter(|(key, _)| !unsettled.contains(key)) {
+                if let (Run::Purchase(bought), Some(state)) = (row, state_of(row)) {
+                    visit(*key, bought, state)?;
+                }
+            }
+        }
+    }
+
+    fn item_of(
+        &self,
+        tasks: &TaskService,
+        key: Key,
+        bought: &Purchase,
+        share: Share,
+    ) -> Result<SpendingItem, ApiError> {
+        let run = key.0;
+        let receipt = bought.receipts.agreed();
+        let terms = receipt.map(|receipt| &receipt.terms).or(bought.award.as_ref().map(|award| &award.terms));
+        let is_task = Subject::of(run) == Subject::Task;
+        let id = terms.filter(|_| !is_task).map_or(run.task, |terms| TaskId(terms.lease.0));
+
+        let labels = labels::stored(&self.store, id).map_err(internal)?;
+        let name = labels.as_ref().and_then(|labels| labels.name.clone());
+        let group = is_task.then(|| tasks.task_group(id, name.as_deref().unwrap_or_default())).flatten();
+        let (kind, name, id) = match group {
+            Some(TaskGroup::Array(array)) => ("array", name, Some(array)),
+            Some(TaskGroup::Service(service)) => ("service", Some(service), None),
+            Some(TaskGroup::Workspace(workspace)) => ("workspace", Some(workspace), None),
+            None => (kind_of(run), name, Some(id)),
+        };
+
+        let awarded = bought.award.as_ref().and_then(|award| award.quantity.as_ref());
+        let quantity = receipt.map(|receipt| &receipt.quantity).or(awarded);
+        Ok(SpendingItem {
+            kind: kind.to_owned(),
+            name,
+            id: id.map(|id| id.to_string()),
+            project: bought.project.to_string(),
+            user: labels.map(|labels| labels.user),
+            run_ms: share.run_ms,
+            chip_ms: share.run_ms.saturating_mul(quantity.map_or(0, |quantity| quantity.chip_milli)) / 1000,
+            cost: share.cost,
+        })
+    }
+}
+
+type Visit<'a> = &'a mut dyn FnMut(Key, &Purchase, ReceiptState) -> Result<(), ApiError>;
+
+/// More runs than a region has open at once.
+const UNSETTLED_MAX: usize = 1_000_000;
+
+/// Adds a run to the item of the same project, kind, id or name, and currency.
+fn add_item(items: &mut BTreeMap<[String; 4], SpendingItem>, item: SpendingItem) {
+    let identity = item.id.clone().or(item.name.clone()).unwrap_or_default();
+    let key = [item.project.clone(), item.kind.clone(), identity, item.cost.currency.clone()];
+    let Some(sum) = items.get_mut(&key) else {
+        items.insert(key, item);
+        return;
+    };
+
+    sum.run_ms = sum.run_ms.saturating_add(item.run_ms);
+    sum.chip_ms = sum.chip_ms.saturating_add(item.chip_ms);
+    sum.cost.amount_micro = sum.cost.amount_micro.saturating_add(item.cost.amount_micro);
+    sum.cost.agreed_micro = sum.cost.agreed_micro.saturating_add(item.cost.agreed_micro);
+    sum.cost.state = sum.cost.state.max(item.cost.state);
+}

@@ -1,0 +1,92 @@
+//! Finds the parameters of a task in its command and its variables.
+
+use crate::checkpoints::ResumeSource;
+use cpi::task::{TaskDocument, script_of};
+use std::collections::BTreeMap;
+
+const PARAMETERS_MAX: usize = 100;
+const TEXT_CHARS_MAX: usize = 200;
+/// A table is shown to colleagues and in screenshots, so a name with one of these words is left out.
+const CREDENTIALS: [&str; 6] = ["token", "secret", "password", "passwd", "key", "apikey"];
+
+type Parameters = BTreeMap<String, String>;
+
+pub(super) fn of_document(document: &TaskDocument) -> Parameters {
+    let document = ResumeSource::removed_from(document);
+    let mut words = words_of(&document.command);
+    words.extend(document.job.args.iter().flatten().map(String::as_str));
+
+    let variables = document.env.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let variables = variables.filter(|(name, _)| !name.starts_with("CAUSEWAY_"));
+    collect(options(&words).into_iter().chain(variables))
+}
+
+/// The words of a command, or those of the script that it passes to a shell.
+fn words_of(command: &[String]) -> Vec<&str> {
+    let script = script_of(command).or(match command {
+        [shell, option, script, ..] if shell.ends_with("sh") && option.ends_with('c') => Some(script.as_str()),
+        _ => None,
+    });
+
+    match script {
+        Some(script) => {
+            let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
+            lines.flat_map(str::split_whitespace).map(|word| word.trim_matches(['"', '\'', ';'])).collect()
+        }
+        None => command.iter().map(String::as_str).collect(),
+    }
+}
+
+/// `--name value`, `--name=value`, `name=value`, and `--name` alone, whose value is `true`.
+fn options<'a>(words: &[&'a str]) -> Vec<(&'a str, &'a str)> {
+    let is_value = |word: &&str| {
+        let is_operator = matches!(*word, "&&" | "||" | "|" | ">" | "\\");
+        !is_operator && (!word.starts_with('-') || word.parse::<f64>().is_ok())
+    };
+
+    let mut found = Vec::new();
+    let mut words = words.iter().copied().peekable();
+    while let Some(word) = words.next() {
+        let name = word.trim_start_matches(['-', '+']);
+        if let Some(pair) = name.split_once('=') {
+            found.push(pair);
+        } else if word.starts_with("--") && !name.is_empty() {
+            found.push((name, words.next_if(is_value).unwrap_or("true")));
+        }
+    }
+    found
+}
+
+fn collect<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Parameters {
+    let is_shown = |name: &str| {
+        let is_name = name.starts_with(char::is_alphabetic)
+            && name.len() <= TEXT_CHARS_MAX
+            && name.chars().all(|letter| letter.is_alphanumeric() || "-_./".contains(letter));
+        is_name && !name.to_lowercase().split(['-', '_', '.', '/']).any(|word| CREDENTIALS.contains(&word))
+    };
+
+    let shown = pairs.filter(|(name, _)| is_shown(name)).take(PARAMETERS_MAX);
+    shown.map(|(name, value)| (name.to_owned(), value.chars().take(TEXT_CHARS_MAX).collect())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of_command(command: &[&str]) -> String {
+        let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
+        let found = collect(options(&words_of(&command)).into_iter());
+        found.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn options_are_found_in_commands_and_scripts_without_credentials() {
+        let direct =
+            ["python", "-u", "t.py", "--lr", "-1e-3", "--bf16", "--max_tokens=9", "+opt.name=adam", "--hf-token", "x"];
+        assert_eq!(of_command(&direct), "bf16=true lr=-1e-3 max_tokens=9 opt.name=adam");
+        assert_eq!(
+            of_command(&["sh", "-c", "SEED=7 python t.py --lr '0.1' --fast && [ 1 = 1 ]"]),
+            "SEED=7 fast=true lr=0.1"
+        );
+    }
+}
