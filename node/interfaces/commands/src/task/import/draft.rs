@@ -7,12 +7,20 @@ use serde_json::Value;
 use std::fmt::Write as _;
 
 /// The longest `max_runtime`.
-const RUNTIME_MAX: DurationText = DurationText::from_secs(90 * 86_400);
+pub(super) const RUNTIME_MAX: DurationText = DurationText::from_secs(90 * 86_400);
 /// The memory per core of a job without chips that states none. The default of tasks, 256 MiB, would end most such jobs.
 const MEMORY_PER_CORE: u64 = 1 << 30;
+const OBSTACLES_MAX: usize = 50;
 
 /// Characters that YAML allows only as escapes, besides control characters.
 const UNPRINTABLE: [char; 3] = ['\u{feff}', '\u{fffe}', '\u{ffff}'];
+
+/// A file, folder or URL, and its path in the run's folder.
+#[derive(Debug)]
+pub struct Input {
+    pub path: String,
+    pub from: String,
+}
 
 /// A task in the short forms of the document.
 #[derive(Debug, Default)]
@@ -20,7 +28,12 @@ pub struct Draft {
     pub name: String,
     pub image: Option<String>,
     pub image_pull_secret: Option<String>,
+    pub is_root: bool,
+    /// The version of Python in the task's `environment`.
+    pub python: Option<String>,
     pub workdir: Option<String>,
+    /// Whether local paths are relative to the source file, instead of the current folder.
+    pub is_relative_to_source: bool,
     pub script: Option<String>,
     pub command: Vec<String>,
     pub env: Vec<(String, String)>,
@@ -33,8 +46,14 @@ pub struct Draft {
     /// Other requests for GPUs, each of which becomes a variant.
     pub other_chips: Vec<String>,
     pub capacity: Option<&'static str>,
+    /// The value of `placement.filter`.
+    pub filter: Option<String>,
+    pub inputs: Vec<Input>,
     /// Each as YAML.
-    pub inputs: Vec<String>,
+    pub volumes: Vec<String>,
+    /// Each as YAML.
+    pub outputs: Vec<String>,
+    pub checkpoint: Option<String>,
     /// The fields of the `service` block, with their values as YAML. Empty for a task.
     pub service: Vec<(&'static str, String)>,
     pub ranks: u64,
@@ -48,9 +67,20 @@ pub struct Draft {
     pub notify: Option<(Vec<String>, Vec<String>)>,
     /// Each with its line in the source, if it has one.
     pub notes: Vec<(Option<u64>, String)>,
+    /// Why the document would not do what the source does. They make it invalid until the user removes them.
+    pub obstacles: Vec<String>,
 }
 
 impl Draft {
+    /// Records that the job cannot work without `what`, which is not carried over.
+    pub fn block(&mut self, line: Option<u64>, what: &str, why: &str) {
+        let what: String = what.chars().take(80).collect();
+        let place = line.map(|line| format!("line {line}: ")).unwrap_or_default();
+        if self.obstacles.len() < OBSTACLES_MAX {
+            self.obstacles.push(format!("{place}{what}: {why}"));
+        }
+    }
+
     /// Records that `what` is dropped or behaves differently.
     pub fn note(&mut self, line: u64, what: &str, why: &str) {
         let what: String = what.chars().take(80).collect();
@@ -132,6 +162,11 @@ impl Draft {
         for note in self.notes() {
             let _ = writeln!(yaml, "# - {}", terminal::line(&note).replace(UNPRINTABLE, " "));
         }
+        if !self.obstacles.is_empty() {
+            yaml.push_str("\n# The job cannot run like this. Resolve each point, then delete this field.\n");
+            let _ = writeln!(yaml, "unresolved:{}\n", items(self.obstacles.iter().map(|obstacle| scalar(obstacle))));
+        }
+
         let mut field = |name: &str, value: Option<String>| {
             if let Some(value) = value.filter(|value| !value.is_empty()) {
                 let _ = writeln!(yaml, "{name}:{}{value}", if value.starts_with('\n') { "" } else { " " });
@@ -152,11 +187,18 @@ impl Draft {
         field("name", Some(scalar(&self.name)));
         field("image", self.image.as_deref().map(scalar));
         field("image_pull_secret", self.image_pull_secret.as_deref().map(scalar));
+        field("user", self.is_root.then(|| "root".to_owned()));
+        field("environment", self.python.as_deref().map(|version| entry("python", &scalar(version))));
         field("workdir", self.workdir.as_deref().map(scalar));
         field("resources", Some(resources.into_iter().flatten().map(|(name, value)| entry(name, &value)).collect()));
         field("variants", Some(variants));
         field("capacity", self.capacity.map(str::to_owned));
-        field("inputs", Some(self.inputs.iter().flat_map(|input| ["\n  - ", input.as_str()]).collect()));
+        field("placement", self.filter.as_deref().map(|filter| entry("filter", &scalar(filter))));
+        let input = |input: &Input| format!("{{ path: {}, from: {} }}", scalar(&input.path), scalar(&input.from));
+        field("inputs", Some(items(self.inputs.iter().map(input))));
+        field("volumes", Some(items(self.volumes.iter().cloned())));
+        field("outputs", Some(items(self.outputs.iter().cloned())));
+        field("checkpoint", self.checkpoint.as_deref().map(scalar));
         field("service", Some(self.service.iter().map(|(name, value)| entry(name, value)).collect()));
         field("ranks", (self.ranks > 1).then(|| self.ranks.to_string()));
         field("array", self.array.as_deref().map(array));
@@ -167,7 +209,10 @@ impl Draft {
         field("notify", self.notify.as_ref().map(|(to, when)| entry("to", &list(to)) + &entry("when", &list(when))));
         field("env", Some(self.env.iter().map(|(name, value)| entry(&scalar(name), &scalar(value))).collect()));
         field("secrets", Some(list(&self.secrets)));
-        field("# outputs", self.service.is_empty().then(|| "[results/, \"*.csv\"]".to_owned()));
+        field(
+            "# outputs",
+            (self.service.is_empty() && self.outputs.is_empty()).then(|| "[results/, \"*.csv\"]".to_owned()),
+        );
         field("command", Some(list(&self.command)));
         field("run", self.script.as_deref().map(|script| block(script, "  ")));
         yaml
@@ -176,6 +221,11 @@ impl Draft {
 
 fn entry(name: &str, value: &str) -> String {
     format!("\n  {name}: {value}")
+}
+
+/// A list of values that are already YAML.
+fn items(values: impl Iterator<Item = String>) -> String {
+    values.flat_map(|value| ["\n  - ".to_owned(), value]).collect()
 }
 
 /// A bare number would be ambiguous.

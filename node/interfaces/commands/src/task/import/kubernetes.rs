@@ -55,6 +55,13 @@ impl<'a> Object<'a> {
         Some(self.rest.remove(at))
     }
 
+    /// Adds the fields of `other`, in place of those with the same names.
+    pub fn replace_with(&mut self, other: Self) {
+        let names: std::collections::BTreeSet<&str> = other.rest.iter().map(|entry| entry.key.as_str()).collect();
+        self.rest.retain(|entry| !names.contains(entry.key.as_str()));
+        self.rest.extend(&other.rest);
+    }
+
     pub fn peek(&self, key: &str) -> Option<&'a Node> {
         self.rest.iter().copied().find(|entry| entry.key == key).map(|entry| &entry.value)
     }

@@ -4,13 +4,11 @@ mod cloud;
 mod container;
 mod directives;
 mod draft;
-mod dstack;
 mod kubernetes;
 mod operators;
 mod review;
 mod sbatch;
 mod script;
-mod skypilot;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +22,7 @@ use draft::Draft;
 use std::path::{Path, PathBuf};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
+const NO_ARGUMENTS: &str = "only an sbatch script or a file of dstack takes arguments";
 
 /// Arguments of `task import`.
 #[derive(Debug, Args)]
@@ -36,7 +35,7 @@ pub struct ImportArgs {
     /// Overwrite that file without asking.
     #[arg(short, long)]
     yes: bool,
-    /// The arguments of an sbatch script.
+    /// The arguments of an sbatch script, or dstack's `run.args`.
     #[arg(last = true, value_name = "ARGUMENTS")]
     arguments: Vec<String>,
 }
@@ -44,18 +43,11 @@ pub struct ImportArgs {
 pub(super) fn import(output: &Output, options: ImportArgs) -> Result<Exit, CliError> {
     let ImportArgs { file, output: target, yes, arguments } = options;
     let target = target.filter(|target| target != Path::new("-"));
-    let stem =
-        Path::new(&file).file_stem().filter(|_| file != "-").map_or("task".into(), |stem| stem.to_string_lossy());
-    let mut draft = convert_with(&read_text(&file, FILE_BYTES_MAX)?, &stem, file_name(&file).as_deref(), &arguments)
+    let text = read_text(&file, FILE_BYTES_MAX)?;
+    let mut draft = convert_with(&text, &default_name(&file), file_name(&file).as_deref(), &arguments)
         .map_err(|message| CliError::usage(format!("{file}: {message}")))?;
-    // Slurm runs a script in the folder from which it was submitted, but `workdir` is relative to the document.
-    if let (Some(workdir), Some(folder)) = (&mut draft.workdir, target.as_deref().and_then(Path::parent))
-        && !workdir.starts_with('~')
-        && !matches!(folder.to_str(), Some("" | "."))
-    {
-        let folder = std::env::current_dir()?.join(&*workdir).components().collect::<PathBuf>();
-        *workdir = folder.to_string_lossy().into_owned();
-    }
+    move_local_paths(&mut draft, Path::new(&file), target.as_deref())?;
+
     let yaml = draft.to_yaml();
     match &target {
         Some(target) => {
@@ -67,12 +59,46 @@ pub(super) fn import(output: &Output, options: ImportArgs) -> Result<Exit, CliEr
     for note in draft.notes() {
         output.say(format!("{file}: {note}"));
     }
+    if !draft.obstacles.is_empty() {
+        let obstacles: String = draft.obstacles.iter().flat_map(|obstacle| ["\n  ", obstacle.as_str()]).collect();
+        return Err(anyhow::anyhow!("{file} cannot run here until these are resolved:{obstacles}").into());
+    }
     check(&yaml).map_err(|errors| anyhow::anyhow!("the task document needs editing before it can run: {errors}"))?;
     if let Some(target) = target {
         let verb = if draft.service.is_empty() { "task run" } else { "service up" };
         output.next(format!("causeway {verb} {}", target.display()));
     }
     Ok(Exit::Ok)
+}
+
+/// The name of a task whose file gives none. dstack's files are often named only `.dstack.yml` or `task.dstack.yml`, so
+/// their folder's name comes first.
+fn default_name(file: &str) -> String {
+    let path = Path::new(file);
+    let stem = path.file_stem().filter(|_| file != "-").map_or("task".into(), |stem| stem.to_string_lossy());
+    let Some(own) = stem.strip_suffix(".dstack") else { return stem.into_owned() };
+
+    let absolute = path.canonicalize().unwrap_or_default();
+    let folder = absolute.parent().and_then(Path::file_name).map_or("dstack".into(), |name| name.to_string_lossy());
+    if own.is_empty() { folder.into_owned() } else { format!("{folder}-{own}") }
+}
+
+/// Makes local paths relative to the document at `target`. Slurm and SkyPilot read them from the current folder, and
+/// dstack from its file's.
+fn move_local_paths(draft: &mut Draft, source: &Path, target: Option<&Path>) -> std::io::Result<()> {
+    let folder_of = |file: &Path| file.parent().filter(|folder| *folder != Path::new(".")).map(Path::to_owned);
+    let old = folder_of(source).filter(|_| draft.is_relative_to_source).unwrap_or_default();
+    let new = target.and_then(folder_of).unwrap_or_default();
+    if old == new {
+        return Ok(());
+    }
+
+    let base = if new.as_os_str().is_empty() { old } else { std::env::current_dir()?.join(old) };
+    let paths = draft.workdir.iter_mut().chain(draft.inputs.iter_mut().map(|input| &mut input.from));
+    for path in paths.filter(|path| !path.starts_with('~') && !path.contains("://")) {
+        *path = base.join(&*path).components().collect::<PathBuf>().to_string_lossy().into_owned();
+    }
+    Ok(())
 }
 
 /// Chooses the converter by the content. `name` is the task's name if the file gives none.
@@ -86,10 +112,10 @@ fn convert_with(text: &str, name: &str, file_name: Option<&str>, arguments: &[St
     let is_script = text.trim_start().starts_with("#!") || text.lines().any(|line| line.starts_with("#SBATCH"));
     let mut draft = if is_script {
         sbatch::convert(&text, file_name.unwrap_or("sbatch"), arguments)?
-    } else if !arguments.is_empty() {
-        return Err("only an sbatch script takes arguments".to_owned());
-    } else if let Some(converted) = cloud::convert(&text) {
+    } else if let Some(converted) = cloud::convert(&text, arguments) {
         converted?
+    } else if !arguments.is_empty() {
+        return Err(NO_ARGUMENTS.to_owned());
     } else if text.trim_start().starts_with('{') || text.lines().map(str::trim_start).any(is_field) {
         kubernetes::convert(&text)?
     } else {
@@ -97,12 +123,19 @@ fn convert_with(text: &str, name: &str, file_name: Option<&str>, arguments: &[St
             nor a file of SkyPilot (no run) or dstack (no type)"
             .to_owned());
     };
+
+    let given = draft.name.clone();
     let name = if draft.name.is_empty() { name } else { &draft.name };
     draft.name = name.chars().filter(|c| !c.is_control()).take(64).collect();
     if !draft.service.is_empty() {
         let plain = draft.name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         let plain = plain.trim_start_matches(|c: char| !c.is_ascii_lowercase());
         draft.name = (if plain.is_empty() { "service" } else { plain }).chars().take(40).collect();
+
+        if draft.name != given {
+            let remark = format!("the service is named {}, and replaces any other of that name", draft.name);
+            draft.remark(&remark);
+        }
     }
     Ok(draft)
 }

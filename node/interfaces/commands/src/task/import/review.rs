@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 const COMMANDS: &[(&[&str], &str)] = &[
     (&["module", "ml"], "skipped: name an image that has this software, or install it in the script"),
     (&["sbatch", "salloc", "squeue", "sacct", "sstat", "sinfo", "scancel", "sbcast", "sgather", "seff"], "Slurm's commands are not available"),
-    (&["mpirun", "mpiexec", "mpiexec.hydra", "horovodrun", "ibrun"], "needs an MPI in the image, and works only in a job of one server"),
+    (&["mpirun", "mpiexec", "mpiexec.hydra", "horovodrun", "ibrun"], "needs an MPI in the image; on several servers, write causeway-mpirun instead"),
     (&["conda", "mamba", "micromamba", "spack", "singularity", "singularity_wrapper", "apptainer", "enroot", "shifter", "docker", "podman"], "the cluster's environments are not available: name an image"),
     (&["source", "."], "the file must be in workdir or the image; a virtual environment must be created again"),
     (&["ssh", "scp", "pdsh", "clush"], "a run has no SSH keys, and cannot log in to its other servers"),
@@ -266,7 +266,7 @@ fn references(line: &str) -> impl Iterator<Item = &str> {
     line.split('$').skip(1).filter_map(|rest| rest.trim_start_matches('{').split(|c| !is_name_character(c)).next())
 }
 
-fn words(line: &str) -> impl Iterator<Item = &str> {
+pub(super) fn words(line: &str) -> impl Iterator<Item = &str> {
     line.split(|c: char| c.is_whitespace() || ";&|()<>`'\"=,:$".contains(c))
 }
 

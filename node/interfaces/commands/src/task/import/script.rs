@@ -121,12 +121,12 @@ fn shell(interpreter: &str, draft: &mut Draft) -> Vec<String> {
 }
 
 /// A here-document whose delimiter is longer than any line of the text that begins like it.
-fn here_document(text: &str, delimiter: &str) -> String {
+pub(super) fn here_document(text: &str, delimiter: &str) -> String {
     let longest = text.lines().filter_map(|line| line.strip_prefix(delimiter)).map(|rest| rest.len() + 1).max();
     let end = format!("{delimiter}{}", "_".repeat(longest.unwrap_or(0)));
     format!("<<'{end}'\n{text}\n{end}")
 }
 
-fn without_comments(script: &str) -> String {
+pub(super) fn without_comments(script: &str) -> String {
     script.lines().filter(|line| !line.is_empty() && !line.trim_start().starts_with('#')).collect::<Vec<_>>().join("\n")
 }
