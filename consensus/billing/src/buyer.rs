@@ -166,10 +166,22 @@ impl Buyer {
             // The provider's response, which begins the period here, may have been lost.
             return Ok(Verdict::Later);
         }
+        let is_beyond_limit = |purchase: &Purchase| purchase.limit.is_some_and(|limit| receipt.until > limit);
+        if is_booking
+            && receipt.provider != self.me
+            && !receipt.is_closing()
+            && book.purchase(run).is_some_and(is_beyond_limit)
+        {
+            // The provider has yet to learn of a cancellation.
+            return Ok(Verdict::Later);
+        }
+
         let is_complete =
             |purchase: &Purchase| purchase.award.is_some() && (purchase.ending.is_some() || !receipt.is_closing());
         if !book.purchase(run).is_some_and(is_complete) {
-            if is_booking {
+            // A period that began after a cancellation, but before the provider learned of it.
+            let is_empty = receipt.is_closing() && receipt.usage.total_ms() == 0 && book.purchase(run).is_none();
+            if is_booking && !is_empty {
                 // The provider's record of a booking may be ahead of this node's.
                 return Ok(Verdict::Later);
             }

@@ -33,6 +33,11 @@ pub(crate) fn check(purchase: &Purchase, receipt: &Receipt, now: Timestamp, tole
     if receipt.terms != award.terms || award.quantity.is_some_and(|quantity| quantity != receipt.quantity) {
         return Finding::Wrong(Ground::Terms);
     }
+    // The final receipt decides on streams that the buyer has not counted yet.
+    if !receipt.is_closing() && purchase.prices_egress() && receipt.usage.result_bytes > purchase.streamed.bytes_max() {
+        return Finding::TooEarly;
+    }
+
     let limit = span_ms(purchase, now, tolerance_ms);
     let is_priced_right = match purchase.amount_max(receipt, limit) {
         Some(most) => most.is_ok_and(|most| most.checked_sub(&receipt.amount).is_ok()),

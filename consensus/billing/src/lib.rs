@@ -28,6 +28,8 @@ pub mod commitment;
 pub mod debt;
 pub mod estimate;
 pub mod incident;
+#[doc(hidden)]
+pub mod internal;
 pub mod ledger;
 mod machine;
 pub mod measure;

@@ -352,6 +352,22 @@ impl<S: Store> Billing<S> {
     /// before the first input from after that stop.
     pub fn note_extended_leases(&mut self, leases: impl IntoIterator<Item = (RunId, Timestamp)>) {
         self.seller.extended.extend(leases);
+
+        // Booked servers stay in service for as long as runs continue.
+        if let Some(until) = self.seller.extended.values().max().copied() {
+            let booked = self.book.live(Side::Provider).filter(|run| Subject::of(*run) == Subject::Reservation);
+            self.seller.extended.extend(booked.map(|run| (run, until)));
+        }
+    }
+
+    /// Notes whether a buyer accepts the output of streams in interim receipts.
+    #[doc(hidden)]
+    pub fn note_monthly_egress(&mut self, buyer: MemberId, is_accepted: bool) {
+        if is_accepted {
+            self.seller.monthly_egress.insert(buyer);
+        } else {
+            self.seller.monthly_egress.remove(&buyer);
+        }
     }
 
     /// As the provider, closes all months up to `period` without waiting for their grace period. If that is the current

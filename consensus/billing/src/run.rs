@@ -199,13 +199,14 @@ impl Purchase {
     pub fn estimated_ms(&self, now: Timestamp) -> u64 {
         let now = self.limit.map_or(now, |limit| limit.min(now));
         let since = |start: Timestamp| self.ending.map_or(now, |ending| ending.at).0.saturating_sub(start.0);
+        let free_ms = self.receipts.agreed().map_or(0, |it| it.usage.frozen_ms + it.usage.unmetered_ms);
+
         match (&self.award, self.ending) {
             (None, _) | (_, Some(Ending { is_lost: true, .. })) => self.checkpointed_ms(),
-            (Some(award), Some(Ending { wall_ms: Some(wall_ms), .. })) => wall_ms.min(since(award.at)),
-            _ => {
-                let free_ms = self.receipts.agreed().map_or(0, |it| it.usage.frozen_ms + it.usage.unmetered_ms);
-                self.started_at.map_or(0, since).saturating_sub(free_ms).min(self.longest_ms())
+            (Some(award), Some(Ending { wall_ms: Some(wall_ms), .. })) => {
+                wall_ms.min(since(award.at).saturating_sub(free_ms))
             }
+            _ => self.started_at.map_or(0, since).saturating_sub(free_ms).min(self.longest_ms()),
         }
     }
 

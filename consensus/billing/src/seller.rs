@@ -9,6 +9,7 @@ use crate::money::Money;
 use crate::observation::Observation;
 use crate::period::{Mark, Period};
 use crate::proof::{Role, Tree};
+use crate::rating::Usage;
 use crate::receipt::{BATCH_MAX, Batch, Ground, Kind, Message, NOTE_BYTES_MAX, Receipt, SignedReceipt, Verdict};
 use crate::run::{Receipts, Run, Sale, Side};
 use crate::store::{self, ReadError, Store, Table};
@@ -17,6 +18,7 @@ use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::run::RunId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// Interval between checkpoints of the meters.
 const CHECKPOINT_MS: u64 = 1_000;
@@ -69,6 +71,10 @@ pub(crate) struct Seller {
     unreported: (Timestamp, BTreeSet<RunId>),
     /// The leases that this node found at its start.
     restored: BTreeSet<RunId>,
+    /// For leases whose end is observed next, the time from their task's cancellation until that arrived here.
+    stop_delays: BTreeMap<RunId, Range<Timestamp>>,
+    /// The buyers that are charged for streams at the end of each month, and not only at the end of a run.
+    pub monthly_egress: BTreeSet<MemberId>,
 }
 
 impl Seller {
@@ -86,6 +92,8 @@ impl Seller {
             terms: BTreeMap::new(),
             unreported: Default::default(),
             restored: BTreeSet::new(),
+            stop_delays: BTreeMap::new(),
+            monthly_egress: BTreeSet::new(),
         }
     }
 
@@ -107,6 +115,9 @@ impl Seller {
             // The clock may have been set back.
             sale.marks.retain(|mark| mark.period < current);
             let (mut period, marked) = (std::mem::replace(&mut sale.period, current), sale.marks.len());
+            if period < current && self.monthly_egress.contains(&sale.buyer) {
+                sale.charge_streams();
+            }
             while period < current {
                 let (until, mut meter) = (self.config.settlement.calendar.end(period).min(now), sale.meter);
                 if sale.freezes && until > certain_until {
@@ -179,6 +190,9 @@ impl Seller {
                     charging.note_saved(checkpoint);
                 }
             }
+            Fact::StoppedLate(run, cancelled_at, arrived_at) => {
+                self.stop_delays.insert(run, cancelled_at..arrived_at);
+            }
             Fact::Streamed(run, bytes) => crate::charging::streams::note_sent(book, self.me, run, bytes),
             Fact::Copied(run, bytes) => crate::charging::streams::note_copied(book, run, bytes),
             Fact::Requested(run, bytes) => crate::charging::streams::note_received(book, run, 0, bytes),
@@ -196,6 +210,9 @@ impl Seller {
         for run in book.live(Side::Provider).filter(is_orphan).collect::<Vec<_>>() {
             let Some(sale) = book.sale_mut(run) else { continue };
             sale.missed_outcome = !sale.is_ended();
+            if sale.missed_outcome {
+                sale.forget_results();
+            }
             sale.meter.enter(at, Phase::Stopped);
             sale.settle();
             sale.may_be_lost = true;
@@ -254,8 +271,12 @@ impl Seller {
                 }
             }
             Observation::Ended(run, outcome) => {
+                let stop_delay = self.stop_delays.remove(&run);
                 if let Some(sale) = book.sale_mut(run).filter(|sale| !sale.is_ended()) {
                     sale.finish(at, &outcome);
+                    if let Some(delay) = stop_delay {
+                        sale.waive(delay);
+                    }
                 }
             }
             // The final receipt waits for this, because by now the buyer has recorded the end.
@@ -290,7 +311,7 @@ impl Seller {
     }
 
     /// Rates the meter's reading and queues it as the run's next receipt.
-    fn issue(&mut self, run: RunId, sale: &Sale, kind: Kind, now: Timestamp) {
+    pub fn issue(&mut self, run: RunId, sale: &Sale, kind: Kind, now: Timestamp) {
         if sale.receipts.is_closed() {
             return;
         }
@@ -369,6 +390,10 @@ impl Seller {
             Verdict::Object(objection) if open.is_some_and(|open| open.ground() != Some(objection.ground)) => {
                 let Some(sale) = book.sale_mut(run) else { return Ok(()) };
                 if objection.ground == Ground::RunLost && sale.concede(objection.ending) {
+                    self.issue(run, sale, Kind::Final, signed.receipt.until);
+                }
+                let is_lost = objection.ending.is_some_and(|ending| ending.is_lost);
+                if objection.ground == Ground::Amount && is_lost && sale.may_be_lost && sale.concede_results() {
                     self.issue(run, sale, Kind::Final, signed.receipt.until);
                 }
                 if let Some(wall_ms) = objection.ending.and_then(|ending| ending.wall_ms)
@@ -483,11 +508,14 @@ impl Seller {
             self.watch(book, now);
             for run in book.live(Side::Provider) {
                 let Some(sale) = book.sale(run).filter(|sale| !sale.is_ended()) else { continue };
-                let covered_ms = sale.receipts.latest().map_or(0, |latest| latest.receipt.usage.running_ms);
+                // The buyer of a booking learns only from receipts that its time is free.
+                let is_booking = Subject::of(run) == Subject::Reservation && sale.freezes;
+                let elapsed_ms = |usage: Usage| if is_booking { usage.total_ms() } else { usage.running_ms };
+                let covered_ms = sale.receipts.latest().map_or(0, |latest| elapsed_ms(latest.receipt.usage));
                 // A custodian names the region that pays in its response to the first receipt.
                 let is_adopted = Subject::of(run) == Subject::Task && run.fence.epoch.counter > 1;
                 let every_ms = if is_adopted && covered_ms == 0 { 1 } else { self.config.interim_every_ms };
-                if sale.usage(now).running_ms >= covered_ms.saturating_add(every_ms) {
+                if elapsed_ms(sale.usage(now)) >= covered_ms.saturating_add(every_ms) {
                     self.issue(run, sale, Kind::Interim, now);
                 }
             }

@@ -21,9 +21,13 @@ pub(crate) const CONTINUATION: &str = "continuation";
 /// The peer fetches checkpoints that are named by their manifests, and can record one without storing it.
 #[doc(hidden)]
 pub const FOLDER_MANIFESTS: &str = "folder-manifests";
+/// As a buyer, the peer accepts the output of a run's streams in interim receipts, and so in the month that it was sent.
+#[doc(hidden)]
+pub const MONTHLY_EGRESS: &str = "monthly-egress";
 
 /// The capabilities of this release's state machines. A released name never changes its meaning.
-const ALL: &[&str] = &[EXTENSIONS, CATALOGUE, CALENDAR, PLANNED_STOPS, CHARGING, CONTINUATION, FOLDER_MANIFESTS];
+const ALL: &[&str] =
+    &[EXTENSIONS, CATALOGUE, CALENDAR, PLANNED_STOPS, CHARGING, CONTINUATION, MONTHLY_EGRESS, FOLDER_MANIFESTS];
 
 /// A set of capability names, cheap to clone. It is empty for releases before 0.3.0.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,6 +9,7 @@
 //! The released rows of a run cannot grow, so what the rule needs is stored under a key of its own.
 
 mod closed;
+pub(crate) mod egress;
 mod purchase;
 mod rates;
 mod sale;
@@ -19,7 +20,7 @@ pub(crate) use sale::SaleCharging;
 
 use crate::run::{Run, Sale, Side};
 use crate::store::{self, Key, ReadError, Store, Table, Write};
-use consensus_core::extension::Extensions;
+use consensus_core::extension::{Extensions, tags};
 use consensus_core::negotiation::{
     ChargingTerms, CheckpointMark, LeasePhase, LeaseRecord, Record, Restored, Row, RowExtensions, RunEnding,
 };
@@ -44,25 +45,36 @@ pub enum Fact {
     /// Provider: the buyer has acknowledged this many more bytes of checkpoints, which the terms count as egress.
     #[doc(hidden)]
     Copied(RunId, u64),
+    /// Provider: the run's task was cancelled at the first time, and the order arrived at the second. It precedes the
+    /// observation of the run's end.
+    #[doc(hidden)]
+    StoppedLate(RunId, Timestamp, Timestamp),
 }
 
 impl Fact {
     /// The facts in records that have become durable.
     pub fn of_records(records: &[Record], rows: &RowExtensions) -> impl Iterator<Item = Self> {
-        records.iter().filter_map(|record| match record {
-            Record::Lease(lease) => Self::of_lease(lease, &rows.of(record)),
+        let leases = records.iter().filter_map(|record| match record {
+            Record::Lease(lease) => Some(Self::of_lease(lease, &rows.of(record))),
             _ => None,
-        })
+        });
+        leases.flatten().flatten()
     }
 
     /// The facts in the state that a node loaded at its start.
     pub fn of_restart(restored: &Restored, rows: &RowExtensions) -> impl Iterator<Item = Self> {
-        restored.leases.iter().filter_map(|lease| Self::of_lease(lease, &rows.get(Row::Lease(lease.attempt))))
+        restored.leases.iter().flat_map(|lease| Self::of_lease(lease, &rows.get(Row::Lease(lease.attempt)))).flatten()
     }
 
-    fn of_lease(lease: &LeaseRecord, extensions: &Extensions) -> Option<Self> {
-        let terms = (lease.phase != LeasePhase::Accepted).then(|| ChargingTerms::of(extensions))??;
-        Some(Self::Terms(lease.attempt, terms))
+    fn of_lease(lease: &LeaseRecord, extensions: &Extensions) -> [Option<Self>; 2] {
+        let terms = (lease.phase != LeasePhase::Accepted).then(|| ChargingTerms::of(extensions)).flatten();
+        let delay =
+            extensions.get(tags::STOP_DELAY).filter(|(from, until)| lease.phase == LeasePhase::Ended && from < until);
+
+        [
+            terms.map(|terms| Self::Terms(lease.attempt, terms)),
+            delay.map(|(cancelled_at, arrived_at)| Self::StoppedLate(lease.attempt, cancelled_at, arrived_at)),
+        ]
     }
 }
 

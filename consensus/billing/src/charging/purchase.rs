@@ -58,11 +58,13 @@ impl Purchase {
         let streamed_bytes = self.streamed.bytes_max();
         let claimed_bytes = receipt.usage.charged_bytes(&charged.terms, self.is_interrupted(), streamed_bytes);
         let egress_bytes = match charged.end {
-            _ if !receipt.is_closing() => 0,
+            _ if !receipt.is_closing() => claimed_bytes.min(streamed_bytes),
             Some((_, RunEnding::Collected { result_bytes })) => {
                 claimed_bytes.min(result_bytes.saturating_add(streamed_bytes))
             }
-            _ => claimed_bytes,
+            // The buyer has no results of a run that was lost.
+            Some(_) => claimed_bytes.min(streamed_bytes),
+            None => claimed_bytes,
         };
         let span = from..from.saturating_add(span_ms).saturating_add(OFFER_AGE_MS_MAX);
         // One more millisecond covers the rounding of a provider that continues from a receipt.

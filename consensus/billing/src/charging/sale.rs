@@ -191,8 +191,20 @@ impl Sale {
         }
     }
 
+    /// Does not charge the running time in `span`, in which the buyer's cancellation had not arrived. The meter has stopped.
+    pub(crate) fn waive(&mut self, span: Range<Timestamp>) {
+        let Some(charging) = &self.charging else { return };
+        let usage = &mut self.meter.usage;
+        let running_ms = |at| charging.reading(at, usage.running_ms).running_ms;
+        let waived_ms = running_ms(span.end).saturating_sub(running_ms(span.start));
+
+        usage.running_ms -= waived_ms;
+        usage.unmetered_ms += waived_ms;
+    }
+
     /// Stops the meter of a run whose lease ended without an outcome.
     pub(crate) fn supersede(&mut self, at: Timestamp) {
+        self.forget_results();
         self.meter.enter(at, Phase::Stopped);
         let Some(charging) = &mut self.charging else {
             self.meter.usage.waived = Some(FreeReason::Superseded);
@@ -246,6 +258,11 @@ impl Sale {
         }
         meter.usage = Usage { running_ms, staging_ms, frozen_ms, unmetered_ms, waived: None, ..meter.usage };
         meter.read_at = meter.read_at.min(at);
+        self.drop_marks_after(at);
+    }
+
+    /// Forgets the months that end after the time to which the meter went back.
+    pub(crate) fn drop_marks_after(&mut self, at: Timestamp) {
         let kept = self.marks.partition_point(|mark| mark.until <= at);
         self.period = self.marks.get(kept).map_or(self.period, |dropped| dropped.period);
         self.marks.truncate(kept);

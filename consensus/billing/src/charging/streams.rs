@@ -1,10 +1,11 @@
 //! The output of a run's streams is egress. Unlike its results, it has no signed limit: the buyer decides what it reads,
 //! and its budgets follow its own count.
 //!
-//! The provider counts it, and adds it to the results in the final receipt. The buyer accepts its own count, and what may
-//! have been in flight when a stream ended. Nothing is stored if egress is free.
+//! The provider counts it, and states it as results at the end of each month and of the run. The buyer accepts its own
+//! count, and what may have been in flight when a stream ended. Nothing is stored if egress is free.
 
 use crate::book::Book;
+use crate::receipt::Receipt;
 use crate::run::{Purchase, Run, Sale};
 use crate::store::{self, Key, ReadError, Store, Table, Write};
 use cpi::ids::MemberId;
@@ -23,11 +24,34 @@ impl Streamed {
     pub fn bytes_max(self) -> u64 {
         self.bytes.saturating_add(self.in_flight_bytes)
     }
+
+    fn bytes_beyond(self, receipt: Option<&Receipt>) -> u64 {
+        self.bytes.saturating_sub(receipt.map_or(0, |receipt| receipt.usage.result_bytes))
+    }
 }
 
 impl Sale {
     pub(crate) fn prices_egress(&self) -> bool {
         self.charging.as_ref().is_some_and(|charging| charging.terms.egress_gib_micro() > 0)
+    }
+
+    /// Charges what the streams have sent so far in all further receipts. Call it only while the run lasts.
+    pub(crate) fn charge_streams(&mut self) {
+        self.meter.usage.result_bytes = self.streamed.bytes;
+    }
+
+    /// For a run that ends without an outcome: takes the streams out of the results, to which [`Self::settle`] adds them.
+    pub(crate) fn forget_results(&mut self) {
+        self.meter.usage.result_bytes = 0;
+    }
+
+    /// Charges a settled run only for its streams, because the buyer did not get its results. Returns whether that is less.
+    pub(crate) fn concede_results(&mut self) -> bool {
+        let is_less = self.is_settled && self.prices_egress() && self.meter.usage.result_bytes > self.streamed.bytes;
+        if is_less {
+            self.meter.usage.result_bytes = self.streamed.bytes;
+        }
+        is_less
     }
 
     /// Ends the lease. Call it before the final receipt.
@@ -37,9 +61,10 @@ impl Sale {
         }
     }
 
-    /// What the streams have cost so far, in millionths.
+    /// What the streams have cost beyond the latest receipt, in millionths.
     pub(crate) fn streams_micro(&self) -> u64 {
-        self.charging.as_ref().map_or(0, |charging| charging.terms.egress_micro(self.streamed.bytes))
+        let bytes = self.streamed.bytes_beyond(self.receipts.latest().map(|latest| &latest.receipt));
+        self.charging.as_ref().map_or(0, |charging| charging.terms.egress_micro(bytes))
     }
 }
 
@@ -48,9 +73,10 @@ impl Purchase {
         self.charging.as_ref().is_some_and(|charging| charging.terms.egress_gib_micro() > 0)
     }
 
-    /// What the streams have cost so far, in millionths.
+    /// What the streams have cost beyond the agreed receipt, in millionths.
     pub(crate) fn streams_micro(&self) -> u64 {
-        self.charging.as_ref().map_or(0, |charging| charging.terms.egress_micro(self.streamed.bytes))
+        let bytes = self.streamed.bytes_beyond(self.receipts.agreed());
+        self.charging.as_ref().map_or(0, |charging| charging.terms.egress_micro(bytes))
     }
 }
 

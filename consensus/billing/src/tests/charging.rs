@@ -262,6 +262,60 @@ fn the_streams_of_an_interrupted_run_are_charged_unless_it_is_free() {
 }
 
 #[test]
+fn results_that_the_buyer_never_got_are_not_charged() {
+    let mut world = World::new(0);
+    let deal = start(&mut world, &[]);
+    world.pass(8_000);
+
+    let outcome = Outcome { wall_ms: Some(8_000), result_bytes: 9 * GIB, ..Outcome::default() };
+    world.observe(1, Observation::Ended(deal.run, outcome));
+    world.observe(1, Observation::Sent(deal.run, 9 * GIB));
+    world.pass(5_000);
+    end(&mut world, deal, RunEnding::ByBuyer, None);
+
+    assert_eq!(world.agreed(deal), 8_000);
+}
+
+#[test]
+fn streams_are_charged_in_their_month_if_the_buyer_accepts_that() {
+    for (is_accepted, expected) in [(true, [3, 2]), (false, [0, 5])] {
+        let mut world = before_month_end(0, 20_000);
+        world.nodes[1].billing.note_monthly_egress(member(0), is_accepted);
+        let deal = start(&mut world, &[]);
+
+        for gib in [3, 2] {
+            world.pass(15_000);
+            world.nodes[0].billing.note(Fact::Received(deal.run, gib * GIB));
+            world.nodes[1].billing.note(Fact::Streamed(deal.run, gib * GIB));
+        }
+        succeed(&mut world, deal, 30_000, 0);
+        assert_eq!(world.agreed(deal), 35_000);
+
+        for (node, side) in [(0, Side::Buyer), (1, Side::Provider)] {
+            let run = world.stored(node, deal.run, side).unwrap();
+            let of = |period| crate::internal::egress_charge(&world.nodes[node].disk, (deal.run, side), &run, period);
+            let months = run.receipts().agreed().unwrap().marks().map(|mark| of(mark.period).unwrap().amount_micro);
+            assert_eq!(months.collect::<Vec<_>>(), expected.map(|gib| gib * 1_000));
+        }
+    }
+}
+
+#[test]
+fn the_time_until_a_cancellation_arrives_is_free() {
+    let mut world = World::new(0);
+    let deal = start(&mut world, &[]);
+    world.pass(8_000);
+
+    let cancelled_at = world.now;
+    world.pass(60_000);
+    world.nodes[1].billing.note(Fact::StoppedLate(deal.run, cancelled_at, world.now));
+    world.pass(2_000);
+    succeed(&mut world, deal, 70_000, 0);
+
+    assert_eq!(world.agreed(deal), 10_000);
+}
+
+#[test]
 fn a_transfer_of_a_stored_output_is_charged_once() {
     let (mut world, volume, mut period) = (World::new(0), cpi::ids::TaskId([7; 16]), RentalPeriod::default());
     (period.number, period.size_bytes, period.egress_gib_micro) = (1, 3 * GIB, 1_000);

@@ -2,6 +2,7 @@
 
 mod accrual;
 mod allocations;
+mod bookings;
 mod budgets;
 mod charging;
 mod commitments;

@@ -53,6 +53,10 @@ pub struct PoolDetails {
     /// The terms on which it sells spot capacity, unless a tariff has any. Peers receive them in [`PoolTerms`].
     #[serde(skip)]
     pub spot: Option<SpotTerms>,
+    /// The terms on which it is booked, if they are not the region's. Peers learn them from each offer.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub booking_terms: Option<crate::internal::BookingTerms>,
     /// For the server classes that have several networks, the servers in each. A gang runs within one.
     #[serde(skip)]
     pub domains: BTreeMap<String, Vec<BTreeSet<u32>>>,

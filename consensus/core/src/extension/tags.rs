@@ -76,7 +76,8 @@ tags! {
     /// On a task: the name in its document's `booking`, which earlier releases cannot read.
     pub(crate) BOOKING_NAME: String = critical(254);
     /// On a task and on a lease: the booking that it runs on.
-    pub(crate) BOOKING: cpi::ids::TaskId = optional(255);
+    #[doc(hidden)]
+    pub BOOKING: cpi::ids::TaskId = optional(255);
 
     // Spot capacity and deferred starts: from 270.
     /// On an offer, an acceptance and its lease: the provider may preempt the run on these terms.
@@ -95,6 +96,11 @@ tags! {
     pub(crate) CHARGING: crate::negotiation::ChargingTerms = optional(96);
     /// On a task: its latest runs that have such terms.
     pub(crate) CHARGED_RUNS: Vec<crate::negotiation::ChargedRun> = optional(97);
+    /// On a repeated order to stop a run: how long ago its task was cancelled, in ms.
+    pub(crate) CANCELLED_MS_AGO: u64 = optional(98);
+    /// On a lease: when its task was cancelled, and when the first order to stop the run arrived.
+    #[doc(hidden)]
+    pub STOP_DELAY: (crate::time::Timestamp, crate::time::Timestamp) = optional(99);
 
     // Prices: from 104.
     /// On a pool's row in the catalogue: its terms of sale, unless it has none beyond its price list.

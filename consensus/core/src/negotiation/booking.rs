@@ -3,6 +3,7 @@
 //! The negotiator chooses the servers, keeps other tasks off them, and runs the tasks that name a booking there at no
 //! charge. It stores nothing: the node persists a sale before it confirms it, and passes all bookings in at its start.
 
+use super::booking_terms::{Cancellation, CancellationTerms};
 use super::document::read_document;
 use super::negotiator::Negotiator;
 use crate::time::{Now, Timestamp};
@@ -57,6 +58,14 @@ pub struct Booking {
     pub periods: Vec<BookedPeriod>,
     /// Whether it was ended early.
     pub is_cancelled: bool,
+    /// What a cancellation costs. `None` if it was sold by or to a release without terms.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub terms: Option<CancellationTerms>,
+    /// Who ended it early, if that is known.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancellation: Option<Cancellation>,
 }
 
 impl Booking {
@@ -132,6 +141,10 @@ pub struct BookingOrder {
     pub price_hour_micro_max: u64,
     /// The currency of that price.
     pub currency: String,
+    /// The strictest terms that the buyer accepts. `None` if its release has no terms, and so cannot pay a fee.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub terms_max: Option<CancellationTerms>,
 }
 
 impl BookingOrder {
@@ -142,7 +155,7 @@ impl BookingOrder {
         (from, until): (Timestamp, Timestamp),
         (price_hour_micro_max, currency): (u64, String),
     ) -> Self {
-        Self { id, pool, class, servers, from, until, price_hour_micro_max, currency }
+        Self { id, pool, class, servers, from, until, price_hour_micro_max, currency, terms_max: None }
     }
 }
 

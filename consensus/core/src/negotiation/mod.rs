@@ -24,6 +24,7 @@
 mod action;
 mod amount;
 mod booking;
+pub(crate) mod booking_terms;
 mod capacity;
 mod cause;
 mod charging;

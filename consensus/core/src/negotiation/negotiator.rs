@@ -285,8 +285,17 @@ impl Negotiator {
             Message::Award(award) => provider.award(now, from, *award, rng, out),
             Message::Release(attempt) => provider.release(now, from, attempt, out),
             Message::Bound(attempt) => provider.bound(now, from, attempt, out),
-            Message::Adopt(adopt) => provider.adopt(now, from, adopt, out),
-            Message::Cancel(attempt) => provider.cancel(now, from, attempt, out),
+            Message::Adopt(adopt) => {
+                let stopped = adopt.stop.then_some(adopt.attempt);
+                provider.adopt(now, from, adopt, out);
+                if let Some(attempt) = stopped {
+                    provider.note_stop_delay(now, from, attempt, extensions);
+                }
+            }
+            Message::Cancel(attempt) => {
+                provider.cancel(now, from, attempt, out);
+                provider.note_stop_delay(now, from, attempt, extensions);
+            }
             Message::EndAck(attempt) => provider.end_ack(now, from, attempt, out),
             Message::Renewed(renewed) => provider.renewed(now, from, renewed, out),
             Message::Offer(offer) => {

@@ -1,5 +1,6 @@
 //! Request and response types of `/v1/bookings` and `/v1/booking-offers`.
 
+use crate::booking_terms::{CancellationTermsView, CancellationView};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -35,6 +36,10 @@ pub struct BookingOfferView {
     pub total_micro: u64,
     /// ISO 4217; empty if the pool has no price.
     pub currency: String,
+    /// What a cancellation costs. Absent if a region's release has no terms: it is then free, and counts from its arrival.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancellation: Option<CancellationTermsView>,
 }
 
 /// The offers of all regions.
@@ -90,6 +95,18 @@ pub struct BookingView {
     pub unconfirmed: bool,
     /// Its servers, time and price.
     pub terms: BookingOfferView,
+    /// While it is open: the most that the buyer pays for cancelling it now, besides the time so far. In millionths.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancellation_fee_micro: Option<u64>,
+    /// Who ended it early, if that is known.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancelled: Option<CancellationView>,
+    /// At its buyer: the sale as its provider signed it, for `causeway receipt verify`. Lists omit it.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed_sale: Option<String>,
 }
 
 /// A request to buy servers. Take the values from an offer.
@@ -116,6 +133,10 @@ pub struct NewBooking {
     pub price_hour_micro_max: u64,
     /// The currency of that price.
     pub currency: String,
+    /// The strictest terms of cancellation that are accepted. Default: those that the pool has at the sale.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancellation: Option<CancellationTermsView>,
 }
 
 /// A request to keep a booking's servers for longer.

@@ -11,6 +11,8 @@ pub mod auth;
 #[doc(hidden)]
 pub mod backups;
 pub mod billing;
+#[doc(hidden)]
+pub mod booking_terms;
 pub mod bookings;
 pub mod codec;
 pub mod collection;
@@ -38,6 +40,8 @@ pub mod pool_definitions;
 pub mod pools;
 pub mod prices;
 pub mod problem;
+#[doc(hidden)]
+pub mod products;
 pub mod quotas;
 pub mod reports;
 pub mod scheduling;

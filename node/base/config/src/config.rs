@@ -3,6 +3,7 @@
 use crate::adapters::AdaptersSection;
 use crate::apps::AppsSection;
 use crate::backup::BackupSection;
+use crate::bookings::BookingsSection;
 use crate::paths::paths;
 use crate::pool::Pool;
 use crate::sessions::SessionsSection;
@@ -61,6 +62,8 @@ pub struct Config {
     pub artifacts: ArtifactsConfig,
     /// Metering, receipts and the ledger.
     pub billing: BillingSection,
+    /// The terms on which other regions book servers.
+    pub bookings: BookingsSection,
     /// The node's own log.
     pub log: LogConfig,
     /// OpenTelemetry traces.

@@ -52,6 +52,7 @@ pub(crate) const SECTIONS: &[(&str, SectionDoc)] = &[
     ("adapters.containers", crate::ContainersSection::REFERENCE),
     ("artifacts", crate::ArtifactsConfig::REFERENCE),
     ("billing", crate::BillingSection::REFERENCE),
+    ("bookings", crate::bookings::BookingsSection::REFERENCE),
     ("log", crate::LogConfig::REFERENCE),
     ("traces", crate::TracesSection::REFERENCE),
     ("audit", crate::AuditSection::REFERENCE),

@@ -13,6 +13,7 @@ mod apps;
 mod audit;
 mod backup;
 mod billing;
+mod bookings;
 pub mod certificate;
 mod chip_names;
 mod compat;
@@ -88,6 +89,7 @@ pub use transfers::TransfersSection;
 pub mod internal {
     pub use crate::adapters::{AdaptersSection, LocalSection};
     pub use crate::backup::BackupSection;
+    pub use crate::bookings::BookingsSection;
     pub use crate::config::Config;
     pub use crate::environments::EnvironmentsSection;
     pub use crate::load::{Loaded, load, load_from};

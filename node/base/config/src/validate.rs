@@ -29,6 +29,7 @@ pub(crate) fn validate(config: &Config) -> Vec<ConfigProblem> {
     check.together(config);
     check.plugins(config);
     check.billing(config);
+    check.bookings(&config.bookings);
     check.pools(config);
     check.pool_networks(config);
     check.chip_names(config);

@@ -123,6 +123,7 @@ pub const ESCROWED: &[Table] = &[
     tables::ESCROWED_TASKS,
     tables::HOSTED_VOLUMES,
     tables::PLACES,
+    tables::POOL_BOOKING_TERMS,
     tables::PROJECT_INVITATIONS,
     tables::QUOTAS,
     tables::SERVICES,

@@ -110,6 +110,9 @@ tables! {
     RUN_LABELS = 0xd5;
     /// The history of the discounts that this region has granted and received.
     DISCOUNTS = 0xd6;
+    /// What each billed run was sold as, and its amounts before a correction.
+    #[doc(hidden)]
+    RUN_PRODUCTS = 0xf7;
 
     // node-credit
     /// The entries of each member's and partner's credit history.
@@ -257,6 +260,9 @@ tables! {
     DRAINS = 0xa9;
     /// The terms on which pools sell spot capacity.
     POOL_SPOT_TERMS = 0xf8;
+    /// The terms on which pools are booked, if they are not the region's.
+    #[doc(hidden)]
+    POOL_BOOKING_TERMS = 0xfa;
     /// Pools' hourly prices and carbon intensity.
     POOL_SERIES = 0xf9;
     /// The settings and machines of elastic pools.

@@ -40,7 +40,7 @@ fn egress_id(version: TaskId) -> TaskId {
 /// The lowest hourly price above zero with its currency, and its pool.
 ///
 /// A pool without a price for storage does not make storage free. A rental keeps its first price, so it is free only if
-/// no other pool is closed for a reason that can pass, such as a cordon.
+/// no other pool lacks a price for a reason that can pass, such as a gap between its tariffs.
 fn lowest_price(
     machine: &Negotiator,
     home: MemberId,
@@ -50,7 +50,7 @@ fn lowest_price(
     let mut offers = Vec::new();
     let mut refusal = None;
     for pool in pools {
-        match machine.provider().volume_price(home, &pool, size_bytes, now()) {
+        match machine.provider().storage_price(home, &pool, size_bytes, now()) {
             Ok(price) => offers.push((price, pool)),
             Err(reason) if reason.code == ReasonCode::PolicyRefused => {}
             Err(reason) => refusal = Some(format!("pool {pool} names no price now: {reason}")),

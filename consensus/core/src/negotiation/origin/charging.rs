@@ -2,9 +2,9 @@
 
 use super::Origin;
 use super::task::{Phase, Task};
-use crate::extension::tags;
+use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::charging::{ChargedRun, ChargingTerms, CheckpointMark, RunEnding};
-use crate::negotiation::message::{Attempt, Offer};
+use crate::negotiation::message::{Attempt, Message, Offer};
 use crate::negotiation::negotiator::Negotiator;
 use crate::negotiation::outbox::Outbox;
 use crate::time::{Monotonic, Now};
@@ -106,6 +106,15 @@ impl Origin {
 }
 
 impl Task {
+    /// The adoption of a run, with the age of the task's cancellation if it has one. The run is not charged from then on.
+    pub(super) fn dated_adoption(&self, now: Now, fence: Fence) -> Extended<Message> {
+        let mut extensions = Extensions::default();
+        if let Some(cancel) = &self.custody.cancel {
+            extensions.set(tags::CANCELLED_MS_AGO, &now.wall.0.saturating_sub(cancel.at.0));
+        }
+        Extended::new(Message::Adopt(self.adoption(fence)), extensions)
+    }
+
     /// Records the terms of the run that was just bound.
     pub(super) fn begin_charged(&mut self, terms: Option<ChargingTerms>) {
         let Some((binding, terms)) = self.custody.binding.as_deref().zip(terms) else { return };

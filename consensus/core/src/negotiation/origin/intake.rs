@@ -15,7 +15,6 @@ use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::external::Scores;
 use crate::negotiation::features::features_of;
 use crate::negotiation::input::Submission;
-use crate::negotiation::message::Message;
 use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::{Record, RestoredTask, TaskRecord, UnreadableTaskError};
@@ -261,7 +260,7 @@ impl Origin {
             return;
         }
         if let Some(binding) = task.custody.binding.clone() {
-            out.send(binding.provider, Message::Adopt(task.adoption(binding.fence)));
+            out.send(binding.provider, task.dated_adoption(now, binding.fence));
             let state =
                 if matches!(state, TaskState::Pending | TaskState::Placing) { TaskState::Staging } else { state };
             let member = Some(binding.provider);

@@ -67,7 +67,7 @@ impl Origin {
                     bound.repeat_at = now.mono.plus_ms(resend_ms);
                     // Send `Adopt`, which has the epoch, since the provider may still report to another custodian.
                     let (to, fence) = (bound.provider, bound.fence);
-                    out.send(to, Message::Adopt(task.adoption(fence)));
+                    out.send(to, task.dated_adoption(now, fence));
                 }
             }
             Phase::Collecting(bound, outcome) if bound.repeat_at <= now.mono => {

@@ -3,17 +3,39 @@
 use super::Provider;
 use super::fitting::Fit;
 use crate::capability;
+use crate::extension::{Extensions, tags};
 use crate::negotiation::charging::{ChargingTerms, PERIODS_MAX};
+use crate::negotiation::message::Attempt;
 use crate::negotiation::need::Need;
 use crate::negotiation::outbox::Outbox;
-use crate::time::Timestamp;
+use crate::negotiation::record::LeasePhase;
+use crate::time::{Now, Timestamp};
 use cpi::ids::MemberId;
 
 const DAY_MS: u64 = 86_400_000;
 /// Bounds the work for one offer. A schedule may report the same rate several times in a row.
 const STEPS_MAX: usize = 4 * PERIODS_MAX;
+/// The longest delay of a cancellation that is credited, in ms. An origin gives up a run that it cannot stop for longer.
+const STOP_DELAY_MS_MAX: u64 = 3_600_000;
 
 impl Provider {
+    /// Records how late the first order to stop a run has arrived. That is stored with the run's end.
+    pub(in crate::negotiation) fn note_stop_delay(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        run: Attempt,
+        order: &Extensions,
+    ) {
+        let Some(lease) = self.leases.get_mut(&run) else { return };
+        let is_first = lease.extensions.get(tags::STOP_DELAY).is_none();
+
+        if is_first && lease.record.origin == from && lease.record.phase != LeasePhase::Ended {
+            let delay_ms = order.get(tags::CANCELLED_MS_AGO).unwrap_or(0).min(STOP_DELAY_MS_MAX);
+            lease.extensions.set(tags::STOP_DELAY, &(Timestamp(now.wall.0.saturating_sub(delay_ms)), now.wall));
+        }
+    }
+
     /// The terms for `holder` of a run in `fit`. `None` if the run is free and has no declared chips, or the holder's
     /// release does not know terms.
     pub(super) fn charging_terms(

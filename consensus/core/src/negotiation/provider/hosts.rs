@@ -89,6 +89,11 @@ impl Hosts {
         (*pool == target.pool && *class == target.class).then_some(*server)
     }
 
+    /// Whether a run's machine cannot be reached.
+    pub fn is_unreachable(&self, attempt: &Attempt) -> bool {
+        self.unreachable_since.contains_key(attempt)
+    }
+
     /// Whether to ask `origin` to renew a lease.
     pub fn renews(&self, now: Now, attempt: &Attempt, origin: MemberId, out: &Outbox) -> bool {
         let is_covered =

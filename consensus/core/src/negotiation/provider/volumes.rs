@@ -34,6 +34,26 @@ impl Provider {
             on_partition: OnPartition::Stop,
         };
         self.check(from, TaskId([0; 16]), &need, AskMode::Quote).map_err(|refusal| refusal.reason)?;
+        let price = self.storage_price(from, pool, size_bytes, at)?;
+
+        let is_cordoned = self.capacity.specs().any(|spec| spec.name == pool && spec.cordoned);
+        if is_cordoned || self.restrictions.closed_pools.contains(pool) {
+            return Err(Reason::new(ReasonCode::PoolCordoned, format!("pool {pool} is cordoned")));
+        }
+        Ok(price)
+    }
+
+    /// Like [`Self::volume_price`], for data that is stored whether or not the pool and the region take new work.
+    #[doc(hidden)]
+    pub fn storage_price(
+        &self,
+        from: MemberId,
+        pool: &str,
+        size_bytes: u64,
+        at: Timestamp,
+    ) -> Result<(u64, String), Reason> {
+        self.check_origin(from).map_err(|refusal| refusal.reason)?;
+
         let spec = self.capacity.specs().find(|spec| spec.name == pool);
         let spec = spec.ok_or_else(|| Reason::new(ReasonCode::AdapterDown, format!("pool {pool} is not available")))?;
         let own_only = self.config.provider.own_only_pools.get(pool).or(self.restrictions.own_only_pools.get(pool));
@@ -46,9 +66,7 @@ impl Provider {
         if from != self.me && self.unpriced_from(spec, at) == Some(at) {
             return Err(Reason::new(ReasonCode::PoolCordoned, format!("pool {pool} has no valid tariff")));
         }
-        if spec.cordoned || self.restrictions.closed_pools.contains(pool) {
-            return Err(Reason::new(ReasonCode::PoolCordoned, format!("pool {pool} is cordoned")));
-        }
+
         let size = Quantity { storage_bytes: size_bytes, ..Quantity::default() };
         let prices = spec.classes.iter().filter_map(|it| self.scheduled_price(spec, it, from, &size, (at, PRICED_MS)));
         let (price, currency) = (prices.max().unwrap_or(0), &spec.price.currency);

@@ -239,6 +239,8 @@ fn book(net: &mut Net) -> Booking {
         currency: "CNY".to_owned(),
         periods: vec![BookedPeriod { from: Timestamp(0), until: Timestamp(u64::MAX / 2), price_hour_micro: 1 }],
         is_cancelled: false,
+        terms: None,
+        cancellation: None,
     };
 
     let all = [(("default".to_owned(), "b".to_owned()), booking.clone())].into();

@@ -171,12 +171,16 @@ pub struct DetailedCharge {
     /// Allocated chips times the time charged, in millionths of an hour.
     #[serde(default)]
     pub chip_hours_micro: Option<i64>,
-    /// The buyer's discount on the run, in millionths of a percent. The amount includes it.
+    /// The buyer's discount on the run together with that of spot capacity, in millionths of a percent. The amount includes it.
     #[serde(default)]
     pub discount_percent_micro: Option<u64>,
-    /// The run's amount before that discount; null if the discount is 100 %.
+    /// The run's amount before that discount and any credit; null if the discount is 100 %.
     #[serde(default)]
     pub list_amount_micro: Option<i64>,
+    /// For usage and corrections: the product, its quantity and its price. A run's egress has a row of its own.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub pricing: Option<crate::products::Pricing>,
 }
 
 impl From<ChargeView> for DetailedCharge {
@@ -190,6 +194,7 @@ impl From<ChargeView> for DetailedCharge {
             chip_hours_micro: None,
             discount_percent_micro: None,
             list_amount_micro: None,
+            pricing: None,
         }
     }
 }

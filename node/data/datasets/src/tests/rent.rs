@@ -58,7 +58,7 @@ async fn a_region_that_names_no_price_is_asked_again_with_back_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_arrives_while_the_priced_pool_is_cordoned_does_not_stay_free() {
+async fn a_copy_that_arrives_while_the_priced_pool_is_cordoned_pays_rent_at_once() {
     let (_network, home, host) = regions().await;
     let mut unpriced = node_testkit::pool();
     unpriced.spec.name = "unpriced".into();
@@ -70,7 +70,6 @@ async fn a_copy_that_arrives_while_the_priced_pool_is_cordoned_does_not_stay_fre
     home.put(NAME).await;
     home.copy_to(HOST).await;
 
-    host.node.negotiation.feed(Input::Cordon { pool: POOL.into(), cordoned: false }).await.unwrap();
     run_for(2 * MINUTE).await;
     assert_eq!(home.view().charges.len(), 1);
 }

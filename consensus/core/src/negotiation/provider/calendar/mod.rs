@@ -3,7 +3,7 @@
 //! Tasks wait at their origins, which list the first of them here. `review` walks the list in order: a task that fits
 //! is called, and one that does not reserves the servers that will be free for it first. `room` lets another task onto
 //! a reserved server only if it ends before the reservation starts, or uses what that leaves over. `tenants` knows when
-//! runs end, and `forecast` estimates starts. `selling` sells servers, and `bookings` keeps them for their buyers.
+//! runs end, and `forecast` estimates starts. `selling` sells servers on `terms`, and `bookings` keeps them for their buyers.
 //! `growth` counts the machines that elastic pools must start. `kept` keeps the servers of interrupted gangs.
 //! Predictions decide the order; only `max_runtime` backs a reservation.
 //!
@@ -18,6 +18,7 @@ mod review;
 mod room;
 mod selling;
 mod tenants;
+mod terms;
 
 pub use growth::{Growth, MachineDemand};
 pub(super) use room::Claim;
@@ -153,6 +154,8 @@ pub(in crate::negotiation) struct Calendar {
     /// The sold bookings that are not over, and when the node last set them. It stores them.
     bookings: BTreeMap<TaskId, Booking>,
     bookings_at: Timestamp,
+    /// The terms of the pools that have none of their own.
+    default_terms: crate::internal::BookingTerms,
     growths: growth::Growths,
     turnover: BTreeMap<Place, Turnover>,
     /// That from before the start, until its class appears.

@@ -64,7 +64,7 @@ impl Provider {
     }
 
     /// Whether a server takes work with all its chips.
-    fn is_in_service(&self, place: Place, server: u32) -> bool {
+    pub(super) fn is_in_service(&self, place: Place, server: u32) -> bool {
         self.capacity.outlook(place.0, place.1, server).is_some_and(|outlook| outlook.is_whole())
     }
 
@@ -98,6 +98,8 @@ impl Provider {
         if self.is_closed(place) || self.excluded_pools.contains_key(&pool.name) {
             return Err(Reason::new(ReasonCode::PoolCordoned, pool.name.clone()));
         }
+        self.check_share(buyer, place, servers, (from, until))?;
+
         let size = total_of(&class.per_server, servers);
         let own =
             self.calendar.bookings.values().filter(|it| it.buyer == buyer && it.from() < until && from < it.until());
@@ -111,6 +113,10 @@ impl Provider {
             let rate = self.scheduled_price(pool, class, buyer, &size, (at, ms));
             sum += u128::from(rate.unwrap_or_else(|| pool.price.hour_micro(&size))) * u128::from(ms);
             at.0 += ms;
+        }
+
+        if sum == 0 && buyer != self.me && !self.booking_terms(&pool.name).allow_unpriced {
+            return refuse(format!("pool {} has no price, so other regions cannot book it", pool.name));
         }
         Ok(BookedPeriod { from, until, price_hour_micro: sum.div_ceil(duration_ms.into()) as u64 })
     }
@@ -137,6 +143,8 @@ impl Provider {
             currency: pool.price.currency.clone(),
             periods: vec![period],
             is_cancelled: false,
+            terms: Some(self.cancellation_terms(place, buyer)),
+            cancellation: None,
         }
     }
 
@@ -171,7 +179,8 @@ impl Provider {
                 .find_map(|from| {
                     let until = Timestamp(from.0.saturating_add(query.duration_ms));
                     let servers: BTreeSet<u32> = available.free(from, until).take(count as usize).collect();
-                    (servers.len() == count as usize).then_some((servers, (from, until)))
+                    let is_for_sale = self.check_share(buyer, place, count, (from, until)).is_ok();
+                    (is_for_sale && servers.len() == count as usize).then_some((servers, (from, until)))
                 })
                 .and_then(|(servers, span)| {
                     let period = self.period(now, buyer, (place, count), span).ok()?;
@@ -217,6 +226,16 @@ impl Provider {
             let price = price_in_words(period.price_hour_micro, &currency);
             return refuse(ReasonCode::BudgetExceeded, format!("the price is {price}"));
         }
+
+        // An extension keeps the terms of its booking.
+        let terms = self.cancellation_terms(place, buyer);
+        if known.is_none() && order.terms_max.is_some_and(|limit| !terms.is_within(&limit)) {
+            return refuse(
+                ReasonCode::PolicyRefused,
+                "the pool's terms of cancellation have become stricter".to_owned(),
+            );
+        }
+
         // An extension keeps its servers, even one that is out of service for now.
         let available = self.availability(now, place);
         let is_taken = |server: &u32| {
@@ -242,7 +261,10 @@ impl Provider {
         }
         let booking = match known {
             Some(known) => Booking { periods: [&known.periods[..], &[period]].concat(), ..known },
-            None => self.booking(order.id, buyer, place, servers, period),
+            None => Booking {
+                terms: order.terms_max.and(Some(terms)),
+                ..self.booking(order.id, buyer, place, servers, period)
+            },
         };
         self.calendar.bookings.insert(booking.id, booking.clone());
         self.note_bookings();
