@@ -34,6 +34,11 @@ const POSTED_READS: &[&str] = &[
     "/v1/identifiers:decode",
     "/v1/identifiers:encode",
     "/v1/tasks:validate",
+    "/v1/tasks:estimate",
+    "/v1/bookings:estimate",
+    "/v1/services:estimate",
+    "/v1/volumes:estimate",
+    "/v1/workspaces:estimate",
     "/v1/artifacts:missing",
     "/v1/scheduling-policy:preview",
 ];

@@ -9,6 +9,7 @@
 //! the node refuses new work, and the `backlog` keeps the observations for the next start.
 
 mod allocations;
+mod approvals;
 mod backlog;
 mod bookings;
 pub mod budgets;

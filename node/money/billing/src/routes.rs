@@ -32,7 +32,9 @@ pub fn router() -> OpenApiRouter<AppState> {
         balances => AnyProject(Cost),
         entries => Region(Cost),
     ]
+    .merge(crate::approvals::routes::router())
     .merge(crate::bookings::routes::router())
+    .merge(crate::bookings::reserving::router())
     .merge(crate::credit_notes::routes::router())
     .merge(crate::settlement::routes::router())
     .merge(crate::costs::router())

@@ -44,6 +44,7 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
     // It supervises the task `billing` itself, and takes over if that fails.
     background::spawn_finite("billing_backlog", driver);
     let budgets = Budgets::open(budgets, &accounts, negotiation, app.get()?, &alerts).await;
+    app.provide(budgets.open_gate());
     background::spawn("prepaid_accounts", budgets.clone().share_accounts(app.mesh.clone(), app.stop.clone()));
     background::spawn("budgets", app.provide(budgets).run(app.stop.clone()));
     let key = app.identity.signing_key().clone();

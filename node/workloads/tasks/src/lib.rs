@@ -30,6 +30,8 @@ pub mod secrets;
 pub mod service;
 #[doc(hidden)] // for billing, which adds the costs
 pub mod table;
+#[doc(hidden)] // for billing, and for the features that spend
+pub mod spending;
 pub mod tickets;
 
 #[doc(hidden)] // for the program

@@ -7,7 +7,7 @@ use super::{Bookings, Rows};
 use crate::inbox::now;
 use crate::rows::{quoted, unstored};
 use consensus_billing::{SignedBooking, SignedPurchase};
-use consensus_core::negotiation::{BookedPeriod, Booking, BookingOrder, price_of};
+use consensus_core::negotiation::{BookedPeriod, Booking, BookingOrder};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use futures::StreamExt as _;
@@ -168,13 +168,6 @@ impl Bookings {
         self.negotiate(move |machine, now| machine.set_bought(now.wall, bookings)).await
     }
 
-    /// Checks that the project's hard budgets cover the order from `from` on.
-    async fn take_funds(&self, row: &Bought, from: Timestamp) -> Result<(), ApiError> {
-        let micro = price_of(row.order.price_hour_micro_max, row.order.until.0.saturating_sub(from.0));
-        let (project, currency) = (row.project.clone(), row.order.currency.clone());
-        Ok(self.negotiate(move |machine, _| machine.take_booking_funds(&project, &currency, micro)).await??)
-    }
-
     pub(super) fn policy(&self, project: &str) -> Result<Policy, ApiError> {
         Ok(Policy::of(self.records(), &self.accounts.members, project)?)
     }
@@ -213,13 +206,17 @@ impl Bookings {
             return Err(conflict(format!("project {} has reached its limit of {OPEN_MAX} bookings", row.project)));
         }
         let id = row.order.id;
-        self.take_funds(&row, row.order.from).await?;
+        let mut reservation = self.reserve_order(&rows, &row, &row.user, row.order.from).await?;
         self.store_purchase(&mut rows, row).await?;
+        reservation.hold = None;
         drop(rows);
         let row = self.exchange(id).await?;
         match (&row.booking, &row.pending, &row.problem) {
             (None, None, Some(why)) => Err(self.refused(&row, why)),
-            _ => Ok(row),
+            _ => {
+                reservation.confirm();
+                Ok(row)
+            }
         }
     }
 
@@ -232,6 +229,7 @@ impl Bookings {
     pub(super) async fn extend(
         &self,
         (project, name): (&str, &str),
+        user: &str,
         until: Timestamp,
         price: Option<u64>,
     ) -> Result<Bought, ApiError> {
@@ -253,13 +251,17 @@ impl Bookings {
         row.order.until = until;
         row.order.price_hour_micro_max = price.or(sold.periods.last().map(|it| it.price_hour_micro)).unwrap_or(0);
         (row.pending, row.problem) = (Some(Request::Order(row.order.clone())), None);
-        self.take_funds(&row, sold.until()).await?;
+        let mut reservation = self.reserve_order(&rows, &row, user, sold.until()).await?;
         self.store_purchase(&mut rows, row).await?;
+        reservation.hold = None;
         drop(rows);
         let row = self.exchange(sold.id).await?;
         match (&row.pending, &row.problem) {
             (None, Some(why)) => Err(self.refused(&row, why)),
-            _ => Ok(row),
+            _ => {
+                reservation.confirm();
+                Ok(row)
+            }
         }
     }
 

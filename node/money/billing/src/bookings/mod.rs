@@ -9,10 +9,12 @@
 //! request states its result, so a crash or a partition can neither sell a server twice nor lose a sale.
 
 mod buying;
+pub(crate) mod committed;
 mod delivery;
 mod dependants;
 mod deposit;
 mod recovery;
+pub(crate) mod reserving;
 pub(crate) mod routes;
 mod selling;
 mod views;

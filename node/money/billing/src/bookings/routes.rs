@@ -79,6 +79,24 @@ fn wrong(field: &str, message: &str) -> ApiError {
     ApiError::field(FieldError::new(field, message))
 }
 
+/// Checks a request, and returns its start and end.
+pub(super) fn span_of(new: &NewBooking) -> Result<(Timestamp, Timestamp), ApiError> {
+    let checks = [
+        (is_booking_name(&new.name), "name", "expected 1 to 63 lower-case letters, digits and hyphens"),
+        (DURATION_S.contains(&new.duration_s), "duration_s", DURATION),
+        (new.servers > 0, "servers", "expected at least 1"),
+        (new.pool.len() <= 128, "pool", "expected at most 128 bytes"),
+        (new.class.len() <= 128, "class", "expected at most 128 bytes"),
+        (new.currency.len() <= 8, "currency", "expected a code such as CNY"),
+    ];
+    if let Some((_, field, message)) = checks.into_iter().find(|(is_right, ..)| !is_right) {
+        return Err(wrong(field, message));
+    }
+
+    let from = start(new.from.as_deref()).map_err(|why| wrong("from", why))?;
+    Ok((from, Timestamp(from.0 + new.duration_s * 1000)))
+}
+
 impl Bookings {
     fn member(&self, region: &str) -> Result<MemberId, ApiError> {
         let members = self.accounts.members.load();
@@ -206,23 +224,13 @@ async fn create(
     Json(new): Json<NewBooking>,
 ) -> Reply {
     let owner = creator.owner(&state, Permission::Machines)?;
-    let checks = [
-        (is_booking_name(&new.name), "name", "expected 1 to 63 lower-case letters, digits and hyphens"),
-        (DURATION_S.contains(&new.duration_s), "duration_s", DURATION),
-        (new.servers > 0, "servers", "expected at least 1"),
-        (new.pool.len() <= 128, "pool", "expected at most 128 bytes"),
-        (new.class.len() <= 128, "class", "expected at most 128 bytes"),
-        (new.currency.len() <= 8, "currency", "expected a code such as CNY"),
-    ];
-    if let Some((_, field, message)) = checks.into_iter().find(|(is_right, ..)| !is_right) {
-        return Err(wrong(field, message));
-    }
-    let (from, bookings) = (start(new.from.as_deref()).map_err(|why| wrong("from", why))?, bookings?.0);
+    let span = span_of(&new)?;
+    let Service(bookings) = bookings?;
     let (provider, has_start) = (bookings.member(&new.region)?, new.from.is_some());
     // Like a task's id, it sorts by time.
     let mut id: [u8; 16] = rand::random();
     id[..6].copy_from_slice(&now().0.to_be_bytes()[2..]);
-    let (place, span) = ((new.pool, new.class, new.servers), (from, Timestamp(from.0 + new.duration_s * 1000)));
+    let place = (new.pool, new.class, new.servers);
     let order = BookingOrder::new(TaskId(id), place, span, (new.price_hour_micro_max, new.currency));
     let (row, user) = (Bought::new((owner.project, owner.user), &new.name, provider, order), owner.user.to_owned());
     let create = async move {
@@ -248,8 +256,10 @@ async fn extend(
 ) -> Reply {
     let project = creator.owner(&state, Permission::Machines)?.project.to_owned();
     let (until, bookings) = (time(&extension.until).ok_or_else(|| wrong("until", TIME))?, bookings?.0);
+    let user = creator.caller.user().to_owned();
     let extend = async move {
-        let row = bookings.extend((project.as_str(), name.as_str()), until, extension.price_hour_micro_max).await?;
+        let row =
+            bookings.extend((project.as_str(), name.as_str()), &user, until, extension.price_hour_micro_max).await?;
         Ok(bookings.purchase_view(&row))
     };
     detached(extend).await.map(Json)

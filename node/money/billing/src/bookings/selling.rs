@@ -103,6 +103,7 @@ impl Bookings {
         }
         self.check_caught_up(buyer, &request)?;
         let mut refusal = None;
+        let mut _reservation = None;
         match request {
             // A restored provider lacks the buyer's record.
             Request::Read(_) if booking.is_some() && before.as_ref().is_some_and(|row| row.purchase.is_none()) => {}
@@ -114,7 +115,16 @@ impl Bookings {
             Request::Order(order) => {
                 let buyer = buyer.unwrap_or(self.accounts.me);
                 match self.negotiate(move |machine, now| machine.sell_booking(now, buyer, &order)).await? {
-                    Ok(sold) => booking = Some(sold),
+                    Ok(sold) => match self.reserve_sale(booking.as_ref(), &sold).await {
+                        Ok(reserved) => {
+                            _reservation = Some(reserved);
+                            booking = Some(sold);
+                        }
+                        Err(reason) => {
+                            refusal = Some(reason.detail);
+                            self.publish_sales(&rows).await?;
+                        }
+                    },
                     Err(reason) if reason.detail.is_empty() => refusal = Some(reason.code.sentence().to_owned()),
                     Err(reason) => refusal = Some(reason.detail),
                 }

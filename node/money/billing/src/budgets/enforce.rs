@@ -1,12 +1,13 @@
 //! Checks budgets once a second: raises alerts, restricts placement and cancels tasks.
 //!
-//! Runs are stopped when the checked spending, with what the running ones cost while they stop, reaches a hard budget. A
-//! project's prepaid balance acts as one more hard budget.
+//! Runs are stopped when the checked spending, with the commitments and what the running ones cost while they stop,
+//! reaches a hard budget. A project's prepaid balance acts as one more hard budget.
 
 use super::snapshot::{Snapshot, TaskTerms};
 use super::{Budgets, StoredBudgets, TALLIES};
 use crate::rows;
 use consensus_billing::budget::{Budget, Enforcement};
+use consensus_billing::commitment::total;
 use consensus_billing::estimate::{Activity, RunCost};
 use consensus_billing::money::{MICRO_MAX, Money, decimal};
 use consensus_billing::prepaid::Holder;
@@ -37,7 +38,8 @@ fn threshold_alert(budget: &Budget, percent: u8, spending: &Spending) -> NewAler
         (_, true) => ("budget_warning", "Its runs are stopped in time for their grace periods to fit."),
         (_, false) => ("budget_warning", "The budget is soft, so it stops nothing."),
     };
-    let rest = if budget.reached(spending) < percent { ", and the rest kept for its runs to stop" } else { "" };
+    let rest =
+        if budget.reached(spending) < percent { ", and the rest committed or kept for its runs to stop" } else { "" };
     NewAlert {
         kind,
         subject: format!("{title} {percent}"),
@@ -69,7 +71,7 @@ struct Limit {
     left_micro: u64,
 }
 
-/// All limits, sorted by project.
+/// All limits, sorted by project. `spending` includes the commitments.
 fn limits(stored: &StoredBudgets, spending: &Spending) -> Vec<Limit> {
     let budgets = stored.budgets.values().map(|budget| {
         let left_micro = budget.limit.micro().saturating_sub(budget.spent(spending));
@@ -99,13 +101,14 @@ fn enforcements<'a>(limits: &'a [Limit], spending: &Spending) -> BTreeMap<&'a st
     projects.filter_map(|budgets| Some((budgets[0].project.as_str(), Enforcement::of(budgets, spending)?))).collect()
 }
 
-/// What is left of the hard limits.
-fn left(limits: &[Limit]) -> ByProject {
+/// What is left of the hard limits, which were made from `figure`, after the holds that `held` adds to it.
+fn left(limits: &[Limit], figure: &Spending, held: &Spending) -> ByProject {
     let mut funds = ByProject::new();
     for Limit { budget, left_micro, .. } in limits.iter().filter(|limit| limit.budget.is_hard) {
+        let held_micro = budget.spent(held).saturating_sub(budget.spent(figure));
         let project = funds.entry(budget.project.clone()).or_default();
         let left = project.entry(budget.limit.currency().to_string()).or_insert(u64::MAX);
-        *left = (*left_micro).min(*left);
+        *left = left_micro.saturating_sub(held_micro).min(*left);
     }
     funds
 }
@@ -119,7 +122,7 @@ impl StoredBudgets {
     }
 
     /// The runs of `snapshot` with the terms of their tasks.
-    fn runs<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = (&'a RunCost, &'a TaskTerms)> {
+    pub(super) fn runs<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = (&'a RunCost, &'a TaskTerms)> {
         snapshot.runs.iter().filter_map(|run| Some((run, self.tasks.get(&run.run.task)?)))
     }
 
@@ -134,7 +137,8 @@ impl StoredBudgets {
     /// What new runs may use.
     fn funds_at(&self, snapshot: &Snapshot, projects: ByProject) -> Funds {
         let mut funds = Funds::default();
-        (funds.projects, funds.buyers) = (projects, self.prepaid.buyer_funds(Some(snapshot)));
+        funds.projects = projects;
+        funds.buyers = self.prepaid.buyer_funds(Some(snapshot), |key| total(&self.held(key)));
         let budgeted = self.tasks.iter().filter(|(_, task)| task.budget.is_some());
         funds.spent_by_task = budgeted.map(|(id, task)| (*id, (task.spent_micro, true))).collect();
         for (run, task) in self.runs(snapshot) {
@@ -198,10 +202,12 @@ impl Budgets {
         stop.run_until_cancelled(checks).await;
     }
 
-    /// Whether there is a budget or a balance to enforce. In doubt there is.
+    /// Whether there is a budget or a balance to enforce, or a commitment to follow. In doubt there is.
     async fn has_limits(&self) -> bool {
-        let stored = self.stored.lock().await;
-        let has_stored = stored.has_funds || !stored.budgets.is_empty() || !stored.prepaid.keys().is_empty();
+        let mut stored = self.stored.lock().await;
+        let is_committed = stored.booked.is_stale() || stored.posted.as_ref().is_some_and(|all| !all.is_empty());
+        let has_stored =
+            is_committed || stored.has_funds || !stored.budgets.is_empty() || !stored.prepaid.keys().is_empty();
         drop(stored);
         has_stored || self.negotiation.inspect(Negotiator::holds_budgeted_task).await.unwrap_or(true)
     }
@@ -230,17 +236,38 @@ impl Budgets {
             self.fund(stored, funds).await?;
             return self.allow(stored, allowances).await;
         };
+        self.update(stored, &mut snapshot).await?;
+        self.act(stored, &snapshot).await
+    }
+
+    /// Brings the estimates, the tasks' terms and the accounts up to `snapshot`.
+    pub(super) async fn update(&self, stored: &mut StoredBudgets, snapshot: &mut Snapshot) -> Result<(), ApiError> {
         stored.estimates = std::mem::take(&mut snapshot.estimates);
-        stored.tasks = self.task_terms(&snapshot, std::mem::take(&mut stored.tasks), stored.watched_projects()).await?;
-        self.check_accounts(stored, &snapshot).await?;
-        let (spending, limits) = (&snapshot.spending, limits(stored, &snapshot.spending));
-        let committed = stored.with_stops(&snapshot, spending.clone(), Activity::Running);
+        stored.tasks = self.task_terms(snapshot, std::mem::take(&mut stored.tasks), stored.watched_projects()).await?;
+        self.check_accounts(stored, snapshot).await
+    }
+
+    /// Restricts placement, stops runs and raises alerts. Call [`Self::update`] first.
+    pub(super) async fn act(&self, stored: &mut StoredBudgets, snapshot: &Snapshot) -> Result<(), ApiError> {
+        let spending = &snapshot.spending;
+        let figure = &snapshot.committed.figure;
+        let limits = limits(stored, figure);
+
+        let committed = stored.with_stops(snapshot, figure.clone(), Activity::Running);
         // A run that has not started loses no work, so it gives way first.
-        let with_staging = stored.with_stops(&snapshot, committed.clone(), Activity::Staging);
-        let [now, running, staging] = [spending, &committed, &with_staging].map(|it| enforcements(&limits, it));
-        let (mut stopped, mut uncovered) = (stored.used_up_task_budgets(&snapshot), BTreeSet::new());
+        let with_staging = stored.with_stops(snapshot, committed.clone(), Activity::Staging);
+        let [now, overdrawn, running, staging] =
+            [spending, figure, &committed, &with_staging].map(|it| enforcements(&limits, it));
+
+        let (mut stopped, mut uncovered) = (stored.used_up_task_budgets(snapshot), BTreeSet::new());
         for run in snapshot.runs.iter().filter(|run| run.activity != Activity::Ended) {
-            let projects = if run.activity == Activity::Staging { &staging } else { &running };
+            let projects = match run.activity {
+                // Its time is free, as on a booking, so stopping it saves only the egress of its streams.
+                _ if run.price_hour_micro == 0 && run.checked_micro == 0 => continue,
+                _ if run.price_hour_micro == 0 => &overdrawn,
+                Activity::Staging => &staging,
+                _ => &running,
+            };
             let Some(enforcement) = projects.get(run.project.as_str()) else { continue };
             if let Some(budget) = enforcement.stops(&run.currency) {
                 stopped.push((run.run.task, title_of(&limits, budget)));
@@ -248,11 +275,13 @@ impl Budgets {
                 uncovered.insert((run.project.to_string(), run.currency.to_string()));
             }
         }
+
         let title = |budget: &Budget| title_of(&limits, budget);
         let allowances = now.iter().map(|(name, it)| ((*name).to_owned(), it.allowance_titled(name, title))).collect();
         // Restrict placement first, so that no waiting task takes the place of a stopped one.
-        self.negotiation.set_funds(left(&limits));
-        let funds = stored.funds_at(&snapshot, left(&limits));
+        let left = left(&limits, figure, &stored.with_holds(snapshot));
+        self.negotiation.set_funds(left.clone());
+        let funds = stored.funds_at(snapshot, left);
         self.fund(stored, funds).await?;
         self.allow(stored, allowances).await?;
         self.cancel(stopped).await?;
@@ -268,8 +297,9 @@ impl Budgets {
                 super::BUDGETS.store(&stored.records, key, budget).await.map_err(rows::unstored)?;
             }
         }
-        stored.store_tallies(&snapshot).await?;
-        self.redeem_vouchers(stored, &snapshot).await
+        stored.store_tallies(snapshot).await?;
+        self.post_commitments(stored, snapshot).await?;
+        self.redeem_vouchers(stored, snapshot).await
     }
 
     async fn fund(&self, stored: &mut StoredBudgets, funds: Funds) -> Result<(), ApiError> {

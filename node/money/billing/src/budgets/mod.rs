@@ -1,13 +1,17 @@
 //! The budget service: stores projects' budgets and reports their use. `enforce` acts on them and on the
-//! `prepaid` accounts.
+//! `prepaid` accounts, and `reserve` admits new commitments. All of them read the figure in `committed`.
 
+mod committed;
 mod enforce;
 pub(crate) mod prepaid;
+mod reserve;
 pub(crate) mod routes;
 mod snapshot;
 
+use crate::approvals::Approvals;
+use crate::bookings::committed::BookedCache;
 use crate::rows;
-use crate::service::Accounts;
+use crate::service::{Accounts, internal};
 use crate::store::failed;
 use consensus_billing::budget::Budget;
 use consensus_billing::estimate::{Estimates, Tally};
@@ -22,9 +26,11 @@ use cpi::run::RunId;
 use node_alerts::Alerts;
 use node_api::billing::budgets::BudgetView;
 use node_api::problem::{ApiError, Code};
+use node_api::spending::CommittedBudget;
 use node_http::authenticate::Authority;
 use node_storage::{Table, tables};
 use node_tasks::negotiation::NegotiationHandle;
+use node_tasks::spending::SpendingGate;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -59,6 +65,11 @@ pub struct StoredBudgets {
     tasks: BTreeMap<TaskId, snapshot::TaskTerms>,
     /// Whether the negotiator has any funds.
     has_funds: bool,
+    booked: BookedCache,
+    holds: Vec<reserve::Hold>,
+    /// The commitments that were last posted to the ledger since the start.
+    posted: Option<Vec<(RunId, u64)>>,
+    approvals: crate::approvals::StoredApprovals,
     records: Records,
 }
 
@@ -79,6 +90,10 @@ impl StoredBudgets {
             stored_tallies,
             tasks,
             has_funds: true,
+            booked: BookedCache::new(&records),
+            holds: Vec::new(),
+            posted: None,
+            approvals: crate::approvals::StoredApprovals::load(&records).map_err(failed)?,
             records,
         };
         stored.allowances = stored.unchecked();
@@ -94,7 +109,7 @@ impl StoredBudgets {
     /// The negotiator's initial funds. Buyers with a credit limit wait for its first check.
     pub fn funds(&self) -> Funds {
         let mut funds = Funds::default();
-        funds.buyers = self.prepaid.buyer_funds(None);
+        funds.buyers = self.prepaid.buyer_funds(None, |_| 0);
         funds
     }
 
@@ -120,15 +135,18 @@ pub struct Budgets {
     negotiation: NegotiationHandle,
     authority: Arc<dyn Authority>,
     alerts: Alerts,
+    pub(crate) approvals: Approvals,
 }
 
-fn view(budget: &Budget, spending: &Spending) -> BudgetView {
-    let state = match budget.reached(spending) {
+/// `claimed` is the figure of `snapshot`, with what open runs and requests claim.
+fn view(budget: &Budget, snapshot: &snapshot::Snapshot, claimed: &Spending) -> CommittedBudget {
+    let spending = &snapshot.spending;
+    let state = match budget.reached(&snapshot.committed.figure) {
         100 => "used_up",
         80 => "warning",
         _ => "ok",
     };
-    BudgetView {
+    let shown = BudgetView {
         project: budget.project.clone(),
         currency: budget.limit.currency().to_string(),
         span: span_name(budget.is_monthly).to_owned(),
@@ -137,6 +155,15 @@ fn view(budget: &Budget, spending: &Spending) -> BudgetView {
         limit_micro: budget.limit.micro(),
         spent_micro: budget.spent(spending),
         state: state.to_owned(),
+    };
+
+    let in_all = |figure: &Spending| figure.of(&budget.project, budget.limit.currency(), None);
+    let committed_micro = budget.spent(claimed).saturating_sub(shown.spent_micro);
+    CommittedBudget {
+        committed_micro,
+        available_micro: shown.limit_micro.saturating_sub(budget.spent(claimed)),
+        later_micro: in_all(claimed).saturating_sub(in_all(spending)).saturating_sub(committed_micro),
+        budget: shown,
     }
 }
 
@@ -149,7 +176,7 @@ fn absent(budget: &Budget) -> ApiError {
 impl Budgets {
     /// Creates the service, and checks the budgets once. The negotiator must have started with the settings of `stored`.
     pub async fn open(
-        stored: StoredBudgets,
+        mut stored: StoredBudgets,
         accounts: &Accounts,
         negotiation: &NegotiationHandle,
         authority: Arc<dyn Authority>,
@@ -157,7 +184,9 @@ impl Budgets {
     ) -> Self {
         let (accounts, negotiation, alerts) = (accounts.clone(), negotiation.clone(), alerts.clone());
         let is_awaited = !stored.allowances.is_empty() || !stored.prepaid.keys().is_empty();
-        let budgets = Self { stored: Arc::new(Mutex::new(stored)), accounts, negotiation, authority, alerts };
+        let approvals = Approvals::new(std::mem::take(&mut stored.approvals), &stored.records, &alerts);
+        let stored = Arc::new(Mutex::new(stored));
+        let budgets = Self { stored, accounts, negotiation, authority, alerts, approvals };
         if is_awaited {
             budgets.check().await;
         }
@@ -165,10 +194,30 @@ impl Budgets {
     }
 
     async fn next_snapshot(&self, stored: &mut StoredBudgets) -> Result<snapshot::Snapshot, ApiError> {
-        self.snapshot(stored.estimates.clone(), stored.prepaid.keys()).await
+        let accounts = stored.prepaid.keys();
+        self.snapshot_with(stored, accounts).await
     }
 
-    fn require_project(&self, project: &str) -> Result<(), ApiError> {
+    async fn snapshot_with(
+        &self,
+        stored: &mut StoredBudgets,
+        accounts: Vec<prepaid::Key>,
+    ) -> Result<snapshot::Snapshot, ApiError> {
+        // A hold ends after its purchase is on disk, so in this order no commitment is missed.
+        stored.holds.retain(reserve::Hold::is_alive);
+        let booked = stored.booked.get(&stored.records, self.accounts.me).map_err(internal)?;
+        self.snapshot(stored.estimates.clone(), accounts, booked).await
+    }
+
+    /// Lets the features spend through this service, for as long as the result lives.
+    #[doc(hidden)]
+    pub fn open_gate(&self) -> Arc<dyn SpendingGate> {
+        let gate: Arc<dyn SpendingGate> = Arc::new(self.clone());
+        self.negotiation.spend_through(&gate);
+        gate
+    }
+
+    pub(crate) fn require_project(&self, project: &str) -> Result<(), ApiError> {
         let absent = || ApiError::not_found(format!("project {}", rows::quoted(project)));
         if self.authority.has_project(project) {
             Ok(())
@@ -178,19 +227,20 @@ impl Budgets {
     }
 
     /// The budgets that `is_wanted` accepts.
-    async fn list(&self, is_wanted: impl Fn(&Budget) -> bool) -> Result<Vec<BudgetView>, ApiError> {
-        let budgets: Vec<Budget> =
-            self.stored.lock().await.budgets.values().filter(|it| is_wanted(it)).cloned().collect();
+    async fn list(&self, is_wanted: impl Fn(&Budget) -> bool) -> Result<Vec<CommittedBudget>, ApiError> {
+        let mut stored = self.stored.lock().await;
+        let budgets: Vec<Budget> = stored.budgets.values().filter(|it| is_wanted(it)).cloned().collect();
         if budgets.is_empty() {
             return Ok(Vec::new());
         }
-        let estimates = self.stored.lock().await.estimates.clone();
-        let spending = self.snapshot(estimates, Vec::new()).await?.spending;
-        Ok(budgets.iter().map(|budget| view(budget, &spending)).collect())
+
+        let snapshot = self.snapshot_with(&mut stored, Vec::new()).await?;
+        let claimed = stored.claimed(&snapshot);
+        Ok(budgets.iter().map(|budget| view(budget, &snapshot, &claimed)).collect())
     }
 
     /// Stores a budget. It is enforced when this returns.
-    async fn set(self, mut budget: Budget) -> Result<BudgetView, ApiError> {
+    async fn set(self, mut budget: Budget) -> Result<CommittedBudget, ApiError> {
         self.require_project(&budget.project)?;
         let mut stored = self.stored.lock().await;
         let (snapshot, key) = (self.next_snapshot(&mut stored).await?, key_of(&budget));
@@ -204,7 +254,7 @@ impl Budgets {
             None => {}
         }
         BUDGETS.store(&stored.records, &key, &budget).await.map_err(rows::unstored)?;
-        let view = view(&budget, spending);
+        let view = view(&budget, &snapshot, &stored.claimed(&snapshot));
         stored.budgets.insert(key, budget);
         self.enforce(&mut stored, Some(snapshot)).await.map(|()| view)
     }

@@ -1,19 +1,22 @@
-//! Gathers what one check acts on: the checked spending, the open runs, and the trade with buyers that have an account.
+//! Gathers what one check acts on: the checked spending, the commitments, the open runs, and the trade with buyers that have an account.
 
 use super::Budgets;
+use super::committed::Committed;
 use super::prepaid::Key;
+use crate::bookings::committed::Booked;
 use crate::inbox::now;
 use crate::service::{Accounts, internal};
 use consensus_billing::estimate::{Activity, Estimates, RunCost};
 use consensus_billing::prepaid::{Holder, Position};
 use consensus_billing::spending::Spending;
 use consensus_billing::store::ReadError;
-use consensus_core::negotiation::{RunTime, price_of};
+use consensus_core::negotiation::{ChargingTerms, RunTime, declared_result_bytes, price_of, read_document};
 use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::task::Budget;
 use node_api::problem::ApiError;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// All money at one instant.
 pub(super) struct Snapshot {
@@ -22,6 +25,7 @@ pub(super) struct Snapshot {
     pub estimates: Estimates,
     /// Without what could not be checked.
     pub spending: Spending,
+    pub committed: Committed,
     pub runs: Vec<RunCost>,
     pub positions: BTreeMap<Key, Position>,
     /// The held tasks that have a budget and have had a run.
@@ -37,6 +41,8 @@ pub(super) struct TaskTerms {
     cancelled_at: Option<Timestamp>,
     /// With a budget: the checked cost of its runs.
     pub spent_micro: u64,
+    /// The size of its declared outputs. It is read only if a run's egress has a price.
+    result_bytes: Option<u64>,
 }
 
 impl TaskTerms {
@@ -46,9 +52,15 @@ impl TaskTerms {
         self.time.stop_ms.saturating_sub(elapsed_ms).min(run.left_ms)
     }
 
-    /// The price of that time, and the most for the run's results.
+    /// The most for the declared outputs of `run`.
+    fn egress_micro(&self, run: &RunCost) -> u64 {
+        let terms = ChargingTerms::default().with_egress(run.egress_gib_micro, self.result_bytes.unwrap_or(u64::MAX));
+        terms.egress_micro_max().min(run.egress_micro)
+    }
+
+    /// The price of the time to stop, and the most for the run's outputs.
     pub fn stop_micro(&self, run: &RunCost, now: Timestamp) -> u64 {
-        price_of(run.price_hour_micro, self.stop_ms(run, now)).saturating_add(run.egress_micro)
+        price_of(run.price_hour_micro, self.stop_ms(run, now)).saturating_add(self.egress_micro(run))
     }
 
     /// What new runs must leave for `run`. In doubt they wait, so this includes its unchecked cost.
@@ -57,7 +69,7 @@ impl TaskTerms {
             if self.cancelled_at.is_some() { self.stop_ms(run, now) } else { self.time.start_ms().min(run.left_ms) };
         // The estimate of a run that goes on keeps the time in which it was frozen, which no receipt will ever cover.
         let doubt_micro = if run.activity == Activity::Running { 0 } else { run.unchecked_micro };
-        price_of(run.price_hour_micro, ms).saturating_add(doubt_micro).saturating_add(run.egress_micro)
+        price_of(run.price_hour_micro, ms).saturating_add(doubt_micro).saturating_add(self.egress_micro(run))
     }
 }
 
@@ -71,6 +83,9 @@ impl Accounts {
             ..TaskTerms::default()
         });
         terms.cancelled_at = entry.custody.cancel.as_ref().map(|cancel| cancel.at);
+        if terms.result_bytes.is_none() && open.iter().any(|run| run.egress_micro > 0) {
+            terms.result_bytes = read_document(&entry.record.document).ok().map(|task| declared_result_bytes(&task));
+        }
         if let Some(budget) = &terms.budget {
             terms.spent_micro = open.iter().map(|run| run.checked_micro).fold(0, u64::saturating_add);
             if entry.custody.runs as usize > open.len() {
@@ -84,7 +99,12 @@ impl Accounts {
 
 impl Budgets {
     /// Continues `estimates`, and reads the trade with the regions among `accounts`.
-    pub(super) async fn snapshot(&self, mut estimates: Estimates, accounts: Vec<Key>) -> Result<Snapshot, ApiError> {
+    pub(super) async fn snapshot(
+        &self,
+        mut estimates: Estimates,
+        accounts: Vec<Key>,
+        booked: Arc<Booked>,
+    ) -> Result<Snapshot, ApiError> {
         // If placement is too busy to respond, no run is confirmed.
         let held = self.negotiation.update(|machine, now| machine.held_runs(now)).await.unwrap_or_default();
         let read = self.accounts.read(move |billing| {
@@ -95,7 +115,16 @@ impl Budgets {
                     positions.insert(key.clone(), billing.position(*buyer, currency, at)?);
                 }
             }
-            Ok::<_, ReadError>(Snapshot { at, estimates, spending, runs, positions, budgeted: held.budgeted })
+            let committed = Committed::gather(billing, &booked, &spending, &positions, at);
+            Ok::<_, ReadError>(Snapshot {
+                at,
+                estimates,
+                spending,
+                committed,
+                runs,
+                positions,
+                budgeted: held.budgeted,
+            })
         });
         read.await?.map_err(internal)
     }

@@ -24,6 +24,7 @@ pub fn without_driver(
         scorer: None,
         refusal: Arc::default(),
         funds: Arc::default(),
+        gate: Shared::default(),
     };
 
     let serve = async move {

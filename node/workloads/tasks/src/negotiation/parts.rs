@@ -133,6 +133,7 @@ pub fn start_prepared(
         scorer: None,
         refusal: Arc::default(),
         funds: Arc::default(),
+        gate: Shared::default(),
     };
     let copies = Copies::new(parts.me, Arc::clone(&parts.results)).reporting_to(read_model.repairs().clone());
     let digest_ttl_ms = parts.digest_ttl_ms;

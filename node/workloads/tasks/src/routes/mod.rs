@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod documents;
+mod estimate;
 mod events;
 pub(crate) mod list;
 mod logs;
@@ -32,6 +33,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         documents::schema => Region(Catalog),
         documents::document => Task(View),
         tasks::plan => AnyProject(Submit),
+        estimate::task => AnyProject(Submit),
         tasks::get => Task(View),
         purchase::purchase => Task(View),
         usage::task_usage => Task(View),

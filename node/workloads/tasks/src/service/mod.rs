@@ -14,6 +14,7 @@ pub(crate) mod deferred;
 #[doc(hidden)]
 pub mod dependants;
 mod error;
+mod estimate;
 pub(crate) mod explain;
 pub(crate) mod inputs;
 pub(crate) mod list;
@@ -317,9 +318,15 @@ impl TaskService {
         self.pin_datasets(project, &mut spec).await?;
         let (document, mut need, mut wishes) = self.read(&spec, true, &[])?;
         self.check_secrets(project, &spec).map_err(TaskError::Refused)?;
+        // Only users' own submissions have a slot. A controller's tasks are approved with their service or workspace.
+        let mut reservation = match slot {
+            Some(_) => self.reserve_submission(principal, &spec).await?,
+            None => Default::default(),
+        };
         if deferred::is_deferred(&spec) {
             let key = idempotency_key.as_deref().map(|key| (key, ContentDigest::of(&unpinned)));
             let task = self.defer(principal, key, spec, need, wishes, plan.is_some()).await?;
+            reservation.confirm();
             return Ok(AcceptedTask { task, created: true, _guards: guards });
         }
         // A plan's id becomes the task's, so refuse it before anything reveals whether such a task exists.
@@ -363,6 +370,7 @@ impl TaskService {
         };
         match self.submit_confined(submission, slot, confinement).await {
             Ok(()) => {
+                reservation.confirm();
                 inputs.into_iter().for_each(|digest| self.parts.store.count_for(project, digest));
                 Ok(AcceptedTask { task, created: true, _guards: guards })
             }

@@ -4,7 +4,9 @@ use super::deferred::expanded;
 use super::plans::plan_view;
 use super::purchase::unplaced;
 use super::{TaskError, TaskService, new_id};
-use consensus_core::negotiation::{MaxCost, Need, PlanRequest, PlanResult, Preferences, Scores, StartOption};
+use consensus_core::negotiation::{
+    MaxCost, Need, PlanRequest, PlanResult, Preferences, Scores, StartOption, declared_result_bytes,
+};
 use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::task::job::{CapacityKind, StartTime};
 use cpi::task::{TaskDocument, TaskSpec};
@@ -39,6 +41,8 @@ impl TaskService {
         }
         let (name, need, filter) = (project.to_owned(), request.need.clone(), request.wishes.filter.clone());
         let quota = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?;
+        // A booking is paid for, and counts against the quota in place of its tasks.
+        let quota = quota.filter(|_| spec.job.booking.is_none());
         let quota = quota.or_else(|| self.parts.store.project_bytes().check(project).err());
         let quota = quota.or_else(|| self.check_secrets(project, &spec).err());
         request.hold = quota.is_none() && spec.job.start.unwrap_or_default() == StartTime::Now;
@@ -46,7 +50,7 @@ impl TaskService {
         let (result, purchase) = self.collect_offers(project, &spec, request).await?;
         self.plan_owners.insert(result.plan, project);
         let mut plan = plan_view(&result, &self.parts.members, filter.as_ref(), spec.max_runtime.ms);
-        let egress = self.egress_of(&result).await?;
+        let egress = self.egress_of(&spec, &result).await?;
         for offer in &mut plan.offers {
             let egress_micro = egress.get(&offer.region).copied().unwrap_or(0);
             offer.cost_max_micro = MaxCost::of(&spec, offer.price_hour_micro, egress_micro).run_micro;
@@ -133,7 +137,7 @@ impl TaskService {
             purchase.chip_milli = chosen.offer.quantity.chip_milli / u64::from(spec.ranks);
         }
         let region = self.parts.members.region(choice.member);
-        let egress_micro = self.egress_of(&result).await?.remove(&region).unwrap_or(0);
+        let egress_micro = self.egress_of(spec, &result).await?.remove(&region).unwrap_or(0);
         purchase.declared_chips = self.with_declared_chips(&result).await?.contains(&region);
         purchase.region = Some(region);
         if spec.job.capacity == Some(CapacityKind::Spot) {
@@ -158,7 +162,11 @@ impl TaskService {
     }
 
     /// The most that a run's results cost under the offer of each region.
-    async fn egress_of(&self, plan: &PlanResult) -> Result<BTreeMap<String, u64>, TaskError> {
+    async fn egress_of(&self, spec: &TaskDocument, plan: &PlanResult) -> Result<BTreeMap<String, u64>, TaskError> {
+        if declared_result_bytes(spec) == 0 {
+            return Ok(BTreeMap::new());
+        }
+
         let named = plan.offers.iter().map(|it| (self.parts.members.region(it.member), it.member, it.offer.clone()));
         let named: Vec<_> = named.collect();
         let priced = self.parts.negotiation.inspect(move |machine| {

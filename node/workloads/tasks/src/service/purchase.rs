@@ -2,7 +2,9 @@
 
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
-use consensus_core::negotiation::{Attempt, ChipNeed, Need, SpotHistory, TaskState, read_document};
+use consensus_core::negotiation::{
+    Attempt, ChipNeed, Need, SpotHistory, TaskState, declared_result_bytes, read_document,
+};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
@@ -81,7 +83,8 @@ impl TaskService {
         let charged =
             self.read_model().records().charged_run(Attempt { task: task.record.task, fence: binding.fence })?;
         view.declared_chips = charged.as_ref().is_some_and(|run| run.terms.has_declared_chips());
-        let egress_micro = charged.map_or(0, |run| run.terms.egress_micro_max());
+        let egress_micro =
+            charged.filter(|_| declared_result_bytes(spec) > 0).map_or(0, |run| run.terms.egress_micro_max());
         view.price = Some(PurchasePrice::new(binding.price_hour_micro, egress_micro, &binding.currency, spec));
         // Only the node that bound the run knows its amounts.
         let stay = self.read_model().records().stay(&Attempt { task: task.record.task, fence: binding.fence })?;

@@ -7,6 +7,7 @@ use cpi::ids::TaskId;
 use cpi::task::TaskDocument;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code, FieldError};
+use node_api::spending::SpendKind;
 use node_api::tasks::TaskView;
 use node_api::tasks::checkpoint::RetryRequest;
 use std::sync::Arc;
@@ -46,7 +47,13 @@ impl TaskService {
         let has_new_dependencies = task.started_at.is_none() && self.follow_dependencies(&mut spec)?;
         let is_plain = request == RetryRequest::default();
         if task.element.is_some() || (self.deferred().contains(id) && is_plain && !has_new_dependencies) {
-            return Ok(self.retry(&user, id).await?);
+            let owner = Owner { user: &user, project: &task.project };
+            let (kind, count) = repeated(&task);
+            let mut reservation = self.reserve_runs(&owner, kind, &spec, count).await?;
+
+            let retried = self.retry(&user, id).await?;
+            reservation.confirm();
+            return Ok(retried);
         }
         if task.array.is_some() && !is_plain {
             return conflict(format!(
@@ -116,6 +123,13 @@ impl TaskService {
         }
         Ok(has_changed)
     }
+}
+
+/// What the retry of an array or a waiting task runs again. That of an element is refused.
+fn repeated(task: &TaskView) -> (SpendKind, u64) {
+    let Some(array) = &task.array else { return (SpendKind::Task, task.element.is_none().into()) };
+    let ended = ["failed", "cancelled"].into_iter().filter_map(|state| array.states.get(state));
+    (SpendKind::Array, ended.copied().map(u64::from).sum())
 }
 
 fn set<T: std::str::FromStr<Err: ToString>>(amount: &mut T, field: &str, text: Option<&str>) -> Result<(), ApiError> {

@@ -6,10 +6,12 @@ use crate::budgets::snapshot::{Snapshot, TaskTerms};
 use crate::budgets::{Budgets, StoredBudgets};
 use crate::inbox::Decision;
 use crate::rows;
+use consensus_billing::commitment::Commitment;
 use consensus_billing::estimate::Activity;
 use consensus_billing::money::{Currency, decimal};
 use consensus_billing::prepaid::{Holder, Level, Load, Status};
 use consensus_core::negotiation::{HostInput, RunTime, price_of, read_document};
+use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::run::RunId;
@@ -37,21 +39,39 @@ impl Prepaid {
         self.limited().filter_map(|key| Some((key, &self.accounts.get(key)?.figures.as_ref()?.1.status)))
     }
 
-    /// What buyers with a limit have left for new runs. Without a snapshot that is unknown, and so nothing.
-    pub fn buyer_funds(&self, snapshot: Option<&Snapshot>) -> BTreeMap<MemberId, BTreeMap<String, u64>> {
+    /// What a buyer's open runs need to work for a while and then stop.
+    pub fn guest_claims(&self, key: &Key, snapshot: &Snapshot) -> u64 {
+        let sales = snapshot.positions.get(key).into_iter().flat_map(|position| &position.runs);
+        let claims =
+            sales.filter_map(|sale| Some(price_of(sale.price_hour_micro, self.guests.get(&sale.run)?.start_ms())));
+        claims.fold(0, u64::saturating_add)
+    }
+
+    /// What buyers with a limit have left for new runs, apart from what is `held` for them. Without a snapshot that is
+    /// unknown, and so nothing.
+    pub fn buyer_funds(
+        &self,
+        snapshot: Option<&Snapshot>,
+        held: impl Fn(&Key) -> u64,
+    ) -> BTreeMap<MemberId, BTreeMap<String, u64>> {
         let mut funds = BTreeMap::<_, BTreeMap<_, _>>::new();
         for key in self.limited() {
             let Holder::Region(buyer) = key.0 else { continue };
-            let known = snapshot.and_then(|it| it.positions.get(key)).zip(self.accounts[key].figures.as_ref());
-            let left = known.map_or(0, |(position, (_, figures))| {
-                let claims = position.runs.iter().map(|sale| {
-                    price_of(sale.price_hour_micro, self.guests.get(&sale.run).map_or(0, |time| time.start_ms()))
-                });
-                claims.fold(figures.status.available_micro.max(0).unsigned_abs(), u64::saturating_sub)
+            let known = snapshot.filter(|it| it.positions.contains_key(key)).zip(self.accounts[key].figures.as_ref());
+            let left = known.map_or(0, |(snapshot, (_, figures))| {
+                let available = figures.status.available_micro.max(0).unsigned_abs();
+                available.saturating_sub(self.guest_claims(key, snapshot)).saturating_sub(held(key))
             });
             funds.entry(buyer).or_default().insert(key.1.to_string(), left);
         }
         funds
+    }
+
+    /// What an account lacks for the commitments `more`, as of its last check.
+    pub fn shortfall(&self, key: &Key, existing: (&[Commitment], u64), more: &[Commitment], now: Timestamp) -> u64 {
+        let Some(entry) = self.accounts.get(key) else { return 0 };
+        let balance = entry.figures.as_ref().map_or(0, |(_, figures)| figures.status.balance_micro);
+        entry.account.shortfall(balance.into(), existing, more, now)
     }
 
     fn runs(&self, key: &Key, snapshot: &Snapshot, tasks: &BTreeMap<TaskId, TaskTerms>) -> Runs {
@@ -70,6 +90,16 @@ impl Prepaid {
             Some((run.run, Load::new(run.price_hour_micro, stop_ms, run.left_ms)))
         });
         load.collect()
+    }
+}
+
+impl Snapshot {
+    /// The runs of an account that pay only for egress.
+    fn free_runs(&self, key: &Key) -> BTreeSet<RunId> {
+        match self.positions.get(key) {
+            Some(position) => position.runs.iter().filter(|it| it.price_hour_micro == 0).map(|it| it.run).collect(),
+            None => self.runs.iter().filter(|it| it.price_hour_micro == 0).map(|it| it.run).collect(),
+        }
     }
 }
 
@@ -122,14 +152,20 @@ impl Budgets {
         let (now, me) = (snapshot.at, self.accounts.me);
         let (mut warnings, mut stops, mut faults) = (BTreeMap::new(), Vec::new(), Vec::new());
         for key in prepaid.keys() {
-            let (runs, loads): (Vec<RunId>, Vec<Load>) = prepaid.runs(&key, snapshot, tasks).into_iter().unzip();
+            let (mut runs, loads): (Vec<RunId>, Vec<Load>) = prepaid.runs(&key, snapshot, tasks).into_iter().unzip();
+            let free = snapshot.free_runs(&key);
             let Some(entry) = prepaid.accounts.get_mut(&key) else { continue };
             let (account, usage, position) = (&mut entry.account, snapshot.usage(&key), snapshot.positions.get(&key));
             if account.draw(usage, now) {
                 entry.stored.0 = Default::default();
             }
             let balance = position.map_or_else(|| account.project_balance(usage), |it| account.region_balance(it, now));
-            let status = account.status(balance, &loads, entry.figures.as_ref().map(|it| &it.1.status), now);
+            let before = entry.figures.as_ref().map(|it| &it.1.status);
+            let status = account.status_after(balance, snapshot.committed.of(&key), &loads, before, now);
+
+            // Stopping a run whose time is free, as on a booking, helps only if its egress has overdrawn the account.
+            runs.retain(|run| status.available_micro < 0 || !free.contains(run));
+
             let text = describe(&self.whose(me, &key.0), &key.1, &status);
             if status.level == Level::UsedUp && position.is_some() {
                 let detail = format!("{text}; top it up, then continue with `causeway task retry`");

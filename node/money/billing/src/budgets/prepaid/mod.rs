@@ -164,7 +164,7 @@ impl Budgets {
         let mut stored = self.stored.lock().await;
         let mut keys = stored.prepaid.keys();
         keys.extend((!keys.contains(key)).then(|| key.clone()));
-        let snapshot = self.snapshot(stored.estimates.clone(), keys).await?;
+        let snapshot = self.snapshot_with(&mut stored, keys).await?;
         let (known, usage) = (stored.prepaid.accounts.get(key), snapshot.usage(key));
         let mut account =
             known.map_or_else(|| Account::new(key.0.clone(), key.1.clone(), usage), |it| it.account.clone());

@@ -28,6 +28,10 @@ impl Budgets {
         (view.balance_micro, view.vouchers_micro) = (status.balance_micro, status.vouchers_micro);
         (view.credit_limit_micro, view.notice_s) = (account.credit_limit_micro, account.notice_ms / 1000);
         view.available_micro = account.credit_limit_micro.map(|_| status.available_micro);
+        view.committed_micro = account.credit_limit_micro.map(|limit| {
+            let whole = i128::from(status.balance_micro) + i128::from(status.vouchers_micro) + i128::from(limit);
+            u64::try_from(whole - i128::from(status.available_micro)).unwrap_or(0)
+        });
         (view.hour_micro, view.stop_at) = (status.hour_micro, status.stop_at.map(rfc3339));
         view.state = match status.level {
             Level::Low => "low",

@@ -78,7 +78,7 @@ impl TaskService {
         // Each element is confined when it is created. This refuses at once what could never run.
         let inherited = self.inherited_by(project, &spec, &[]).await?;
         self.narrow(project, &spec, &inherited, &mut need, &mut wishes)?;
-        self.check_room(project, need).await?;
+        self.check_room(project, need, spec.job.booking.is_some()).await?;
         let origin = self.parts.mesh.me();
         let mut id = TaskId(new_id(origin));
         // Leave room for the elements' ids in the random part.
@@ -118,7 +118,7 @@ impl TaskService {
     }
 
     /// Refuses a task that exceeds its project's quota or budget. Each deferred task counts as one open task.
-    async fn check_room(&self, project: &str, need: Need) -> Result<(), TaskError> {
+    async fn check_room(&self, project: &str, need: Need, is_booked: bool) -> Result<(), TaskError> {
         let (all, own) = self.deferred().count_open(project);
         if all >= OPEN_MAX {
             let why = format!("this region already has {all} arrays and tasks that wait for others");
@@ -127,7 +127,8 @@ impl TaskService {
         let project = project.to_owned();
         let refusal =
             self.parts.negotiation.inspect(move |machine| machine.admission_refusal(&project, &need, own as u64));
-        refusal.await?.map_or(Ok(()), |reason| Err(TaskError::Refused(reason)))
+        let refusal = refusal.await?.filter(|reason| !is_booked || reason.code != ReasonCode::BudgetExceeded);
+        refusal.map_or(Ok(()), |reason| Err(TaskError::Refused(reason)))
     }
 
     /// Replaces the names of tasks in `spec` with ids, and returns those.

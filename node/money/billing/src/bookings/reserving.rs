@@ -1,0 +1,99 @@
+//! Reserves the price of a booking: for its project at the buyer, and for the buyer's account at the provider.
+
+use super::buying::Bought;
+use super::{Bookings, Rows};
+use crate::inbox::now;
+use axum::extract::State;
+use consensus_billing::commitment::Commitment;
+use consensus_core::negotiation::{Booking, BookingOrder};
+use consensus_core::time::Timestamp;
+use cpi::ids::MemberId;
+use cpi::reason::Reason;
+use node_api::access::{Owner, Permission};
+use node_api::bookings::NewBooking;
+use node_api::problem::{ApiError, Code};
+use node_api::spending::{EstimateView, SpendKind};
+use node_http::caller::Creator;
+use node_http::extract::{Json, Service};
+use node_http::state::AppState;
+use node_tasks::spending::{Payer, Reservation, Spend};
+use utoipa_axum::router::OpenApiRouter;
+
+pub(crate) fn router() -> OpenApiRouter<AppState> {
+    node_http::routes![booking => AnyProject(Machines)]
+}
+
+impl Bought {
+    /// Its servers and the time for which it has, or may yet get, them.
+    fn claimed(&self) -> (MemberId, BookingOrder) {
+        let mut order = self.order.clone();
+        if let (Some(booking), None) = (&self.booking, &self.pending) {
+            order.until = booking.until();
+        }
+        (self.provider, order)
+    }
+}
+
+impl Bookings {
+    /// Reserves the order of `row` from `from` on, for `user`. Keep the result until the row is stored.
+    pub(super) async fn reserve_order(
+        &self,
+        rows: &Rows<Bought>,
+        row: &Bought,
+        user: &str,
+        from: Timestamp,
+    ) -> Result<Reservation, ApiError> {
+        let mut added = row.order.clone();
+        added.from = from.max(now());
+        self.check_quota(rows, row, added.clone()).await?;
+
+        let mut spend = Spend::of(&Owner { user, project: &row.project }, SpendKind::Booking, &row.name);
+        spend.commit(Commitment::hourly(&added.currency, added.price_hour_micro_max, added.from, added.until));
+        Ok(self.negotiation.reserve(&spend).await?)
+    }
+
+    async fn check_quota(&self, rows: &Rows<Bought>, row: &Bought, added: BookingOrder) -> Result<(), ApiError> {
+        let is_other = |other: &&Bought| {
+            other.project == row.project && other.order.id != row.order.id && other.is_open() && !other.is_cancelled
+        };
+        let others: Vec<_> = rows.values().filter(is_other).map(Bought::claimed).collect();
+        let project = row.project.clone();
+        let provider = row.provider;
+
+        let refusal = self.negotiate(move |machine, now| {
+            machine.booking_quota_refusal(now.wall, &project, (provider, &added), &others)
+        });
+        let Some(reason) = refusal.await? else { return Ok(()) };
+
+        // Unlike a task, it does not wait for room.
+        let hint = "Book fewer servers or another time, or raise the quota; see `causeway quota show`.";
+        Err(ApiError::new(Code::Refused, reason.detail).hint(hint))
+    }
+
+    /// Reserves what `sold` adds to the booking `before` on its buyer's account. Keep the result until it is stored.
+    pub(super) async fn reserve_sale(&self, before: Option<&Booking>, sold: &Booking) -> Result<Reservation, Reason> {
+        let mut spend = Spend::new(Payer::Partner(sold.buyer), SpendKind::Booking, &sold.id.to_string());
+        let known = before.map_or(0, |booking| booking.periods.len());
+        Commitment::of_booking(sold).skip(known).for_each(|period| spend.commit(period));
+        self.negotiation.reserve(&spend).await
+    }
+}
+
+/// Returns the most that a booking costs, and whether the project's limits and rule for approvals allow it. The
+/// provider is not asked.
+#[utoipa::path(post, path = "/v1/bookings:estimate", tag = "estimates", request_body = NewBooking,
+    responses((status = 200, description = "The estimate", body = EstimateView)))]
+async fn booking(
+    State(state): State<AppState>,
+    bookings: Result<Service<Bookings>, ApiError>,
+    creator: Creator,
+    Json(new): Json<NewBooking>,
+) -> Result<Json<EstimateView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Machines)?;
+    let (from, until) = super::routes::span_of(&new)?;
+    let Service(bookings) = bookings?;
+
+    let mut spend = Spend::of(&owner, SpendKind::Booking, &new.name);
+    spend.commit(Commitment::hourly(&new.currency, new.price_hour_micro_max, from, until));
+    Ok(Json(bookings.negotiation.estimate(&spend).await))
+}

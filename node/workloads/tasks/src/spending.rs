@@ -1,0 +1,165 @@
+//! The one call through which every feature spends: [`NegotiationHandle::reserve`]. Billing answers it.
+//!
+//! It checks the payer's hard limits against all that is spent or committed, and the project's rule for approvals. What
+//! can be stopped commits nothing in advance: the negotiator reserves for each run from the same figure as it starts.
+
+use crate::negotiation::NegotiationHandle;
+use async_trait::async_trait;
+use cpi::ids::MemberId;
+use cpi::reason::Reason;
+use node_api::access::Owner;
+use node_api::spending::{Commitment, CostEstimate, EstimateView, SpendKind};
+use node_api::time::now;
+use std::sync::Arc;
+
+/// Whose limits apply.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Payer {
+    Project(String),
+    /// A region that buys here.
+    Partner(MemberId),
+}
+
+/// Something that is about to cost money.
+#[derive(Debug, Clone)]
+pub struct Spend {
+    pub payer: Payer,
+    /// Who asks for it. Without one it is the node's own upkeep, which needs no approval.
+    pub user: Option<String>,
+    pub kind: SpendKind,
+    pub name: String,
+    /// What is shown and approved.
+    pub costs: Vec<CostEstimate>,
+    /// False if a part of the price is unknown.
+    pub is_priced: bool,
+    /// The number of elements or replicas.
+    pub count: u64,
+    /// What will be charged even if every run is stopped.
+    pub commitments: Vec<Commitment>,
+}
+
+impl Spend {
+    /// Something that is free so far, and that no user asks for.
+    pub fn new(payer: Payer, kind: SpendKind, name: &str) -> Self {
+        let name = name.to_owned();
+        Self { payer, user: None, kind, name, costs: Vec::new(), is_priced: true, count: 1, commitments: Vec::new() }
+    }
+
+    /// A request of `owner` that is free so far.
+    pub fn of(owner: &Owner<'_>, kind: SpendKind, name: &str) -> Self {
+        Self { user: Some(owner.user.to_owned()), ..Self::new(Payer::Project(owner.project.to_owned()), kind, name) }
+    }
+
+    pub fn add_cost(&mut self, cost: CostEstimate) {
+        self.costs = CostEstimate::sum(std::mem::take(&mut self.costs).into_iter().chain([cost]));
+    }
+
+    /// Adds an amount that has an end.
+    pub fn commit(&mut self, commitment: Commitment) {
+        if commitment.micro > 0 {
+            self.add_cost(CostEstimate::total(commitment.currency.as_str(), commitment.micro));
+            self.commitments.push(commitment);
+        }
+    }
+
+    /// Adds rent for storage, which goes on until that is deleted.
+    pub fn rent(&mut self, currency: &str, price_hour_micro: u64) {
+        if price_hour_micro > 0 {
+            self.add_cost(CostEstimate::hourly(currency, price_hour_micro));
+            self.commitments.push(Commitment::storage(currency, price_hour_micro, now()));
+        }
+    }
+
+    /// Whether it is known to cost at most `other` in every currency.
+    pub fn is_within(&self, other: &[CostEstimate]) -> bool {
+        let is_covered = |cost: &CostEstimate| {
+            other.iter().any(|most| most.currency == cost.currency && cost.amount_micro() <= most.amount_micro())
+        };
+        self.is_priced && self.costs.iter().all(is_covered)
+    }
+
+    /// Its estimate, if nothing stands in its way.
+    pub fn view(&self) -> EstimateView {
+        EstimateView {
+            kind: self.kind,
+            costs: self.costs.clone(),
+            priced: self.is_priced,
+            count: self.count,
+            needs_approval: false,
+            refusal: None,
+        }
+    }
+}
+
+/// Keeps money set aside. Drop it once the purchase is on disk, from where billing counts it, or has failed.
+#[derive(Default)]
+#[must_use]
+pub struct Reservation {
+    /// Billing counts the commitments for as long as this lives.
+    pub hold: Option<Arc<()>>,
+    /// Gives back an approval that is good for one request.
+    pub return_approval: Option<Box<dyn FnOnce() + Send + Sync>>,
+}
+
+impl Reservation {
+    /// Notes that the request has succeeded, so that its approval stays used.
+    pub fn confirm(&mut self) {
+        self.return_approval = None;
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        if let Some(give_back) = self.return_approval.take() {
+            give_back();
+        }
+    }
+}
+
+/// Billing's side. It starts after the features that call it.
+#[async_trait]
+pub trait SpendingGate: Send + Sync {
+    /// Whether `project` has any threshold for approvals.
+    fn requires_approvals(&self, project: &str) -> bool;
+
+    async fn estimate(&self, spend: &Spend) -> EstimateView;
+
+    async fn reserve(&self, spend: &Spend) -> Result<Reservation, Reason>;
+}
+
+impl NegotiationHandle {
+    /// Only the first call counts. The handle does not keep the gate alive, because the gate has a handle too.
+    #[doc(hidden)]
+    pub fn spend_through(&self, gate: &Arc<dyn SpendingGate>) {
+        let _ = self.gate.set(Arc::downgrade(gate));
+    }
+
+    fn spending_gate(&self) -> Option<Arc<dyn SpendingGate>> {
+        self.gate.get()?.upgrade()
+    }
+
+    /// Whether a request of `project` that commits nothing has to be priced at all.
+    #[doc(hidden)]
+    pub fn requires_approvals(&self, project: &str) -> bool {
+        self.spending_gate().is_some_and(|gate| gate.requires_approvals(project))
+    }
+
+    /// What `spend` costs, and whether [`Self::reserve`] would refuse it. Changes nothing.
+    #[doc(hidden)]
+    pub async fn estimate(&self, spend: &Spend) -> EstimateView {
+        match self.spending_gate() {
+            Some(gate) => gate.estimate(spend).await,
+            None => spend.view(),
+        }
+    }
+
+    /// Sets the commitments of `spend` aside. It is refused if a hard limit does not cover them, or if it lacks an
+    /// approval, which is then requested.
+    #[doc(hidden)]
+    pub async fn reserve(&self, spend: &Spend) -> Result<Reservation, Reason> {
+        match self.spending_gate() {
+            Some(gate) => gate.reserve(spend).await,
+            None => Ok(Reservation::default()),
+        }
+    }
+}
