@@ -159,32 +159,36 @@ impl Datasets {
 
     /// Orders a copy in a region. A copy that is there already is checked, and repaired.
     pub(crate) async fn order_copy(&self, entry: &Entry, member: MemberId) -> Result<(), ApiError> {
-        self.place_order(entry, member, None).await
+        self.place_order(entry, member, None, None).await
     }
 
-    /// `automatic_ms` is the present if the repair loop orders it.
+    /// `automatic_ms` is the present if the repair loop orders it. With neither that nor a `user`, the copy saves the data
+    /// from a region that leaves, and no hard limit refuses it.
     pub(crate) async fn place_order(
         &self,
-        (key, version): &Entry,
+        entry: &Entry,
         member: MemberId,
         automatic_ms: Option<u64>,
+        user: Option<&str>,
     ) -> Result<(), ApiError> {
+        let (key, version) = entry;
         let (project, (name, number)) = key.clone();
         let never = || {
             let error = conflict(format!("{} is a folder of the site, and never leaves it", reference(key)));
             error.hint("Read it in a task, which runs where the folder is.")
         };
-        let content = version.content.ok_or_else(never)?;
+        version.content.ok_or_else(never)?;
         self.check_admits(&reference(key), version, member)?;
         if member != self.me {
             self.policy(&project)?.check_storage(member)?;
         }
-        if !version.stored_in.contains(&member) {
-            self.check_funds(&project, member, content.size_bytes).await?;
-        }
         if member == self.me {
             self.store().project_bytes().check(&project)?;
         }
+
+        let is_limited = automatic_ms.is_some() || user.is_some();
+        let reserved = if is_limited { self.reserve_copy(entry, member, user).await? } else { None };
+
         let order = Order { project, name, version: number, failure: None, automatic_ms };
         self.update(key, |version, batch| {
             // The owner may have deleted a copy since the loop read the version.
@@ -199,6 +203,8 @@ impl Datasets {
             }
         })
         .await?;
+
+        lock(&self.reserved).extend(reserved.map(|reserved| ((version.id, member), reserved)));
         Ok(())
     }
 
@@ -292,6 +298,12 @@ impl Datasets {
         if !version.readers.contains(&from) {
             self.update(&key, |version, _| version.readers.push(from)).await?;
         }
+        let _reservation = match self.reserve_reading(project, &version, from).await {
+            Err(reason) if reason.code == ReasonCode::BudgetExceeded => {
+                return refused(&format!("its egress is not covered: {}", reason.detail));
+            }
+            reserved => reserved?,
+        };
         let access = self.access(&key, &version, content, from).await?;
         // After an adoption, a region that stores the only copy asks too.
         let is_own_copy = version.stored_in.contains(&from) && open.origin != self.me;

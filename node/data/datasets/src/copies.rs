@@ -196,6 +196,9 @@ impl Datasets {
                 if let Err(reason) = self.check_guest_room(home, access.content.size_bytes) {
                     return Ok(CopyStatus::Failed(reason.detail));
                 }
+                if let Err(reason) = self.check_guest_funds(home, access.content.size_bytes).await {
+                    return Ok(CopyStatus::Failed(reason.detail));
+                }
                 let label = label.chars().filter(|c| !c.is_control()).take(LABEL_CHARS_MAX).collect();
                 let copy = StoredCopy::new(access.content, label, project.filter(|_| home == self.me));
                 COPIES.store(self.records(), &(home, id), &copy).await.map_err(failed)?;

@@ -27,6 +27,7 @@ pub mod routes;
 mod rows;
 mod settings;
 mod snapshots;
+mod spending;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -92,6 +93,8 @@ pub struct Datasets {
     fetching: Mutex<BTreeMap<(MemberId, TaskId), Arc<copies::Fetching>>>,
     /// The last status of the copies that this home has ordered, by version id and region.
     ordered: Mutex<BTreeMap<(TaskId, MemberId), protocol::CopyStatus>>,
+    /// The money that is set aside for those copies until billing counts it.
+    reserved: Mutex<BTreeMap<(TaskId, MemberId), spending::ReservedCopy>>,
 }
 
 impl Datasets {
@@ -107,6 +110,7 @@ impl Datasets {
             outputs_lock: Default::default(),
             fetching: Mutex::default(),
             ordered: Mutex::default(),
+            reserved: Mutex::default(),
         };
         if let Err(error) = datasets.settings().and_then(|settings| datasets.apply(&settings)) {
             tracing::error!(%error, "failed to apply the settings of the dataset cache; will retry");

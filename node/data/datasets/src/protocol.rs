@@ -141,9 +141,7 @@ impl Datasets {
         });
         mesh.serve(PRICE, self.clone(), |this, from, size| async move { this.price(from, size).await.map_err(text) });
         mesh.serve(RENT, self.clone(), |this, from, rent| async move { this.sell(from, rent).await.map_err(text) });
-        mesh.serve(EGRESS, self.clone(), |this, from, id| async move {
-            this.copy(from, id).map(|copy| copy.and_then(|copy| copy.egress)).map_err(text)
-        });
+        mesh.serve(EGRESS, self.clone(), |this, from, id| async move { this.due_egress(from, id).await.map_err(text) });
         mesh.serve(CACHED, self.clone(), |this, from, digest| async move {
             Ok(this.parts.cache.contains(&cache_key(from, &digest)))
         });

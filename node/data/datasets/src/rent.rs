@@ -4,7 +4,7 @@
 //! have begun. It ends when the copy is deleted, which the home learns at its next call.
 
 use crate::catalogue::reference;
-use crate::protocol::{EGRESS, PRICE, RENT, Rent};
+use crate::protocol::{EGRESS, RENT, Rent};
 use crate::rows::{PURCHASES, Purchase, SALES, Sale, VERSIONS, Version, VersionKey};
 use crate::{Datasets, failed};
 use consensus_billing::rental::{Rental, RentalPeriod};
@@ -29,8 +29,6 @@ const RETRY_MS_MAX: u64 = 60_000;
 const SYNCS_AT_ONCE: usize = 8;
 /// How long an ended rental is remembered, so that its home learns of the end.
 const REMEMBERED_MS: u64 = 30 * 86_400_000;
-/// A hard budget or a prepaid balance must cover this many hours of a new copy.
-const COVERED_HOURS: u64 = 24;
 
 /// Names the receipt for the transfer of an output.
 fn egress_id(version: TaskId) -> TaskId {
@@ -49,15 +47,20 @@ fn lowest_price(
 ) -> Result<((u64, String), String), Reason> {
     let mut offers = Vec::new();
     let mut refusal = None;
+    let mut unpaid = None;
     for pool in pools {
         match machine.provider().storage_price(home, &pool, size_bytes, now()) {
             Ok(price) => offers.push((price, pool)),
             Err(reason) if reason.code == ReasonCode::PolicyRefused => {}
+            Err(reason) if reason.code == ReasonCode::BudgetExceeded => unpaid = Some(reason),
             Err(reason) => refusal = Some(format!("pool {pool} names no price now: {reason}")),
         }
     }
 
     let lowest = offers.into_iter().min_by_key(|((price, _), _)| (*price == 0, *price));
+    if let (Some(((0, _), _)) | None, Some(reason)) = (&lowest, unpaid) {
+        return Err(reason);
+    }
     match (lowest, refusal) {
         (Some(((0, _), _)) | None, Some(detail)) => Err(Reason::new(ReasonCode::Busy, detail)),
         (Some(lowest), _) => Ok(lowest),
@@ -132,11 +135,9 @@ impl Datasets {
 
     /// At the home: agrees to the charge for an output that is about to leave the region that wrote it.
     pub(crate) async fn buy_egress(&self, key: &VersionKey, version: &Version, reader: MemberId) -> Result<(), Reason> {
-        // Once it has a second copy, it has left.
-        let &[writer] = version.stored_in.as_slice() else { return Ok(()) };
-        if version.task.is_none() || writer == reader || writer == self.me || !self.is_reachable(writer) {
+        let Some(writer) = self.writer_of(version, reader).filter(|writer| self.is_reachable(*writer)) else {
             return Ok(());
-        }
+        };
         let due = self.parts.mesh.call(EGRESS, writer, &version.id).await;
         let due = due.map_err(|error| Reason::new(ReasonCode::PeerUnreachable, error.to_string()))?;
         let (Some(period), Some(accounts)) = (due, self.accounts()?) else { return Ok(()) };
@@ -180,21 +181,6 @@ impl Datasets {
                 }
                 _ => {}
             }
-        }
-        Ok(())
-    }
-
-    /// Refuses a copy in `member` that the project cannot pay for. An unreachable region's price is not known.
-    pub(crate) async fn check_funds(&self, project: &str, member: MemberId, size_bytes: u64) -> Result<(), Reason> {
-        let funds = self.parts.negotiation.funds_of(project);
-        if funds.is_empty() || member == self.me || !self.is_reachable(member) {
-            return Ok(());
-        }
-        let Ok(period) = self.parts.mesh.call(PRICE, member, &size_bytes).await else { return Ok(()) };
-        if funds.get(&period.currency).is_some_and(|left| *left < period.price_hour_micro.saturating_mul(COVERED_HOURS))
-        {
-            let detail = format!("the budget or balance of project {project} does not cover one day of the copy");
-            return Err(Reason::new(ReasonCode::BudgetExceeded, detail));
         }
         Ok(())
     }

@@ -198,7 +198,7 @@ impl DatasetRepair {
         }
         for member in members {
             if (missing > 0 || damaged == Some(member)) && datasets.is_reachable(member) && asked.insert(member) {
-                match datasets.place_order(entry, member, Some(now_ms())).await {
+                match datasets.place_order(entry, member, Some(now_ms()), None).await {
                     Ok(()) => missing = missing.saturating_sub(1),
                     Err(error) => tracing::debug!(%member, error = error.detail, "failed to order a copy of a dataset"),
                 }

@@ -14,6 +14,7 @@ use node_api::datasets::{DatasetCacheSettings, DatasetCacheView, DatasetView, Ne
 use node_api::page::{Page, PageRequest};
 use node_api::places::{Declassification, Restrictions};
 use node_api::problem::{ApiError, Code, FieldError};
+use node_api::spending::EstimateView;
 use node_artifacts::projects::may_read;
 use node_dependencies::internal::{Kind, Mode, Removal};
 use node_http::caller::{Caller, Creator};
@@ -42,6 +43,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         delete => AnyProject(Cancel),
         fetch => AnyProject(Outputs),
         copy => AnyProject(Submit),
+        estimate => AnyProject(View),
         delete_copy => AnyProject(Cancel),
         restrictions => AnyProject(View),
         declassify => AnyProject(View),
@@ -401,7 +403,7 @@ async fn fetch(
         return Ok((StatusCode::OK, Json(view)));
     }
     datasets.check_copies_in(datasets.me);
-    datasets.order_copy(&entry, datasets.me).await?;
+    datasets.place_order(&entry, datasets.me, None, Some(creator.caller.user())).await?;
     let (mut view, here) = (datasets.view(&entry)?, datasets.region(datasets.me));
     view.copying.retain(|copy| copy.region == here);
     Ok((StatusCode::ACCEPTED, Json(view)))
@@ -423,8 +425,42 @@ async fn copy(
     if !datasets.parts.members.load().contains_key(&member) {
         return Err(ApiError::not_found(format!("region {region:?}")));
     }
-    datasets.order_copy(&entry, member).await?;
+    datasets.place_order(&entry, member, None, Some(creator.caller.user())).await?;
     Ok((StatusCode::ACCEPTED, Json(datasets.view(&entry)?)))
+}
+
+/// The target of a copy.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct EstimateQuery {
+    /// The region that would store it. Default: this one, as for a download.
+    region: Option<String>,
+}
+
+/// Returns what a copy or a download of a version costs, and whether the project's limits and rule for approvals allow it.
+#[utoipa::path(get, path = "/v1/datasets/{dataset}/estimate", tag = "datasets",
+    params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version"), EstimateQuery),
+    responses((status = 200, description = "The estimate", body = EstimateView)))]
+async fn estimate(
+    State(state): State<AppState>,
+    datasets: Served,
+    creator: Creator,
+    Path(name): Path<String>,
+    Query(query): Query<EstimateQuery>,
+) -> Result<Json<EstimateView>, ApiError> {
+    let owner = creator.owner(&state, Permission::View)?;
+    let datasets = datasets?.0;
+    let entry = datasets.entry(owner.project, &name).await?;
+
+    let member = query.region.map_or(Ok(datasets.me), |region| datasets.member(&region))?;
+    datasets.check_admits(&reference(&entry.0), &entry.1, member)?;
+    if member != datasets.me {
+        datasets.policy(owner.project)?.check_storage(member)?;
+    }
+
+    let spend = datasets.price_copy(&entry, member, Some(owner.user)).await?;
+    Ok(Json(datasets.parts.negotiation.estimate(&spend).await))
 }
 
 /// Deletes a version's copy in one region, or stops making it. The last copy cannot be deleted.

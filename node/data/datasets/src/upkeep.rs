@@ -82,6 +82,7 @@ impl Datasets {
         let mut orders: Vec<_> = ORDERS.rows(self.records()).collect::<Result<_, _>>().map_err(failed)?;
         orders.retain(|(_, order)| order.failure.is_none());
         lock(&self.ordered).retain(|key, _| orders.iter().any(|(ordered, _)| ordered == key));
+        lock(&self.reserved).retain(|key, _| orders.iter().any(|(ordered, _)| ordered == key));
 
         // Transfers keep their places. The other orders take turns, since some may wait for an absent source for weeks.
         orders.sort_by_cached_key(|(key, _)| {
@@ -115,6 +116,10 @@ impl Datasets {
         let status = match access {
             Err(why) => CopyStatus::Waiting(why),
             Ok(access) => {
+                if let Some(reserved) = lock(&self.reserved).get_mut(&(id, member)) {
+                    reserved.egress.hold = None;
+                }
+
                 let is_lost = access.sources.is_empty() && access.ticket != id;
                 let project = (member == self.me).then(|| order.project.clone());
                 let keep = Keep { id, label: format!("data:{}@{}", order.name, order.version), project, access };

@@ -21,6 +21,7 @@ mod restrictions;
 pub mod routes;
 #[doc(hidden)]
 pub mod snapshots;
+mod spending;
 mod tasks;
 #[cfg(test)]
 mod tests;

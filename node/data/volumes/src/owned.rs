@@ -4,7 +4,7 @@ use crate::hosting::Hosting;
 use crate::protocol::{MANAGE, Order, Request, Status};
 use crate::quotas::Holder;
 use crate::rent::Rent;
-use crate::{SIZES, Turns, VolumeParts, failed};
+use crate::{SIZES, Turns, VolumeParts, failed, spending};
 use consensus_billing::rental::Rental;
 use consensus_core::internal::Shared;
 use consensus_core::time::Timestamp;
@@ -40,8 +40,6 @@ const SYNC_EVERY_MS: (u64, u64) = (10_000, 600_000);
 const LISTED_AGE_MS_MAX: u64 = 10_000;
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 const SYNCS_AT_ONCE: usize = 8;
-/// A hard budget or a prepaid balance must cover this many hours of a new or larger volume.
-const COVERED_HOURS: u64 = 24;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Owned {
@@ -221,25 +219,14 @@ impl Volumes {
         Ok(self.view(&key, &owned))
     }
 
-    /// Checks the project's quota and funds for `more` bytes that add `price_hour_micro`.
-    fn check_limits(
-        &self,
-        project: &str,
-        more: u64,
-        (price_hour_micro, currency): (u64, &str),
-    ) -> Result<(), ApiError> {
+    /// Checks that the project's quota has room for `more` bytes.
+    fn check_quota(&self, project: &str, more: u64) -> Result<(), ApiError> {
         let (holder, region) = (Holder::Project(project.to_owned()), self.parts.members.region(self.parts.mesh.me()));
-        holder.check(&self.parts.records, &self.sizes_of(project)?, more, (project, &region)).map_err(refused)?;
-        let funds = self.parts.negotiation.funds_of(project);
-        if funds.get(currency).is_some_and(|left| *left < price_hour_micro.saturating_mul(COVERED_HOURS)) {
-            let detail = format!("the budget or balance of project {project} does not cover one day of the volume");
-            return Err(Reason::new(ReasonCode::BudgetExceeded, detail).into());
-        }
-        Ok(())
+        holder.check(&self.parts.records, &self.sizes_of(project)?, more, (project, &region)).map_err(refused)
     }
 
     /// Asks the region where a new volume would be, and what it would cost.
-    async fn quote(&self, owner: &Owner<'_>, new: &NewVolume) -> Result<Owned, ApiError> {
+    pub(crate) async fn quote(&self, owner: &Owner<'_>, new: &NewVolume) -> Result<Owned, ApiError> {
         if !is_volume_name(&new.name) {
             return Err(invalid("name", "1 to 32 of a-z, 0-9 and -, beginning with a letter and not ending with -"));
         }
@@ -303,18 +290,32 @@ impl Volumes {
     /// Makes the checks of [`Self::create`], and returns the volume that it would create.
     pub async fn preview(&self, owner: &Owner<'_>, new: NewVolume) -> Result<VolumeView, ApiError> {
         let owned = self.quote(owner, &new).await?;
-        self.check_limits(owner.project, new.size_bytes, (owned.status.price_hour_micro, &owned.status.currency))?;
+        self.check_quota(owner.project, new.size_bytes)?;
+        self.check_funds(&spending::of_new(owner, &new.name, &owned.status)).await?;
         Ok(self.view(&(owner.project.to_owned(), new.name), &owned))
     }
 
     /// Creates a volume. If its region or backend stops responding, it is returned as `creating`.
     pub async fn create(&self, owner: &Owner<'_>, new: NewVolume) -> Result<VolumeView, ApiError> {
+        let name = new.name.clone();
+        self.create_as(owner, new, &name).await
+    }
+
+    /// Like [`Self::create`]. An approval is for the name `shown_as`.
+    pub(crate) async fn create_as(
+        &self,
+        owner: &Owner<'_>,
+        new: NewVolume,
+        shown_as: &str,
+    ) -> Result<VolumeView, ApiError> {
         let (key, mut owned) = ((owner.project.to_owned(), new.name.clone()), self.quote(owner, &new).await?);
         let _turn = self.turns.take(owned.id).await;
+        let _reservation;
         {
             let _admitting = self.admitting.lock().await;
             self.check_name(owner.project, &new.name)?;
-            self.check_limits(owner.project, new.size_bytes, (owned.status.price_hour_micro, &owned.status.currency))?;
+            self.check_quota(owner.project, new.size_bytes)?;
+            _reservation = self.parts.negotiation.reserve(&spending::of_new(owner, shown_as, &owned.status)).await?;
             self.store(&key, &owned).await?;
         }
         if let Some(accounts) = &self.parts.accounts {
@@ -357,6 +358,17 @@ impl Volumes {
 
     /// Grows a volume, which then has its pool's current price.
     pub async fn resize(&self, project: &str, name: &str, size_bytes: u64) -> Result<VolumeView, ApiError> {
+        self.resize_for(None, project, name, size_bytes).await
+    }
+
+    /// Like [`Self::resize`], at the request of `user`.
+    pub(crate) async fn resize_for(
+        &self,
+        user: Option<&str>,
+        project: &str,
+        name: &str,
+        size_bytes: u64,
+    ) -> Result<VolumeView, ApiError> {
         check_size(size_bytes)?;
         let key = (project.to_owned(), name.to_owned());
         let (mut owned, _turn) = self.lock(&key).await?;
@@ -370,10 +382,11 @@ impl Volumes {
                 format!("volume {name} has {}, and can only grow", ByteSize(owned.wanted_bytes)),
             ));
         };
+        let _reservation;
         if more > 0 {
             let _admitting = self.admitting.lock().await;
-            let price = u128::from(view.price_hour_micro) * u128::from(more) / u128::from(view.size_bytes.max(1));
-            self.check_limits(project, more, (u64::try_from(price).unwrap_or(u64::MAX), &view.currency))?;
+            self.check_quota(project, more)?;
+            _reservation = self.parts.negotiation.reserve(&spending::of_growth(&view, user, more)).await?;
             (owned.wanted_bytes, owned.asked_at) = (size_bytes, owned.asked_at.or(Some(now())));
             self.store(&key, &owned).await?;
         }

@@ -2,6 +2,7 @@
 //! operator's side.
 
 use crate::quotas::Holder;
+use crate::spending;
 use crate::{Volumes, restrictions};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -24,6 +25,7 @@ pub fn router() -> OpenApiRouter<AppState> {
     node_http::routes![
         list => AnyProject(View),
         create => AnyProject(Submit),
+        spending::volume => AnyProject(Submit),
         get => AnyProject(View),
         resize => AnyProject(Submit),
         delete => AnyProject(Cancel),
@@ -107,8 +109,8 @@ async fn resize(
     Path(name): Path<String>,
     Json(size): Json<VolumeSize>,
 ) -> Result<Json<VolumeView>, ApiError> {
-    let project = creator.owner(&state, Permission::Submit)?.project;
-    Ok(Json(volumes?.0.resize(project, &name, size.size_bytes).await?))
+    let owner = creator.owner(&state, Permission::Submit)?;
+    Ok(Json(volumes?.0.resize_for(Some(owner.user), owner.project, &name, size.size_bytes).await?))
 }
 
 /// Deletes a volume and its files. Refused while an open task, a service or a workspace uses it.

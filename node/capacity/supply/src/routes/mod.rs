@@ -2,6 +2,7 @@
 
 mod adapters;
 mod additions;
+mod approvals;
 mod chip_names;
 mod elastic;
 mod guests;

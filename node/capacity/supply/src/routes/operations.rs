@@ -68,7 +68,11 @@ pub async fn begin(
     {
         return Err(refusal.into());
     }
-    Ok((StatusCode::ACCEPTED, Json(state.services().operations()?.begin(&owner, key, request).await?)))
+
+    let mut reservation = super::approvals::reserve(&state, &node_api::access::Owner::parse(&owner), &request).await?;
+    let operation = state.services().operations()?.begin(&owner, key, request).await?;
+    reservation.confirm();
+    Ok((StatusCode::ACCEPTED, Json(operation)))
 }
 
 /// The project of an existing machine or reservation. One that has none is reported as missing, except to callers who

@@ -339,7 +339,7 @@ impl Snapshots {
         row.operation = Some(Operation { successor: name, snapshot: request.snapshot, ..Operation::begin(user) });
         self.store(key, &row).await?;
 
-        if let Err(error) = self.volumes.create(&owner, successor).await {
+        if let Err(error) = self.volumes.create_as(&owner, successor, &key.1).await {
             self.abandon(key, &mut row).await?;
             self.store(key, &row).await?;
             return Err(error);
