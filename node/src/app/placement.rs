@@ -194,6 +194,8 @@ impl Placement {
         let (dictionary, owner) = (Arc::clone(&parts.dictionary), owner_of(parts.federation, *me));
         let plugins = Plugins::open(&parts.config, parts.records.clone(), dictionary, backends.clone(), owner).await?;
         plugins.require_chips_by_config(config.pool_names(|pool| pool.require_chips));
+        plugins.set_software_by_config(config.pool_software());
+        backends.set_mirrors(config.environments.variables());
         plugins.allow_root(config.pool_names(|pool| pool.allow_root)).await;
         let orders = super::orders::open(config, &parts.records, &plugins)?;
         let manual = node_orders::backend::Manual::install(orders.clone(), &plugins);

@@ -374,7 +374,8 @@ impl Adapter for LocalAdapter {
         // Ranks must reach each other.
         let has_host_network = self.inner.launcher.options.networks.values().all(|network| *network == Network::Host);
         let files = if has_host_network { files.with(JobFeatures::RANKS) } else { files };
-        files.with(JobFeatures::SECRETS).with(JobFeatures::GRACE_PERIOD).with(images)
+        let software = super::software::features(&self.inner.launcher.options, &self.inner.config.read_paths);
+        files.with(JobFeatures::SECRETS).with(JobFeatures::GRACE_PERIOD).with(images).with(software)
     }
 
     fn chunks(&self) -> Option<&dyn adapter_contract::chunks::ChunkBackend> {

@@ -35,6 +35,7 @@ mod prepare;
 mod rank_warning;
 mod secrets;
 pub mod shutdown;
+mod software;
 mod space;
 pub mod supervisor;
 mod uids;

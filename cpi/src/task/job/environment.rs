@@ -171,6 +171,9 @@ pub struct ResolvedEnvironment {
     /// The variables that activate it, apart from `PATH`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, String>,
+    /// While the task waits for the build: the key that it was submitted with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idempotency_key: Option<String>,
     /// The task's fields before the origin narrowed them.
     pub written: WrittenFields,
 }

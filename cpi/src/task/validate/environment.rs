@@ -20,7 +20,8 @@ impl Check<'_> {
         let Environment { file, packages, python, setup, inputs, .. } = environment;
 
         let has_content = file.is_some() || !packages.is_empty() || python.is_some() || setup.is_some();
-        self.unless(has_content, "environment", "name a `file`, `packages`, `python` or `setup`");
+        let is_build = environment.resolved.is_some();
+        self.unless(has_content || is_build, "environment", "name a `file`, `packages`, `python` or `setup`");
         let kinds = "a requirements.txt, a pyproject.toml, a uv.lock or an environment.yml";
         self.unless(file.is_none() || environment.file_kind().is_some(), "environment.file", kinds);
         self.unless(python.as_deref().is_none_or(is_python_version), "environment.python", "a version such as 3.12");

@@ -148,6 +148,7 @@ impl Intake {
             return Err(ApiError::new(Code::DiskFull, format!("failed to store the change: {error}")));
         }
         plugins.require_chips_by_setting(state.require_chips.clone());
+        plugins.set_software_by_setting(state.software.clone());
         let state = Arc::new(state);
         self.state.send_replace(Arc::clone(&state));
         if let Err(error) = plugins.announce_stored(negotiation).await {

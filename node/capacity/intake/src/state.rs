@@ -8,6 +8,7 @@ use node_api::collection::ClassField;
 use node_api::partners::PartnerState;
 use node_api::pool_definitions::{PoolDefinitionView, PoolLifeCycle, PoolSource};
 pub(crate) use node_api::time::now_ms;
+use node_config::internal::SoftwareSettings;
 use node_storage::{Table, tables};
 use node_supply::plugins::{Plugins, StoredPools, StoredPoolsError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ const PROVENANCE: Table<String, Provenance> = Table::json(tables::POOL_COLLECTIO
 const SUBMISSIONS: Table<String, Submission> = Table::json(tables::POOL_COLLECTION).under(b"submission/");
 const PRECEDENCE: Table<(), Vec<PoolSource>> = Table::json(tables::POOL_COLLECTION).under(b"precedence");
 const REQUIRE_CHIPS: Table<(), BTreeSet<String>> = Table::versioned::<1>(tables::POOLS_REQUIRING_CHIPS);
+const SOFTWARE: Table<(), BTreeMap<String, SoftwareSettings>> = Table::versioned::<1>(tables::POOL_SOFTWARE);
 
 /// Why the stored pools cannot be restored.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +44,7 @@ pub async fn restore(records: &Records, plugins: &Plugins) -> Result<(), Restore
         tracing::error!(pool, problem, "skipping a stored pool that conflicts with the configuration");
     }
     plugins.require_chips_by_setting(state.require_chips.clone());
+    plugins.set_software_by_setting(state.software.clone());
     Ok(plugins.set_stored(state.stored_pools(today())).await?)
 }
 
@@ -68,6 +71,8 @@ pub(crate) struct State {
     pub(crate) precedence: Vec<PoolSource>,
     /// The pools whose servers with chips take only tasks with chips.
     pub(crate) require_chips: BTreeSet<String>,
+    /// The default images and architectures of pools.
+    pub(crate) software: BTreeMap<String, SoftwareSettings>,
     /// Pools that the configuration no longer allows, each with the reason.
     invalid: BTreeMap<String, String>,
 }
@@ -78,8 +83,9 @@ impl State {
         let (provenance, submissions) = (PROVENANCE.rows(records).shared()?, SUBMISSIONS.rows(records).shared()?);
         let precedence = PRECEDENCE.get(records, &())?.unwrap_or_else(|| vec![PoolSource::Discovery]);
         let require_chips = REQUIRE_CHIPS.get(records, &())?.unwrap_or_default();
-        let mut state =
-            Self { pools, partners, provenance, submissions, precedence, require_chips, invalid: BTreeMap::new() };
+        let software = SOFTWARE.get(records, &())?.unwrap_or_default();
+        let invalid = BTreeMap::new();
+        let mut state = Self { pools, partners, provenance, submissions, precedence, require_chips, software, invalid };
         state.find_invalid(plugins);
         Ok(state)
     }
@@ -95,6 +101,9 @@ impl State {
         }
         if self.require_chips != before.require_chips {
             REQUIRE_CHIPS.put(batch, &(), &self.require_chips);
+        }
+        if self.software != before.software {
+            SOFTWARE.put(batch, &(), &self.software);
         }
     }
 

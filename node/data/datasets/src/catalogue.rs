@@ -421,6 +421,15 @@ impl DatasetCatalogue for Datasets {
         self.guests_with(digest)
     }
 
+    fn is_lost(&self, project: &str, dataset: &DatasetRef) -> Result<bool, Reason> {
+        let latest = self.versions(project, dataset)?.pop();
+        Ok(latest.is_some_and(|(_, version)| version.stored_in.iter().all(|member| self.has_left(*member))))
+    }
+
+    async fn remove(&self, project: &str, dataset: &DatasetRef) -> Result<(), Reason> {
+        self.delete(project, dataset).await.map(drop).map_err(|error| failed(error.detail))
+    }
+
     async fn expect_outputs(&self, task: TaskId) -> Result<(), Reason> {
         self.expect(task).await
     }

@@ -12,6 +12,7 @@ use node_api::collection::NewSubmission;
 use node_api::pool_definitions::{
     DefinePool, ImportResult, ImportedPool, PoolDefinition, PoolDefinitionView, PoolTransition,
 };
+use node_api::prices::PoolSoftwareChange;
 use node_import::values::HourlyPrice;
 use node_import::{ImportTotals, Match, Models, values};
 use reqwest::Method;
@@ -208,6 +209,15 @@ pub struct Fields {
     /// Keep tasks without chips off the pool's servers with chips. --require-chips=false allows them again.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     require_chips: Option<bool>,
+    /// The image of tasks that name none. An empty name removes it.
+    #[arg(long, value_name = "IMAGE")]
+    default_image: Option<String>,
+    /// The servers' architecture, if the model of their processors does not show it.
+    #[arg(long, value_name = "NAME", value_parser = ["x86_64", "aarch64", "auto"])]
+    architecture: Option<String>,
+    /// Build no environments here, because runs reach no package index. --no-builds=false allows them again.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    no_builds: Option<bool>,
     #[command(flatten)]
     spot: crate::spot::SpotArgs,
     /// Grams of CO2 per kWh.
@@ -257,6 +267,16 @@ impl Fields {
         price.chip_hour_micro = self.chip_price.map_or(price.chip_hour_micro, HourlyPrice::micro);
     }
 
+    /// `None` if no option concerns the pool's software.
+    fn software(&self) -> Option<PoolSoftwareChange> {
+        let change = PoolSoftwareChange {
+            default_image: self.default_image.clone(),
+            architecture: self.architecture.clone(),
+            no_builds: self.no_builds,
+        };
+        (change != PoolSoftwareChange::default()).then_some(change)
+    }
+
     /// Adds the pool or changes `old`, applies its settings, and prints it with the warnings about its prices.
     async fn define(
         &self,
@@ -270,7 +290,7 @@ impl Fields {
         let unchanged = old.clone();
         let request = self.request(old, revision, context, client).await?;
         // The pool of a plugin has settings, but no definition that could be replaced.
-        let has_settings = self.require_chips.is_some() || self.spot.is_given();
+        let has_settings = self.require_chips.is_some() || self.software().is_some() || self.spot.is_given();
         let only_settings = has_settings && before == Some(json!(request.definition));
         let mut defined = None;
         if !only_settings {
@@ -279,7 +299,7 @@ impl Fields {
         if let Some(submission) = defined.take_if(|reply| !reply["submitted_by"].is_null()) {
             if has_settings {
                 output.say(
-                    "note: --require-chips and spot terms are not part of the submission; ask the sponsor to set them",
+                    "note: --require-chips, software and spot terms are not part of the submission; ask the sponsor to set them",
                 );
             }
             return show_submission(output, submission).map(|()| Exit::Ok);
@@ -288,6 +308,9 @@ impl Fields {
             let settings = Extra::json(&json!({ "require_chips": require_chips }));
             let reply = client.call(Method::PUT, &format!("{}/settings", path(pool)), settings).await?;
             defined.get_or_insert(reply);
+        }
+        if let Some(change) = self.software() {
+            defined = Some(client.call(Method::POST, &format!("{}/software", path(pool)), Extra::json(&change)).await?);
         }
         self.spot.apply(pool, context, client).await?;
         show(context, defined.or(unchanged).unwrap_or_default(), false)?;
@@ -422,6 +445,11 @@ pub async fn run(command: DefinitionCommand, context: &Context) -> Result<Exit, 
         DefinitionCommand::Submit { pool, fields, revision, note } => {
             if fields.require_chips.is_some() {
                 return Err(CliError::usage("--require-chips cannot be reviewed; set it with `causeway pool change`"));
+            }
+            if fields.software().is_some() {
+                return Err(CliError::usage(
+                    "a pool's software cannot be reviewed; set it with `causeway pool change`",
+                ));
             }
             if fields.spot.is_given() {
                 return Err(CliError::usage("spot terms cannot be reviewed; set them with `causeway pool change`"));

@@ -30,6 +30,10 @@ struct Inner {
     room_check: Option<RoomCheck>,
     image_pins: Option<Arc<dyn ImagePins>>,
     node_features: JobFeatures,
+    /// By pool.
+    default_images: BTreeMap<String, String>,
+    /// The variables that name the region's package mirrors.
+    mirrors: BTreeMap<String, String>,
     fetch_reports: Option<mpsc::UnboundedSender<HostInput>>,
     folder_sources: Vec<Arc<dyn FolderSource>>,
 }
@@ -64,6 +68,24 @@ impl Backends {
     /// The features that were offered.
     pub fn node_features(&self) -> JobFeatures {
         self.read(|inner| inner.node_features)
+    }
+
+    /// Replaces the images, by pool, of the tasks that name none.
+    #[doc(hidden)]
+    pub fn set_default_images(&self, images: BTreeMap<String, String>) {
+        self.write(|inner| inner.default_images = images);
+    }
+
+    /// Gives all runs the variables that name the region's package mirrors.
+    #[doc(hidden)]
+    pub fn set_mirrors(&self, variables: BTreeMap<String, String>) {
+        self.write(|inner| inner.mirrors = variables);
+    }
+
+    /// Gives a run in `pool` the default image and the mirrors, unless its task has its own.
+    pub(crate) fn add_defaults(&self, pool: &str, spec: &mut TaskDocument) {
+        let (image, mirrors) = self.read(|inner| (inner.default_images.get(pool).cloned(), inner.mirrors.clone()));
+        crate::environment::add_defaults(spec, image, mirrors);
     }
 
     /// Shows the end of each run to `reviewer` before it is reported.

@@ -21,6 +21,7 @@ pub mod channel;
 pub mod custodians;
 mod delivery;
 mod ending;
+mod environment;
 mod events;
 mod executor;
 mod fetch_first;

@@ -224,6 +224,7 @@ pub(super) fn request(
     let volumes: Vec<RunVolume> = spec.volumes.iter().map(volume).collect::<Result<_, _>>()?;
     // Backends choose accounts and kill delays by these, so the document must not set them.
     let mut env = spec.env.clone();
+    crate::environment::activate(spec, &mut env);
     env.insert(ORIGIN_VARIABLE.to_owned(), origin);
     env.remove(GRACE_VARIABLE);
     env.remove(adapter_contract::chunks::CHUNKS_VARIABLE);

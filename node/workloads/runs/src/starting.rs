@@ -32,7 +32,8 @@ impl RunExecutor {
             return None;
         }
         let failure = match (self.backends.of_pool(&lease.pool), stage::read_document(&lease)) {
-            (Some(adapter), Ok(spec)) => {
+            (Some(adapter), Ok(mut spec)) => {
+                self.backends.add_defaults(&lease.pool, &mut spec);
                 self.table.set_pool(key, &lease.pool);
                 self.table.set(key, RunSnapshot { readers: lease.readers(), adapter: Some(Arc::clone(&adapter)) });
                 let link = self.fetcher.store().link_for(key);

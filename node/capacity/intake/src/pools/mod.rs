@@ -98,7 +98,7 @@ impl Intake {
             .or_else(|| state.pools.get(name).map(|pool| view(&state, pool)));
         let pool = pool.filter(|pool| visibility(&state, caller)(&pool.definition));
         let pool = pool.ok_or_else(|| ApiError::not_found(format!("pool {name:?} in this region")))?;
-        let notes = self.parts.plugins.lead_time_note(name).into_iter().chain(self.settings_note(name));
+        let notes = self.parts.plugins.lead_time_note(name).into_iter().chain(self.settings_notes(name));
         Ok(PoolDefinitionView { notes: notes.collect(), ..pool })
     }
 
@@ -186,6 +186,7 @@ impl Intake {
         }
         if draft.state.current_pool(name).is_none() {
             draft.state.require_chips.remove(name);
+            draft.state.software.remove(name);
         }
         self.check_runs(&draft.state).await?;
         let state = self.commit(draft).await?;

@@ -21,6 +21,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         pools::definition => Region(Catalog),
         pools::define => Region(Supply),
         pools::set_settings => Region(Supply),
+        pools::change_software => Region(Supply),
         pools::activate => Region(Supply),
         pools::deactivate => Region(Supply),
         pools::retire => Region(Supply),

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use node_api::collection::SubmissionView;
 use node_api::page::{Page, PageRequest};
 use node_api::pool_definitions::{DefinePool, ImportResult, PoolDefinitionView, PoolLifeCycle, PoolTransition};
-use node_api::prices::PoolSettings;
+use node_api::prices::{PoolSettings, PoolSoftwareChange};
 use node_api::problem::ApiError;
 use node_dependencies::internal::{Removal, RemovalQuery};
 use node_http::caller::Caller;
@@ -89,6 +89,20 @@ pub(super) async fn set_settings(
     Json(settings): Json<PoolSettings>,
 ) -> Answer {
     intake?.0.set_settings(&caller, &pool, settings).await.map(Json)
+}
+
+/// Changes the default image of a pool that the configuration file does not define, and how it takes part in builds of
+/// environments. Existing runs continue.
+#[utoipa::path(post, path = "/v1/pool-definitions/{pool}/software", tag = "pools", request_body = PoolSoftwareChange,
+    params(("pool" = String, Path, description = "The pool's name")),
+    responses((status = 200, description = "The pool", body = PoolDefinitionView)))]
+pub(super) async fn change_software(
+    intake: Late,
+    caller: Caller,
+    Path(pool): Path<String>,
+    Json(change): Json<PoolSoftwareChange>,
+) -> Answer {
+    intake?.0.change_software(&caller, &pool, change).await.map(Json)
 }
 
 /// Lets a pool or one of its server classes accept new work again.

@@ -82,6 +82,7 @@ impl Plugins {
         let (modes, stored) = (self.access_modes(usize::MAX), self.stored());
         let mut domains: BTreeMap<String, _> =
             modes.iter().map(|(pool, _)| (pool.clone(), self.workers.domains(pool))).collect();
+        let mut software = self.pool_software();
         let seen = lock(&self.seen);
         let details = modes.into_iter().map(|(pool, mode)| {
             let mut details = PoolDetails::default();
@@ -92,6 +93,7 @@ impl Plugins {
             details.declared_chips = limits.map(|limits| limits.declared_chips.clone()).unwrap_or_default();
             details.spot = self.market.spot_terms(&pool);
             details.domains = domains.remove(&pool).unwrap_or_default();
+            details.software = software.remove(&pool).unwrap_or_default();
             details.is_ended = stored.ended.contains(&pool);
             details.derives_identifiers = (is_automatic || stored.pools.contains_key(&pool))
                 && seen.derived.get(&pool).is_none_or(|derived| !derived.is_empty());

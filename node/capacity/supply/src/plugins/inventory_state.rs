@@ -143,11 +143,17 @@ pub(super) fn own_pools(declared: &[PoolSpec], backends: &Backends, seen: &Inven
 pub(super) fn job_features(declared: &[PoolSpec], backends: &Backends) -> BTreeMap<String, JobFeatures> {
     let of = |pool: &PoolSpec| {
         let started = backends.get(&pool.backend).filter(|it| it.describe().version != adapter_host::NOT_STARTED);
-        let own = started.map_or(JobFeatures(u32::MAX), |adapter| adapter.job_features());
+        let own = started.map_or(JobFeatures(u32::MAX), |adapter| {
+            // Nothing is known of a platform's machines, so only the operator can rule builds out.
+            let assumed = JobFeatures::BUILDS.with(JobFeatures::PYTHON);
+            adapter.job_features().with(if adapter.capabilities().by_runner { assumed } else { JobFeatures::NONE })
+        });
         let own = own.with(JobFeatures::STALL_TIMEOUT).with(JobFeatures::OWN_SHARDS).with(JobFeatures::COPIES);
         // The node copies a dataset to a backend that cannot mount it.
         if own.contains(JobFeatures::FOLDERS) {
-            own.with(JobFeatures::DATASETS).with(backends.node_features())
+            // The catalogue has the architecture of each class.
+            let environments = JobFeatures::ENVIRONMENTS.with(JobFeatures::X86_64).with(JobFeatures::AARCH64);
+            own.with(JobFeatures::DATASETS).with(environments).with(backends.node_features())
         } else {
             own
         }

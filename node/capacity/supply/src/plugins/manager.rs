@@ -70,6 +70,7 @@ pub struct Plugins {
     pub(super) stored: Shared<Mutex<Arc<StoredPools>>>,
     /// The pools whose servers with chips take only tasks with chips: by the configuration, and by `pool change`.
     pub(super) require_chips: Mutex<(BTreeSet<String>, BTreeSet<String>)>,
+    pub(super) software: Mutex<super::software::Settings>,
     pub(super) market: Shared<super::market::Market>,
     pub(super) builtin: Shared<tokio::sync::Mutex<Builtin>>,
     pub(super) manual: OnceLock<Arc<dyn ManualBackend>>,
@@ -209,6 +210,7 @@ impl Plugins {
             others: Shared::default(),
             swapped: Shared::new(tokio::sync::Mutex::new(swapped)),
             require_chips: Mutex::default(),
+            software: Mutex::default(),
             market: Shared::new(market),
             sending: tokio::sync::Mutex::default(),
             registering: tokio::sync::Mutex::default(),

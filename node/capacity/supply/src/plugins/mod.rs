@@ -28,6 +28,7 @@ mod registering;
 mod rows;
 mod runner_program;
 mod settings;
+mod software;
 mod stored;
 mod watching;
 mod worker_pools;

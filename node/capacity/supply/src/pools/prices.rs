@@ -95,6 +95,12 @@ impl PoolService {
             })
             .collect();
         let (me, none) = (self.me.to_string(), PoolTerms::default());
+        let mut images = BTreeMap::new();
+        for (member, catalogue) in &catalogues {
+            for (pool, details) in catalogue.details() {
+                images.extend(details.software.default_image.clone().map(|it| ((member.clone(), pool.to_owned()), it)));
+            }
+        }
         let priced = pools.into_iter().map(|pool| {
             if pool.member != me {
                 let terms = listed
@@ -107,6 +113,10 @@ impl PoolService {
             (priced.has_tariff, priced.price_warnings) = (has_tariff, warnings);
             priced
         });
-        Ok(priced.collect())
+        let with_image = |mut priced: PricedPool| {
+            priced.default_image = images.remove(&(priced.pool.member.clone(), priced.pool.name.clone()));
+            priced
+        };
+        Ok(priced.map(with_image).collect())
     }
 }

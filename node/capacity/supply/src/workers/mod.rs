@@ -283,6 +283,14 @@ impl Workers {
         classes.into_iter().map(|(class, domains)| (class, domains.into_values().collect())).collect()
     }
 
+    /// The classes of a pool in which some worker has `feature`.
+    pub(crate) fn classes_with(&self, pool: &str, feature: JobFeatures) -> Vec<String> {
+        let workers = lock(&self.workers);
+        let records = workers.values().map(|worker| &worker.record);
+        let matching = records.filter(|record| record.pool == pool && record.features.contains(feature));
+        matching.filter_map(|record| Some(record.slot.as_ref()?.class.clone())).collect()
+    }
+
     /// The server classes of a pool.
     pub(crate) fn classes(&self, pool: &str) -> Vec<WorkerClass> {
         self.with_vacancies(pool, self.enrolled_classes(pool))

@@ -53,6 +53,8 @@ pub(crate) struct DeferredTask {
     pub indices: Indices,
     /// The dependencies that need not succeed.
     pub after_any: Vec<TaskId>,
+    /// The build of its environment, if that is among its dependencies.
+    pub build: Option<TaskId>,
     /// The tasks whose outputs are its inputs, and whether each element takes its own.
     sources: Vec<(TaskId, bool)>,
     /// The reason of an element whose results wait for space.
@@ -90,6 +92,7 @@ impl DeferredTask {
             tenths: schedule.ended() * 10 / schedule.total(),
             after_any: any_end.filter_map(|id| id.parse().ok()).collect(),
             sources: job.task_inputs.iter().filter_map(source).collect(),
+            build: crate::service::environments::awaited_build(&job),
             array: job.array,
             space_wait: None,
             row,

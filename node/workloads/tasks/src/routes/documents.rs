@@ -202,6 +202,7 @@ pub async fn document(
         ApiError::new(Code::Conflict, format!("this release cannot read the task's document: {error}"))
     })?;
     document.restore_task_variable(id);
+    crate::service::environments::attachment::detach(&mut document);
     document.job.datasets.iter_mut().for_each(|input| input.pinned = None);
     document.job.notify = service.notification(id);
     document.job.lasting_volumes.iter_mut().for_each(|volume| volume.site = None);

@@ -68,6 +68,9 @@ struct TaskWithWarnings {
     /// What is valid but probably unintended in its document, such as an unknown variable in `outputs[0].path`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The task that builds its environment, if it has to wait for that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    environment_build: Option<String>,
 }
 
 /// Submits a task. The response is sent once the task is on disk.
@@ -143,7 +146,10 @@ pub async fn submit(
     }
     let location = HeaderValue::from_str(&format!("/v1/tasks/{}", task.id));
     let mut response = if created {
-        (StatusCode::CREATED, Json(TaskWithWarnings { task, warnings })).into_response()
+        let id = task_id(&task.id)?;
+        let build = state.extension::<Arc<TaskService>>().and_then(|service| service.running_build(id));
+        let environment_build = build.map(|build| build.to_string());
+        (StatusCode::CREATED, Json(TaskWithWarnings { task, warnings, environment_build })).into_response()
     } else {
         Json(RepeatedOrValid::Repeated(Box::new(task))).into_response()
     };

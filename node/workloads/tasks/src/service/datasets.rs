@@ -25,6 +25,18 @@ pub trait DatasetCatalogue: Send + Sync {
     /// Records that `task` has outputs that become datasets. Durable on return.
     async fn expect_outputs(&self, task: TaskId) -> Result<(), Reason>;
 
+    /// Whether no region stores the latest version any more.
+    #[doc(hidden)]
+    fn is_lost(&self, _project: &str, _dataset: &DatasetRef) -> Result<bool, Reason> {
+        Ok(false)
+    }
+
+    /// Deletes a dataset in all regions, if it exists.
+    #[doc(hidden)]
+    async fn remove(&self, _project: &str, _dataset: &DatasetRef) -> Result<(), Reason> {
+        Ok(())
+    }
+
     /// Adds the results of a task as the next version of `dataset`.
     #[doc(hidden)]
     async fn add_result(&self, _project: &str, _dataset: &DatasetRef, _folder: ResultFolder) -> Result<(), Reason> {

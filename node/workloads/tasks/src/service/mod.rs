@@ -13,6 +13,7 @@ pub mod datasets;
 pub(crate) mod deferred;
 #[doc(hidden)]
 pub mod dependants;
+pub(crate) mod environments;
 mod error;
 mod estimate;
 pub(crate) mod explain;
@@ -134,6 +135,8 @@ pub struct TaskService {
     retry_lock: Mutex<()>,
     /// Read while a task with volumes is submitted, and written while a volume's restrictions change.
     volume_lock: Arc<tokio::sync::RwLock<()>>,
+    /// Held while the build of an environment is started.
+    environment_lock: Mutex<()>,
     resolvers: std::sync::RwLock<Vec<Arc<dyn resolve::Resolver>>>,
     /// Tasks that the notifier has yet to follow.
     subscribed: std::sync::Mutex<std::collections::BTreeSet<TaskId>>,
@@ -189,6 +192,7 @@ impl TaskService {
             datasets: Default::default(),
             retry_lock: Mutex::default(),
             volume_lock: Arc::default(),
+            environment_lock: Mutex::default(),
             resolvers: Default::default(),
             subscribed: Default::default(),
         }
@@ -314,8 +318,10 @@ impl TaskService {
         self.parts.store.check_space()?;
         let project = Owner::parse(principal).project;
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
-        let unpinned = if deferred::is_deferred(&spec) { document_of(&spec)? } else { Bytes::new() };
+        let may_wait = deferred::is_deferred(&spec) || spec.job.environment.is_some();
+        let unpinned = if may_wait { document_of(&spec)? } else { Bytes::new() };
         self.pin_datasets(project, &mut spec).await?;
+        self.provide_environment(principal, idempotency_key.as_deref(), &mut spec, plan.is_some()).await?;
         let (document, mut need, mut wishes) = self.read(&spec, true, &[])?;
         self.check_secrets(project, &spec).map_err(TaskError::Refused)?;
         // Only users' own submissions have a slot. A controller's tasks are approved with their service or workspace.

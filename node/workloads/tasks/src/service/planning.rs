@@ -32,6 +32,7 @@ impl TaskService {
         hidden: &[ContentDigest],
     ) -> Result<PricedPlanView, TaskError> {
         self.pin_datasets(project, &mut spec).await?;
+        self.plan_environment(project, &mut spec, hidden).await?;
         let mut request = self.plan_request(&spec, hidden)?;
         self.confine_plan(project, &spec, hidden, &mut request).await?;
         let (name, document) = (project.to_owned(), request.document.clone());

@@ -29,6 +29,7 @@ impl TaskService {
         };
         let earlier = self.document(task).ok().and_then(|document| serde_json::from_slice(&document).ok());
         earlier.is_some_and(|mut earlier: TaskDocument| {
+            super::environments::attachment::detach(&mut earlier);
             unpin_like(&mut earlier, spec);
             without_index(earlier) == without_index(spec.clone())
         })

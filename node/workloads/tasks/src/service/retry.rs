@@ -44,7 +44,8 @@ impl TaskService {
         if self.read_model().is_kept(id) {
             return conflict(format!("task {id} was submitted to {}: retry it there", task.origin));
         }
-        let has_new_dependencies = task.started_at.is_none() && self.follow_dependencies(&mut spec)?;
+        let needs_build = self.renew_environment(&task.project, &mut spec).await?;
+        let has_new_dependencies = task.started_at.is_none() && (self.follow_dependencies(&mut spec)? || needs_build);
         let is_plain = request == RetryRequest::default();
         if task.element.is_some() || (self.deferred().contains(id) && is_plain && !has_new_dependencies) {
             let owner = Owner { user: &user, project: &task.project };

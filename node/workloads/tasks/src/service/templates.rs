@@ -21,6 +21,7 @@ impl TaskService {
         let (_, mut need, mut wishes) = self.read(spec, true, &[])?;
         let inherited = self.inherited_by(project, spec, &[]).await?;
         self.narrow(project, spec, &inherited, &mut need, &mut wishes)?;
+        self.check_environment(spec)?;
         self.check_secrets(project, spec).map_err(TaskError::Refused)
     }
 

@@ -196,6 +196,7 @@ impl TaskService {
         self.parts.store.check_space()?;
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
         let mut spec = self.element_document(task, document, place).await?;
+        let idempotency_key = crate::service::environments::replace_key(&mut spec, None);
         // Validate first: a document may not set the variables itself.
         let (_, mut need, mut wishes) = self.read(&spec, true, &[])?;
         if let Some((array, index)) = place {
@@ -215,7 +216,7 @@ impl TaskService {
         let submission = Submission {
             task,
             principal,
-            idempotency_key: None,
+            idempotency_key,
             document,
             need,
             wishes,

@@ -109,10 +109,11 @@ impl TaskService {
         let mut spec = stored_document(&row.document)?;
         self.inherit_from_dependencies(row, &spec).await?;
 
+        let has_environment = self.take_environment(Owner::parse(&row.principal).project, &mut spec).await?;
         if spec.job.datasets.iter().any(|input| input.pinned.is_none()) {
             // The dependencies have ended, and some of them wrote these datasets.
             self.pin_datasets(Owner::parse(&row.principal).project, &mut spec).await?;
-        } else if spec.job.task_inputs.is_empty() {
+        } else if spec.job.task_inputs.is_empty() && !has_environment {
             return Ok(None);
         }
         for input in std::mem::take(&mut spec.job.task_inputs) {

@@ -74,6 +74,9 @@ impl TaskService {
                 reason.sentence = "The task waits for other tasks to end.".to_owned();
                 reason.next_step = "No action needed: those in `after_any` need not succeed.".to_owned();
             }
+            if let (Some(reason), Some(build)) = (reason.as_mut(), task.build) {
+                self.explain_build(reason, build);
+            }
             TaskView {
                 id: id.to_string(),
                 short_id: short_id(id),

@@ -1,0 +1,27 @@
+//! What this machine offers to builds of environments.
+
+use super::Network;
+use adapter_machine::internal::LocalOptions;
+use cpi::task::job::JobFeatures;
+use std::path::{Path, PathBuf};
+
+/// A build needs one of these to begin with.
+const INSTALLERS: [&str; 5] = ["python3", "uv", "micromamba", "mamba", "conda"];
+const SYSTEM_FOLDERS: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
+
+/// `readable` are the folders that the operator shows to runs.
+pub(super) fn features(options: &LocalOptions, readable: &[PathBuf]) -> JobFeatures {
+    let mut features = if cfg!(target_arch = "aarch64") { JobFeatures::AARCH64 } else { JobFeatures::X86_64 };
+
+    let networks = &options.networks;
+    if networks.is_empty() || networks.values().any(|network| *network != Network::None) {
+        features = features.with(JobFeatures::BUILDS);
+    }
+
+    let own_folders = readable.iter().map(PathBuf::as_path).filter(|path| path.ends_with("bin"));
+    let mut folders = own_folders.chain(SYSTEM_FOLDERS.into_iter().map(Path::new));
+    if folders.any(|folder| INSTALLERS.iter().any(|program| folder.join(program).is_file())) {
+        features = features.with(JobFeatures::PYTHON);
+    }
+    features
+}

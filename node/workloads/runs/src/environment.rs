@@ -1,0 +1,87 @@
+//! What the region adds to a task's document for its runs: the pool's default image, the region's mirrors, and the
+//! variables that activate a built environment.
+
+use cpi::task::TaskDocument;
+use cpi::task::job::{Environment, EnvironmentStage};
+use std::collections::BTreeMap;
+
+/// The variable that holds the environment's absolute path.
+const ENVIRONMENT_VARIABLE: &str = "CAUSEWAY_ENVIRONMENT";
+
+/// The variables of which a task sets all or none, because they name the same index.
+const INDEX_VARIABLES: [&str; 3] = ["PIP_INDEX_URL", "UV_DEFAULT_INDEX", "UV_INDEX_URL"];
+
+/// Adds what the task itself does not state.
+pub(crate) fn add_defaults(spec: &mut TaskDocument, image: Option<String>, mirrors: BTreeMap<String, String>) {
+    if spec.image.is_none() {
+        spec.image = image;
+    }
+
+    let is_set = |name: &str| spec.env.contains_key(name) || spec.job.secrets.iter().any(|secret| secret == name);
+    let has_own_index = INDEX_VARIABLES.into_iter().any(is_set);
+    for (name, value) in mirrors {
+        if !(has_own_index && INDEX_VARIABLES.contains(&name.as_str())) {
+            spec.env.entry(name).or_insert(value);
+        }
+    }
+}
+
+/// Activates the task's environment in the variables of a run. Backends expand `$PWD` to the run's folder.
+pub(crate) fn activate(spec: &TaskDocument, env: &mut BTreeMap<String, String>) {
+    env.remove(ENVIRONMENT_VARIABLE);
+    let resolved = spec.job.environment.as_ref().and_then(|environment| environment.resolved.as_ref());
+    let Some(resolved) = resolved.filter(|resolved| resolved.stage == EnvironmentStage::Ready) else { return };
+
+    let folder = format!("$PWD/{}", Environment::FOLDER);
+    let path = env.get("PATH").map_or("$PATH", String::as_str);
+    env.insert("PATH".to_owned(), format!("{folder}/bin:{path}"));
+    env.insert(ENVIRONMENT_VARIABLE.to_owned(), folder);
+
+    for (name, value) in resolved.variables.iter().filter(|(name, _)| !name.starts_with("CAUSEWAY_")) {
+        // A search path that both extend keeps the entries of both.
+        let own = format!("${name}");
+        let value = match env.get(name) {
+            None => value.clone(),
+            Some(written) if name.ends_with("PATH") && value.contains(&own) => value.replace(&own, written),
+            Some(_) => continue,
+        };
+        env.insert(name.clone(), value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_built_environment_comes_first_and_the_tasks_variables_stay() {
+        let variables = json!({ "VIRTUAL_ENV": "$PWD/e", "TZ": "UTC", "PYTHONPATH": "$PWD/src:$PYTHONPATH" });
+        let spec: TaskDocument = serde_json::from_value(json!({
+            "name": "t",
+            "env": { "PATH": "/opt/bin:$PATH", "TZ": "Asia/Shanghai", "PYTHONPATH": "lib" },
+            "environment": { "resolved": { "stage": "ready", "variables": variables } },
+        }))
+        .unwrap();
+
+        let mut env = spec.env.clone();
+        activate(&spec, &mut env);
+        assert_eq!(env["PATH"], "$PWD/.causeway-environment/bin:/opt/bin:$PATH");
+        assert_eq!([&env["VIRTUAL_ENV"], &env["TZ"], &env["PYTHONPATH"]], ["$PWD/e", "Asia/Shanghai", "$PWD/src:lib"]);
+    }
+
+    #[test]
+    fn the_tasks_image_and_index_win_over_the_regions() {
+        let mirrors =
+            || ["PIP_INDEX_URL", "UV_DEFAULT_INDEX"].map(|name| (name.to_owned(), "mirror".to_owned())).into();
+        let task = |fields| serde_json::from_value::<TaskDocument>(fields).unwrap();
+
+        let mut plain = task(json!({ "name": "t" }));
+        add_defaults(&mut plain, Some("base".to_owned()), mirrors());
+        assert_eq!((plain.image.as_deref(), plain.env.len()), (Some("base"), 2));
+
+        let mut own = task(json!({ "name": "t", "image": "mine", "env": { "PIP_INDEX_URL": "own" } }));
+        add_defaults(&mut own, Some("base".to_owned()), mirrors());
+        assert_eq!((own.image.as_deref(), json!(own.env)), (Some("mine"), json!({ "PIP_INDEX_URL": "own" })));
+    }
+}

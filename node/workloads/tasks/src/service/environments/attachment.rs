@@ -1,0 +1,88 @@
+//! What a build changes in the document of a task that uses it. [`detach`] undoes all of it.
+
+use super::bases::Base;
+use super::builds::{Build, BuildResult};
+use super::invalid;
+use crate::service::TaskError;
+use cpi::task::TaskDocument;
+use cpi::task::job::{DatasetInput, Environment, EnvironmentStage, ResolvedEnvironment, WrittenFields};
+
+/// Keeps the task on servers that have `base`.
+pub(super) fn narrow(spec: &mut TaskDocument, base: &Base) {
+    let written = WrittenFields {
+        image: spec.image.clone(),
+        chips: spec.resources.chips.clone(),
+        regions: spec.placement.regions.clone(),
+    };
+    if let Some(environment) = &mut spec.job.environment {
+        environment.resolved =
+            Some(ResolvedEnvironment { architecture: base.architecture, written, ..ResolvedEnvironment::default() });
+    }
+
+    spec.image.clone_from(&base.image);
+    if let (Some(chips), Some(only)) = (&mut spec.resources.chips, &base.only_chip) {
+        chips.model = Some(only.model.clone());
+    }
+}
+
+/// Narrows the task, and makes it wait for `build`.
+pub(super) fn await_build(spec: &mut TaskDocument, base: &Base, build: &Build) {
+    narrow(spec, base);
+
+    if let Some(resolved) = spec.job.environment.as_mut().and_then(|environment| environment.resolved.as_mut()) {
+        resolved.dataset.clone_from(&build.dataset);
+        resolved.build = Some(build.task);
+    }
+    spec.job.after.push(build.task.to_string());
+}
+
+/// Gives a task that waits for a build its result.
+pub(super) fn attach(spec: &mut TaskDocument, result: &BuildResult, dataset: DatasetInput) -> Result<(), TaskError> {
+    let TaskDocument { spec, job } = spec;
+    let resolved = job.environment.as_mut().and_then(|environment| environment.resolved.as_mut());
+    let resolved = resolved.ok_or_else(|| invalid("environment", "no build was chosen for it"))?;
+
+    resolved.stage = EnvironmentStage::Ready;
+    resolved.region.clone_from(&result.region);
+    resolved.variables.clone_from(&result.variables);
+
+    if let Some(build) = resolved.build {
+        job.after.retain(|task| *task != build.to_string());
+    }
+    job.datasets.push(dataset);
+
+    if let Some(region) = &result.region {
+        spec.placement.regions = vec![region.clone()];
+    }
+    if let Some(pinned) = &result.image {
+        // A variant may repeat the task's image.
+        for variant in spec.variants.iter_mut().filter(|variant| variant.image.is_some()) {
+            variant.image = Some(pinned.clone());
+        }
+        spec.image = Some(pinned.clone());
+    }
+    Ok(())
+}
+
+/// Gives a stored document the form in which it was submitted.
+pub(crate) fn detach(spec: &mut TaskDocument) {
+    let TaskDocument { spec, job } = spec;
+    let Some(resolved) = job.environment.as_mut().and_then(|environment| environment.resolved.take()) else { return };
+    if resolved.stage == EnvironmentStage::Building {
+        job.environment = None;
+        return;
+    }
+
+    if let Some(build) = resolved.build {
+        job.after.retain(|task| *task != build.to_string());
+    }
+    job.datasets.retain(|input| input.path != Environment::FOLDER);
+
+    let WrittenFields { image, chips, regions } = resolved.written;
+    for variant in spec.variants.iter_mut().filter(|variant| variant.image.is_some()) {
+        variant.image.clone_from(&image);
+    }
+    spec.image = image;
+    spec.resources.chips = chips;
+    spec.placement.regions = regions;
+}

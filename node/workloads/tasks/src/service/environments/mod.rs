@@ -1,0 +1,316 @@
+//! Environments that are built once.
+//!
+//! The origin chooses a *base* for a task's `environment`: an image and an architecture on which the task can run. If the
+//! project has no build for that base and those files, the origin submits one, and the task waits for it as for any
+//! dependency. The build is an ordinary task whose output becomes a dataset, so copies, caches, mounts and restrictions
+//! are those of datasets.
+//!
+//! | module | job |
+//! |---|---|
+//! | `bases` | chooses the base |
+//! | `recipe` | the key of a build, and its task; `build.sh` and `build.py` run in that task |
+//! | `builds` | the stored builds: their results and their expiry |
+//! | `attachment` | what a build changes in the document of a task that uses it |
+
+pub(crate) mod attachment;
+mod bases;
+pub(crate) mod builds;
+mod recipe;
+#[cfg(test)]
+mod tests;
+
+use super::inputs::named_inputs;
+use super::{AcceptedTask, TaskError, TaskService, now_ms};
+use bases::Base;
+use builds::{Build, BuildState};
+use consensus_core::internal::SuitableClass;
+use consensus_core::negotiation::Scores;
+use cpi::ids::{ContentDigest, TaskId};
+use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::{EnvironmentStage, ResolvedEnvironment};
+use cpi::task::{FieldError, TaskDocument};
+use futures::future::BoxFuture;
+use node_api::access::Owner;
+use node_api::tasks::ReasonView;
+use recipe::Recipe;
+
+fn invalid(field: &str, message: impl Into<String>) -> TaskError {
+    TaskError::Invalid(vec![FieldError { field: field.to_owned(), message: message.into(), nearest: None }])
+}
+
+fn resolved(spec: &TaskDocument) -> Option<&ResolvedEnvironment> {
+    spec.job.environment.as_ref()?.resolved.as_ref()
+}
+
+fn is_unresolved(spec: &TaskDocument) -> bool {
+    spec.job.environment.is_some() && resolved(spec).is_none()
+}
+
+/// Workspaces and services recognise their tasks by idempotency keys, which a deferred task does not pass on. So the
+/// document carries the key while it waits for its build.
+pub(super) fn replace_key(spec: &mut TaskDocument, key: Option<String>) -> Option<String> {
+    let resolved = spec.job.environment.as_mut()?.resolved.as_mut()?;
+    std::mem::replace(&mut resolved.idempotency_key, key)
+}
+
+/// The build that a stored document waits for.
+pub(crate) fn awaited_build(job: &cpi::task::job::JobOptions) -> Option<TaskId> {
+    let resolved = job.environment.as_ref()?.resolved.as_ref()?;
+    resolved.build.filter(|_| resolved.stage == EnvironmentStage::Awaited)
+}
+
+impl TaskService {
+    /// Gives a new task its environment, or makes it wait for the build, which this starts if necessary.
+    pub(super) async fn provide_environment(
+        &self,
+        principal: &str,
+        idempotency_key: Option<&str>,
+        spec: &mut TaskDocument,
+        has_plan: bool,
+    ) -> Result<(), TaskError> {
+        if !is_unresolved(spec) {
+            return Ok(());
+        }
+
+        // Start no build for a task that is refused anyway.
+        let project = Owner::parse(principal).project;
+        self.read(spec, true, &[])?;
+        self.check_secrets(project, spec).map_err(TaskError::Refused)?;
+
+        let recipe = Recipe::of(spec)?;
+        let bases = bases::of(spec, self.suitable_classes(project, spec, &[]).await?)?;
+        let mut found = self.find_build(project, &recipe, &bases).await?;
+
+        if has_plan && found.as_ref().is_none_or(|(_, _, state)| matches!(state, BuildState::Running)) {
+            let why = "a plan holds capacity for a task that starts now, and this environment is not built yet; \
+                       submit the task without the plan";
+            return Err(invalid("environment", why));
+        }
+
+        if found.is_none() {
+            // Submissions that arrive together share one build.
+            let _one = self.environment_lock.lock().await;
+            found = match self.find_build(project, &recipe, &bases).await? {
+                None => Some(self.start_build(principal, &recipe, &bases).await?),
+                found => found,
+            };
+        }
+
+        if let Some((base, build, state)) = found {
+            attachment::await_build(spec, base, &build);
+            if let BuildState::Ready(result, dataset) = state {
+                attachment::attach(spec, &result, dataset)?;
+                self.note_use(project, build).await?;
+            } else if spec.job.array.is_none() {
+                replace_key(spec, idempotency_key.map(str::to_owned));
+            }
+        }
+        Ok(())
+    }
+
+    /// Narrows a task that is only planned as its submission would. It starts no build.
+    pub(super) async fn plan_environment(
+        &self,
+        project: &str,
+        spec: &mut TaskDocument,
+        hidden: &[ContentDigest],
+    ) -> Result<(), TaskError> {
+        if !is_unresolved(spec) {
+            return Ok(());
+        }
+
+        self.check(spec)?;
+        let recipe = Recipe::of(spec)?;
+        // The plan itself shows why no class suits the task.
+        let Ok(classes) = self.suitable_classes(project, spec, hidden).await else { return Ok(()) };
+        let bases = bases::of(spec, classes)?;
+
+        match self.find_build(project, &recipe, &bases).await? {
+            Some((base, build, BuildState::Ready(result, dataset))) => {
+                attachment::await_build(spec, base, &build);
+                attachment::attach(spec, &result, dataset)
+            }
+            Some((base, ..)) => {
+                attachment::narrow(spec, base);
+                Ok(())
+            }
+            None => {
+                let (base, _) = self.choose_builder(project, &recipe, &bases).await?;
+                attachment::narrow(spec, base);
+                Ok(())
+            }
+        }
+    }
+
+    /// Checks that a template has the files of its environment.
+    pub(super) fn check_environment(&self, spec: &TaskDocument) -> Result<(), TaskError> {
+        if is_unresolved(spec) { Recipe::of(spec).map(drop) } else { Ok(()) }
+    }
+
+    /// Gives a task whose dependencies have succeeded the result of its build. Returns whether it had waited for one.
+    pub(super) async fn take_environment(&self, project: &str, spec: &mut TaskDocument) -> Result<bool, TaskError> {
+        let Some(awaited) = resolved(spec).filter(|it| it.stage == EnvironmentStage::Awaited) else { return Ok(false) };
+        let name = awaited.dataset.clone();
+
+        let Some((build, BuildState::Ready(result, dataset))) = self.named_build(project, &name).await? else {
+            let why = format!("the environment {name} was deleted or lost; `causeway task retry` builds it again");
+            return Err(TaskError::Refused(Reason::new(ReasonCode::InputLost, why)));
+        };
+        attachment::attach(spec, &result, dataset)?;
+        self.note_use(project, build).await?;
+        Ok(true)
+    }
+
+    /// Prepares an ended task's document for a retry. It keeps its build if that has succeeded and still exists, and
+    /// otherwise gets a new one at its submission. Returns whether it does.
+    pub(super) async fn renew_environment(&self, project: &str, spec: &mut TaskDocument) -> Result<bool, TaskError> {
+        replace_key(spec, None);
+        let Some(earlier) = resolved(spec).cloned() else { return Ok(false) };
+        if earlier.stage == EnvironmentStage::Building {
+            let why = "this task builds an environment: retry a task that uses it, or submit that again";
+            return Err(TaskError::NoRetry(why.to_owned()));
+        }
+
+        match self.named_build(project, &earlier.dataset).await? {
+            Some((_, BuildState::Running)) => Ok(false),
+            Some((_, BuildState::Ready(result, dataset))) => {
+                // The task of the build may have been forgotten since.
+                if earlier.stage == EnvironmentStage::Awaited {
+                    attachment::attach(spec, &result, dataset)?;
+                }
+                Ok(false)
+            }
+            None => {
+                attachment::detach(spec);
+                Ok(true)
+            }
+        }
+    }
+
+    /// Rewords the reason of a task that waits for `build`, or that has failed with it.
+    pub(super) fn explain_build(&self, reason: &mut ReasonView, build: TaskId) {
+        if !reason.detail.contains(&build.to_string()) {
+            return;
+        }
+
+        if reason.code == ReasonCode::WaitingForTasks.code() {
+            reason.sentence = "The task waits for its environment to be built.".to_owned();
+            reason.next_step = format!("No action needed; `causeway task logs -f {build}` follows the build.");
+        } else {
+            reason.sentence = "The task's environment could not be built.".to_owned();
+            reason.next_step =
+                format!("`causeway task logs {build}` shows why. Correct it, and submit the task again.");
+        }
+    }
+
+    /// The build that a task waits for, unless that has ended.
+    pub(crate) fn running_build(&self, task: TaskId) -> Option<TaskId> {
+        self.deferred().read(task, |task| task.build.filter(|build| task.schedule.snapshot().after.contains(build)))?
+    }
+
+    /// Nothing that is known about the `hidden` inputs affects the result.
+    async fn suitable_classes(
+        &self,
+        project: &str,
+        spec: &TaskDocument,
+        hidden: &[ContentDigest],
+    ) -> Result<Vec<SuitableClass>, TaskError> {
+        let (_, mut need, mut wishes) = self.read(spec, false, hidden)?;
+        let inherited = self.inherited_by(project, spec, hidden).await?;
+        self.narrow(project, spec, &inherited, &mut need, &mut wishes)?;
+
+        let project = project.to_owned();
+        let spec = spec.clone();
+        let classes = self.parts.negotiation.inspect(move |it| it.suitable_classes(&project, &spec, &need, &wishes));
+        classes.await?.map_err(TaskError::Refused)
+    }
+
+    /// A build that the task can use. One for a base without free capacity counts only if no base has any.
+    async fn find_build<'a>(
+        &self,
+        project: &str,
+        recipe: &Recipe,
+        bases: &'a [Base],
+    ) -> Result<Option<(&'a Base, Build, BuildState)>, TaskError> {
+        let has_room = bases.iter().any(|base| base.has_room);
+
+        for base in bases {
+            if has_room && !base.has_room && self.choose_builder(project, recipe, &bases[..1]).await.is_ok() {
+                break;
+            }
+            for build in self.builds_of(project, &recipe.key(base))? {
+                if let Some((build, state)) = self.state_of(project, build).await?
+                    && build.suits(base)
+                {
+                    return Ok(Some((base, build, state)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first of `bases` for which some pool can build, with the task that does so.
+    async fn choose_builder<'a>(
+        &self,
+        project: &str,
+        recipe: &Recipe,
+        bases: &'a [Base],
+    ) -> Result<(&'a Base, TaskDocument), TaskError> {
+        let mut refusal = Reason::from(ReasonCode::NoCandidates);
+
+        for base in bases {
+            let mut task = recipe.smallest_task(base)?;
+            // For a plan, the files may not be here, or not be the caller's.
+            let files: Vec<ContentDigest> = named_inputs(&task).iter().map(|input| input.digest).collect();
+            match self.suitable_classes(project, &task, &files).await {
+                Ok(builders) => {
+                    recipe.fit_to(&mut task, base, builders);
+                    return Ok((base, task));
+                }
+                Err(TaskError::Refused(reason)) => refusal = reason,
+                Err(error) => return Err(error),
+            }
+        }
+
+        let advice = match refusal.code {
+            ReasonCode::PolicyRefused => "; `environment.gpus` gives the build chips",
+            ReasonCode::BackendUnsupported if bases.iter().all(|base| base.image.is_none()) => {
+                "; name an `image` that has Python"
+            }
+            _ => "",
+        };
+        let why = format!("no pool can build the task's environment: {}{advice}", refusal.detail);
+        Err(TaskError::Refused(Reason::new(refusal.code, why)))
+    }
+
+    async fn start_build<'a>(
+        &self,
+        principal: &str,
+        recipe: &Recipe,
+        bases: &'a [Base],
+    ) -> Result<(&'a Base, Build, BuildState), TaskError> {
+        let project = Owner::parse(principal).project;
+        let (base, task) = self.choose_builder(project, recipe, bases).await?;
+
+        let dataset = resolved(&task).map(|resolved| resolved.dataset.clone()).unwrap_or_default();
+        let regions = if base.image.is_none() { task.placement.regions.clone() } else { Vec::new() };
+        // A build may be as expensive as any task, so it needs the same approval.
+        let mut reservation = self.reserve_submission(principal, &task).await?;
+        let accepted = self.submit_build(principal, task).await?;
+        reservation.confirm();
+
+        let build = Build { dataset, task: accepted.task, regions, result: None, used_ms: now_ms() };
+        self.store_build(project, &build).await?;
+        tracing::info!(task_id = %build.task, project, environment = build.dataset, "building an environment");
+        Ok((base, build, BuildState::Running))
+    }
+
+    /// Boxed, because a submission calls it.
+    fn submit_build<'a>(
+        &'a self,
+        principal: &'a str,
+        task: TaskDocument,
+    ) -> BoxFuture<'a, Result<AcceptedTask, TaskError>> {
+        Box::pin(self.accept_submission(principal, None, task, None, Scores::NotAsked, None))
+    }
+}

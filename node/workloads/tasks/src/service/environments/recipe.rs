@@ -1,0 +1,210 @@
+//! Everything that decides the contents of an environment: the key that follows from it, and the task that builds it.
+
+use super::bases::Base;
+use super::invalid;
+use crate::service::TaskError;
+use crate::service::datasets::restrictions_of;
+use consensus_core::internal::SuitableClass;
+use cpi::ids::ContentDigest;
+use cpi::resource::GIB;
+use cpi::task::job::{DATASET_SCHEME, Environment, EnvironmentStage, FolderInput, ResolvedEnvironment};
+use cpi::task::{InputFile, TaskDocument};
+use cpi::units::{ByteSize, CpuAmount, DurationText};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// The output in which the build reports how its result is used.
+pub(super) const FACTS_FILE: &str = ".causeway-environment.json";
+
+const BOOTSTRAP: &str = include_str!("build.sh");
+const PROGRAM: &str = include_str!("build.py");
+/// Raise it if environments that earlier scripts have built must not be used any more.
+const FORMAT: u32 = 1;
+const NAME_PREFIX: &str = "env-";
+const KEY_DIGITS: usize = 20;
+
+/// The size of a build that states none. PyTorch with CUDA takes 7 GiB, and as much again in uv's cache.
+const CPU_MILLI: u64 = 2000;
+const MEMORY_BYTES: u64 = 8 * GIB;
+const STORAGE_BYTES: u64 = 40 * GIB;
+const MAX_RUNTIME_S: u64 = 2 * 3600;
+
+/// The key in the name of a build's dataset.
+pub(super) fn key_in(dataset: &str) -> Option<&str> {
+    dataset.strip_prefix(NAME_PREFIX)?.get(..KEY_DIGITS)
+}
+
+/// Whether installers read this variable. The task's other variables must not cause a new build.
+fn is_for_installers(name: &str) -> bool {
+    ["PIP_", "UV_", "CONDA_", "MAMBA_"].iter().any(|prefix| name.starts_with(prefix))
+        || ["http_proxy", "https_proxy", "all_proxy", "no_proxy"].iter().any(|proxy| name.eq_ignore_ascii_case(proxy))
+}
+
+pub(super) struct Recipe {
+    /// The task that needs the environment.
+    task: TaskDocument,
+    /// With the path that `file` has in the build, and with the variables and secrets of the build.
+    environment: Environment,
+    files: Vec<InputFile>,
+    folders: Vec<FolderInput>,
+}
+
+impl Recipe {
+    /// Fails if a file that the environment names is not among the task's uploaded inputs.
+    pub fn of(task: &TaskDocument) -> Result<Self, TaskError> {
+        let mut environment = task.job.environment.as_deref().cloned().unwrap_or_default();
+        let named: Vec<String> = environment.file.iter().chain(&environment.inputs).cloned().collect();
+
+        let is_file = |path: &String| task.inputs.iter().any(|input| input.path == *path && input.digest.is_some());
+        let is_folder = |path: &String| task.job.folders.iter().any(|folder| folder.path == *path);
+        if let Some(path) = named.iter().find(|path| !is_file(path) && !is_folder(path)) {
+            let why = format!("no uploaded input of the task has the path {path:?}; the CLI and the SDK add one");
+            return Err(invalid("environment", why));
+        }
+
+        let path_in_build = |path: &String| match Environment::source_path(path) {
+            Some(inner) => Some(inner.to_owned()),
+            None => named.contains(path).then(|| path.clone()),
+        };
+        let files = task
+            .inputs
+            .iter()
+            .filter_map(|input| Some(InputFile { path: path_in_build(&input.path)?, from: None, ..input.clone() }));
+        let mut files: Vec<InputFile> = files.collect();
+        files.sort_by(|a, b| a.path.cmp(&b.path));
+
+        let folders = task.job.folders.iter();
+        let folders = folders.filter_map(|it| Some(FolderInput { path: path_in_build(&it.path)?, ..it.clone() }));
+        let folders = folders.collect();
+
+        environment.file = environment.file.as_ref().and_then(path_in_build);
+        environment.inputs.clear();
+        for (name, value) in task.env.iter().filter(|(name, _)| is_for_installers(name)) {
+            environment.env.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+        environment.secrets.extend(task.job.secrets.iter().filter(|name| is_for_installers(name)).cloned());
+        environment.secrets.sort();
+        environment.secrets.dedup();
+        environment.env.retain(|name, _| !environment.secrets.contains(name));
+
+        Ok(Self { task: task.clone(), environment, files, folders })
+    }
+
+    /// Builds with the same key have the same result, apart from versions that nothing fixes.
+    pub fn key(&self, base: &Base) -> String {
+        let Environment { file, packages, python, setup, env, secrets, gpus, .. } = &self.environment;
+        let files: BTreeMap<_, _> = self.files.iter().map(|it| (&it.path, (it.digest, it.executable))).collect();
+
+        let parts = json!([
+            FORMAT,
+            [json!(base.image), json!(base.architecture), json!(self.task.job.user)],
+            [json!(file), json!(packages), json!(python), json!(setup), json!(env), json!(secrets), json!(gpus)],
+            [json!(files), json!(self.folders)],
+            // The result has the restrictions of its build, and passes them on to its readers.
+            restrictions_of(&self.task),
+        ]);
+        ContentDigest::of(parts.to_string().as_bytes()).hex()[..KEY_DIGITS].to_owned()
+    }
+
+    /// The task of a new build, with the least amounts. Each build writes a dataset of its own.
+    pub fn smallest_task(&self, base: &Base) -> Result<TaskDocument, TaskError> {
+        let (environment, placement) = (&self.environment, &self.task.placement);
+        let name = format!("{NAME_PREFIX}{}", self.key(base));
+        let dataset = format!("{name}-{:04x}", rand::random::<u16>());
+        let (residency, classifications) = restrictions_of(&self.task).unwrap_or_default();
+
+        let settings = json!({
+            "file": environment.file,
+            "kind": environment.file_kind(),
+            "packages": environment.packages,
+            "python": environment.python,
+            "setup": environment.setup,
+            "has_image": base.image.is_some(),
+            "architecture": base.architecture,
+            "folder": Environment::FOLDER,
+            "facts": FACTS_FILE,
+        });
+
+        let mut resources =
+            json!({ "cpu": environment.cpu, "memory": environment.memory, "storage": environment.storage });
+        resources["chips"] = json!(environment.gpus);
+        if let Some(fields) = resources.as_object_mut() {
+            fields.retain(|_, value| !value.is_null());
+        }
+
+        let document = json!({
+            "name": name,
+            "command": ["/bin/sh", "-c", BOOTSTRAP, "build", PROGRAM, settings.to_string()],
+            "image": base.image,
+            "env": environment.env,
+            "secrets": environment.secrets,
+            "resources": resources,
+            "max_runtime": environment.max_runtime.unwrap_or(DurationText::from_secs(MAX_RUNTIME_S)),
+            "priority": self.task.priority,
+            "inputs": self.files,
+            "outputs": [
+                { "path": format!("{}/", Environment::FOLDER), "to": format!("{DATASET_SCHEME}{dataset}") },
+                { "path": FACTS_FILE },
+            ],
+            "placement": {
+                "regions": placement.regions,
+                "exclude_regions": placement.exclude_regions,
+                "cities": placement.cities,
+                "residency": residency,
+                "classification": placement.classification.as_ref().or(classifications.first()),
+            },
+        });
+        let mut task: TaskDocument = serde_json::from_value(document).map_err(std::io::Error::other)?;
+
+        task.job.folders.clone_from(&self.folders);
+        if base.image.is_some() {
+            task.job.image_pull_secret.clone_from(&self.task.job.image_pull_secret);
+            task.job.user = self.task.job.user;
+        }
+
+        let resolved = ResolvedEnvironment {
+            stage: EnvironmentStage::Building,
+            dataset,
+            architecture: base.architecture,
+            ..ResolvedEnvironment::default()
+        };
+        let mut marker = Environment::default();
+        marker.resolved = Some(resolved);
+        task.job.environment = Some(Box::new(marker));
+        Ok(task)
+    }
+
+    /// Gives the build the amounts that the environment leaves out, as far as one of `builders` has them.
+    pub fn fit_to(&self, task: &mut TaskDocument, base: &Base, mut builders: Vec<SuitableClass>) {
+        // Without an image, the result may depend on the machines of the region that builds it.
+        if base.image.is_none() && builders.iter().any(|class| base.regions.contains(&class.region)) {
+            builders.retain(|class| base.regions.contains(&class.region));
+            task.placement.regions = builders.iter().map(|class| class.region.clone()).collect();
+            task.placement.regions.sort();
+            task.placement.regions.dedup();
+        }
+
+        // A build with chips gets their share of the server.
+        if self.environment.gpus.is_some() {
+            return;
+        }
+
+        // Half of a server, so that the build need not wait for an empty one.
+        let amounts = |class: &SuitableClass| {
+            let server = class.per_server;
+            let storage = STORAGE_BYTES.min(server.storage_bytes / 2);
+            (
+                class.rank.is_some(),
+                storage,
+                MEMORY_BYTES.min(server.memory_bytes / 2),
+                CPU_MILLI.min(server.cpu_milli / 2),
+            )
+        };
+        let Some((_, storage, memory, cpu)) = builders.iter().map(amounts).max() else { return };
+
+        let resources = &mut task.resources;
+        resources.cpu = self.environment.cpu.unwrap_or(CpuAmount { milli: cpu.max(resources.cpu.milli) });
+        resources.memory = self.environment.memory.unwrap_or(ByteSize(memory.max(resources.memory.0)));
+        resources.storage = self.environment.storage.unwrap_or(ByteSize(storage.max(resources.storage.0)));
+    }
+}

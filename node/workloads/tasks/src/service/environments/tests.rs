@@ -1,0 +1,118 @@
+use super::bases::{self, Base};
+use super::builds::{Build, BuildResult};
+use super::recipe::{Recipe, key_in};
+use super::{attachment, awaited_build};
+use consensus_core::internal::SuitableClass;
+use cpi::dictionary::Dictionary;
+use cpi::ids::{ContentDigest, TaskId};
+use cpi::resource::{ChipKind, ChipModel, GIB, Quantity};
+use cpi::task::job::{Architecture, JobFeatures};
+use cpi::task::{Format, TaskDocument, parse_task, validate_task};
+use serde_json::json;
+
+/// A task as a client submits it, with these requirements.
+fn task(requirements: &str, fields: &str) -> TaskDocument {
+    let path = ".causeway-requirements/requirements.txt";
+    let digest = ContentDigest::of(requirements.as_bytes());
+    let text = format!(
+        "name: t\nrun: x\nenvironment: {path}\ninputs: [{{ path: {path}, digest: '{digest}', size_bytes: 1 }}]\n{fields}"
+    );
+    parse_task(text.as_bytes(), Format::Yaml).unwrap()
+}
+
+fn class(region: &str, chip: &str, default_image: Option<&str>) -> SuitableClass {
+    SuitableClass {
+        region: region.parse().unwrap(),
+        default_image: default_image.map(str::to_owned),
+        architecture: Architecture::X86_64,
+        chip: Some(ChipModel { model: chip.to_owned(), kind: ChipKind::Gpu }),
+        per_server: Quantity { cpu_milli: 64_000, memory_bytes: 4 * GIB, storage_bytes: 500 * GIB, chip_milli: 8000 },
+        rank: Some(0),
+    }
+}
+
+fn key(task: &TaskDocument, base: &Base) -> String {
+    Recipe::of(task).unwrap().key(base)
+}
+
+#[test]
+fn only_what_changes_the_result_changes_the_key() {
+    let base = Base::default();
+    let plain = key(&task("six", ""), &base);
+
+    for fields in ["env: { LR: '0.1' }", "resources: { gpus: 8 }", "array: 0-9", "placement: { regions: dalian }"] {
+        assert_eq!(key(&task("six", fields), &base), plain, "{fields}");
+    }
+    for fields in ["env: { PIP_INDEX_URL: x }", "placement: { residency: CN }"] {
+        assert_ne!(key(&task("six", fields), &base), plain, "{fields}");
+    }
+
+    assert_ne!(key(&task("six==1.16", ""), &base), plain);
+    assert_ne!(key(&task("six", ""), &Base { image: Some("a".to_owned()), ..Base::default() }), plain);
+    assert_ne!(key(&task("six", ""), &Base { architecture: Architecture::Aarch64, ..Base::default() }), plain);
+}
+
+#[test]
+fn a_build_is_a_valid_task_without_chips_that_fits_its_servers() {
+    let user = task("six", "resources: { gpus: 'H800:8' }\nranks: 8\nenv: { LR: '1', UV_TORCH_BACKEND: cpu }");
+    let builders = vec![class("dalian", "A", None), class("beijing", "A", None)];
+    let base = bases::of(&user, builders[..1].to_vec()).unwrap().remove(0);
+
+    let recipe = Recipe::of(&user).unwrap();
+    let mut build = recipe.smallest_task(&base).unwrap();
+    recipe.fit_to(&mut build, &base, builders);
+
+    validate_task(&build, &Dictionary::first()).unwrap();
+    assert_eq!(key_in(&build.name), Some(recipe.key(&base).as_str()));
+    assert_eq!((build.resources.chips.as_ref(), build.ranks), (None, 1));
+    assert_eq!((build.resources.cpu.milli, build.resources.memory.0), (2000, 2 * GIB));
+    assert_eq!(build.inputs[0].path, "requirements.txt");
+    assert_eq!(Vec::from_iter(build.env.keys()), ["UV_TORCH_BACKEND"]);
+    assert_eq!(json!(build.placement.regions), json!(["dalian"]));
+    assert!(build.features().contains(JobFeatures::BUILDS.with(JobFeatures::PYTHON).with(JobFeatures::X86_64)));
+}
+
+#[test]
+fn a_file_that_was_not_uploaded_is_named() {
+    let task = parse_task(b"name: t\nrun: x\nenvironment: requirements.txt", Format::Yaml).unwrap();
+    let error = Recipe::of(&task).err().unwrap().to_string();
+    assert!(error.contains("\"requirements.txt\""), "{error}");
+}
+
+#[test]
+fn a_default_image_stays_with_its_chips() {
+    let classes = vec![class("a", "NV", Some("cuda")), class("b", "AMD", Some("rocm")), class("c", "NV", Some("cuda"))];
+
+    let found = bases::of(&task("six", "resources: { gpus: 8 }"), classes.clone()).unwrap();
+    let summary = |base: &Base| json!([base.image, base.only_chip.as_ref().map(|chip| &chip.model), base.regions]);
+    let expected = [json!(["cuda", "NV", ["a", "c"]]), json!(["rocm", "AMD", ["b"]])];
+    assert_eq!(found.iter().map(summary).collect::<Vec<_>>(), expected);
+
+    let own = bases::of(&task("six", "resources: { gpus: 8 }\nimage: mine"), classes.clone()).unwrap();
+    assert_eq!(own.iter().map(summary).collect::<Vec<_>>(), [json!(["mine", null, ["a", "b", "c"]])]);
+
+    assert!(bases::of(&task("six", "resources: { compute: 1 PFLOPS FP16 }"), classes).is_err());
+}
+
+#[test]
+fn a_task_gets_the_builds_image_and_can_be_detached_again() {
+    let written = task("six", "resources: { gpus: 8 }\nafter: prepare");
+    let classes = vec![class("a", "NVH800S80", Some("cuda")), class("b", "AMD", Some("rocm"))];
+    let base = bases::of(&written, classes).unwrap().remove(0);
+    let build =
+        Build { dataset: "env-1".to_owned(), task: TaskId([1; 16]), regions: Vec::new(), result: None, used_ms: 0 };
+
+    let mut spec = written.clone();
+    attachment::await_build(&mut spec, &base, &build);
+    assert_eq!((awaited_build(&spec.job), spec.job.after.len()), (Some(build.task), 2));
+
+    let result = BuildResult { image: Some("cuda@sha256:1".to_owned()), ..BuildResult::default() };
+    let dataset = serde_json::from_value(json!({ "path": ".causeway-environment", "from": "data:env-1@1" })).unwrap();
+    attachment::attach(&mut spec, &result, dataset).unwrap();
+    validate_task(&spec, &Dictionary::first()).unwrap();
+    assert_eq!((spec.image.as_deref(), awaited_build(&spec.job)), (Some("cuda@sha256:1"), None));
+    assert_eq!(spec.job.after, ["prepare"]);
+
+    attachment::detach(&mut spec);
+    assert_eq!(spec, written);
+}
