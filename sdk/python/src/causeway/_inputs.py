@@ -15,6 +15,7 @@ from typing import IO
 
 from . import _chunks
 from ._dvc import DvcOutputs
+from ._environment import with_environment_inputs
 from ._folders import Entry, Listing, Selection, select
 from ._http import Connection
 from ._index import FileIndex, folder_digest, link_digest
@@ -72,7 +73,7 @@ class Inputs:
 
         A plan fits only the exact document that was planned, so its submission sends the file index of that time.
         """
-        resolved = expand_sources(document)
+        resolved = with_environment_inputs(expand_sources(document), self._locate)
         workdir = resolved.pop("workdir", None)
         try:
             root = self._locate(workdir or ".").resolve()

@@ -110,6 +110,7 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
         print(&context.output.document(&document)?)?;
         return Ok(Exit::Ok);
     }
+    super::environment::suggest(&task, &context.output);
     let wait = !arguments.detach;
     let output = (wait && !arguments.fetch.is_empty()).then(|| arguments.output.unwrap_or_else(|| ".".into()));
     let dry_run = arguments.dry_run;

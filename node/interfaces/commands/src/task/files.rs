@@ -6,6 +6,7 @@ mod checkout;
 mod chunks;
 mod dataset;
 mod download;
+mod environment;
 mod inputs;
 mod partial;
 mod planned;
@@ -15,6 +16,7 @@ mod upload;
 pub(crate) use checkout::Checkout;
 pub(crate) use dataset::{download_folder, upload_folder};
 pub(crate) use download::{check_target, fetch_archive, fetch_outputs, fetch_outputs_since, fetch_results, is_stdout};
+pub(crate) use environment::usual_file;
 pub(crate) use inputs::{LinkArgs, read_inputs};
 
 use crate::output::{Column, Kind, Output, column};

@@ -6,6 +6,7 @@ pub mod command;
 mod diff;
 pub(crate) mod document;
 pub(crate) mod env;
+mod environment;
 pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;

@@ -139,6 +139,7 @@ pub(super) async fn follow_submitted(
     // The ticket is a secret, so it must not be printed with the task.
     client.keep(task.json.as_object_mut().and_then(|fields| fields.remove("ticket")).unwrap_or_default());
     if !arguments.wait {
+        super::environment::show_build(context, &task.json, false).await?;
         super::overview::print(output, &task)?;
         let verb = if task.array.is_some() { "wait" } else { "logs -f" };
         output.next(format!("causeway task {verb} {id}"));
@@ -153,6 +154,7 @@ pub(super) async fn follow_submitted(
         output.say(format!("each element has its own log: causeway task logs {}.INDEX", task.short_id));
     }
     client.note_response();
+    super::environment::show_build(context, &task.json, arguments.logs).await?;
     let ended = wait_for_end(&client, context.limit(), arguments.logs && task.array.is_none()).await;
     let task = ended.inspect_err(|_| output.say(format!("the task continues: causeway task wait {id}")))?;
     super::overview::report_end(&client, &task).await;

@@ -15,7 +15,7 @@ use std::path::Path;
 /// Millionths in a cent or fen.
 const MINOR_MICRO: u64 = 10_000;
 /// The fields of [`WorkArgs::fields`], other than `inputs`, that name something on this machine.
-const LOCAL_PATHS: [&str; 1] = ["/workdir"];
+const LOCAL_PATHS: [&str; 2] = ["/workdir", "/environment/file"];
 /// The other ways to ask for accelerators, which `--gpus` replaces.
 const CHIP_FIELDS: [&str; 3] = ["chips", "accelerators", "compute"];
 
@@ -25,6 +25,12 @@ pub(crate) struct WorkArgs {
     /// Container image.
     #[arg(long)]
     pub image: Option<String>,
+    /// Install the packages of this requirements.txt, pyproject.toml, uv.lock or environment.yml, once for all runs.
+    #[arg(long, value_name = "FILE")]
+    environment: Option<String>,
+    /// The version of Python in that environment, as in 3.12.
+    #[arg(long, value_name = "VERSION")]
+    python: Option<String>,
     /// Accelerators: a number, a model, or both as in A100:8. For `run`, more than a server has means several servers.
     #[arg(long, visible_alias = "chips", alias = "gpu", value_name = "MODEL:N")]
     pub gpus: Option<String>,
@@ -81,6 +87,7 @@ impl WorkArgs {
     pub(crate) fn fields(&self) -> Result<Value, CliError> {
         let mut fields = json!({
             "image": self.image,
+            "environment": { "file": self.environment, "python": self.python },
             "workdir": self.workdir,
             "resources": { "gpus": self.gpus, "cpu": self.cpu, "memory": self.memory, "storage": self.storage },
             "budget": self.budget,
@@ -206,7 +213,9 @@ fn merge(document: &mut Value, fields: Value) {
     let (Value::Object(document), Value::Object(fields)) = (document, fields) else { return };
     for (name, value) in fields {
         match (name.as_str(), document.get_mut(&name), value) {
-            ("resources" | "placement" | "env", Some(Value::Object(old)), Value::Object(new)) => old.extend(new),
+            ("resources" | "placement" | "env" | "environment", Some(Value::Object(old)), Value::Object(new)) => {
+                old.extend(new)
+            }
             ("secrets" | "inputs" | "volumes", Some(Value::Array(old)), Value::Array(new)) => {
                 old.retain(|entry| !new.iter().any(|other| replaces(other, entry)));
                 old.extend(new);

@@ -84,6 +84,7 @@ pub(crate) fn read_inputs(
     let mut reader = Reader { output, base, is_stdin_used, pipes, bar, inputs, index: FileIndex::default(), links };
     let source = reader.locate(spec.job.workdir.as_deref().unwrap_or_default());
     reader.index.set_source(&source);
+    super::environment::add_inputs(spec, |from| reader.locate(from))?;
     let mut folders = Vec::new();
     if let Some(workdir) = spec.job.workdir.take() {
         let (label, path, source) = ("workdir".to_owned(), ".".to_owned(), reader.locate(&workdir));

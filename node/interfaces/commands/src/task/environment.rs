@@ -1,0 +1,43 @@
+//! What the command line shows of a task's environment.
+
+use super::failover::TaskClient;
+use super::files::usual_file;
+use super::follow::wait_for_end;
+use crate::Context;
+use crate::exit::CliError;
+use crate::output::Output;
+use cpi::task::TaskDocument;
+use serde_json::Value;
+use std::path::Path;
+
+/// Programs whose presence in a command suggests that it installs its own packages.
+const INSTALLERS: [&str; 5] = ["pip", "pip3", "uv", "conda", "micromamba"];
+
+/// Points out a file of packages that `run` sends, but that nothing installs.
+pub(super) fn suggest(task: &TaskDocument, output: &Output) {
+    let Some(workdir) = task.job.workdir.as_deref().filter(|_| task.job.environment.is_none()) else { return };
+    let Some(name) = usual_file(Path::new(workdir)) else { return };
+
+    let file = if workdir == "." { name.to_owned() } else { Path::new(workdir).join(name).display().to_string() };
+    let installs = task.command.iter().flat_map(|part| part.split_whitespace()).any(|word| INSTALLERS.contains(&word));
+    output.say(if installs {
+        format!("note: `--environment {file}` would install its packages once for all runs, and without chips")
+    } else {
+        format!("note: the packages in {file} are not installed; add `--environment {file}` to get them")
+    });
+}
+
+/// Names the build that a new task waits for, if any, and with `follows` shows its log. `task` is the node's response.
+pub(super) async fn show_build(context: &Context, task: &Value, follows: bool) -> Result<(), CliError> {
+    let Some(build) = task["environment_build"].as_str() else { return Ok(()) };
+    let output = &context.output;
+    output.say(format!("task {build} builds the environment first; later tasks reuse it"));
+
+    if follows && !output.quiet {
+        // The build writes only to standard error. If it fails or cannot be followed, the task itself reports that.
+        let client = TaskClient::new(context.client()?, output, build);
+        client.note_response();
+        let _ = wait_for_end(&client, context.limit(), true).await;
+    }
+    Ok(())
+}
