@@ -15,7 +15,7 @@ mod ssh;
 mod terminal;
 
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
-use adapter_contract::volume::WORKSPACE_VARIABLE;
+use adapter_contract::volume::{READY_FILE_VARIABLE, WORKSPACE_VARIABLE};
 use nix::sys::resource::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -24,7 +24,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::DuplexStream;
 
 pub use ports::Listeners;
@@ -32,11 +32,16 @@ pub use ranks::Ranks;
 
 /// The buffer between a stream and the task that serves it.
 const PIPE_BYTES: usize = 64 << 10;
+/// The longest that sessions wait for a workspace to prepare its home.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The entry server of one run.
 pub struct Entry {
     variables: BTreeMap<String, Vec<u8>>,
     folder: PathBuf,
+    /// Sessions wait for this file, so that they find a workspace's inputs in its home.
+    ready_file: Option<PathBuf>,
+    started: Instant,
     ports: ports::Ports,
     notices: tokio::sync::broadcast::Sender<String>,
     /// Whether the runner refuses the run's writes. A supervisor limits this process itself instead.
@@ -46,6 +51,7 @@ pub struct Entry {
 impl Entry {
     /// A server whose commands start with `variables`, in `folder` or in a home volume below it.
     pub fn new(mut variables: BTreeMap<String, Vec<u8>>, folder: PathBuf, listeners: Listeners) -> Arc<Self> {
+        let ready_file = variables.remove(READY_FILE_VARIABLE).map(|name| folder.join(OsStr::from_bytes(&name)));
         let home = variables.get("HOME").map(|home| PathBuf::from(OsStr::from_bytes(home)));
         let folder = home.filter(|home| home.starts_with(&folder) && home.is_dir()).unwrap_or(folder);
         variables.insert("PWD".to_owned(), folder.as_os_str().as_bytes().to_vec());
@@ -57,6 +63,8 @@ impl Entry {
         Arc::new(Self {
             variables,
             folder,
+            ready_file,
+            started: Instant::now(),
             ports: ports::Ports::new(listeners),
             notices,
             is_full: AtomicBool::new(false),
@@ -73,6 +81,13 @@ impl Entry {
     #[doc(hidden)]
     pub fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
+    }
+
+    async fn wait_until_ready(&self) {
+        let Some(file) = &self.ready_file else { return };
+        while self.started.elapsed() < READY_TIMEOUT && !file.exists() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
     }
 
     fn check_writable(&self) -> io::Result<()> {

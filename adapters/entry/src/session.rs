@@ -60,6 +60,7 @@ pub(crate) async fn serve(entry: Arc<Entry>, stream: DuplexStream) {
 /// For `exec`, the exit code is the last frame. For SSH, output on pipes continues after it until all processes have closed
 /// them, and a command that was killed ends with [`Frame::Signal`].
 pub(crate) async fn run(entry: Arc<Entry>, program: Program, input: Receiver<Frame>, output: Sender<Frame>) {
+    entry.wait_until_ready().await;
     let Process { mut child, stdin, stdout, stderr, terminal } = match process::start(&entry, &program) {
         Ok(process) => process,
         Err(error) => return report_failed_start(&program, &error, &output).await,

@@ -36,6 +36,8 @@ impl Buyer {
         book.load((run, Side::Buyer))?;
         if book.purchase(run).is_none_or(|purchase| purchase.award.is_none()) {
             self.award(book, run, award)?;
+        } else if task.is_running && book.purchase(run).is_some_and(|purchase| purchase.started_at.is_some()) {
+            Self::follow_time_limit(book, run)?;
         }
         // This also reopens a run that this node gave up while a custodian kept it.
         let starts = |purchase: &Purchase| task.is_running && purchase.started_at.is_none();
@@ -68,6 +70,17 @@ impl Buyer {
         purchase.award = Some(award.clone());
         purchase.max_runtime_ms = facts.map_or(0, |facts| facts.max_runtime_ms);
         Self::follow_charging(book, run)
+    }
+
+    /// Reserves and counts the time that was added to a run after its start.
+    fn follow_time_limit(book: &mut Book<impl Store>, run: RunId) -> Result<(), ReadError> {
+        let limit_ms = book.store.task(run.task)?.map_or(0, |facts| facts.max_runtime_ms);
+        if book.purchase(run).is_some_and(|purchase| purchase.longest_ms() < limit_ms)
+            && let Some(purchase) = book.purchase_mut(run)
+        {
+            purchase.max_runtime_ms = limit_ms;
+        }
+        Ok(())
     }
 
     /// Copies what placement knows of a loaded run's terms, checkpoints and end. The copy outlives the task.

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Serves a session until its input ends.
 pub(crate) async fn run(entry: Arc<Entry>, input: mpsc::Receiver<Frame>, output: mpsc::Sender<Frame>) {
+    entry.wait_until_ready().await;
     let (near, far) = tokio::io::duplex(4 * PIPE_BYTES);
     let started = std::thread::Builder::new().name("sftp".to_owned()).spawn(move || {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().build() else { return };

@@ -193,6 +193,13 @@ tags! {
     #[doc(hidden)]
     pub CHECKPOINT_EGRESS_RUN: cpi::ids::Fence = optional(477);
 
+    // Extending a run: from 740.
+    /// On a task: its last run whose time limit was raised, and that limit in ms.
+    #[doc(hidden)]
+    pub RUN_LIMIT: (cpi::ids::Fence, u64) = optional(740);
+    /// On a lease: its run's raised time limit, in ms.
+    pub(crate) LEASE_LIMIT: u64 = optional(741);
+
     // Credit: from 450.
     /// On a task: its last run that ended with a cause, and that cause.
     pub(crate) ENDED_CAUSE: (cpi::ids::Fence, Cause) = optional(450);

@@ -5,6 +5,26 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+/// The fields of a task document that a workspace cannot have.
+#[doc(hidden)]
+pub const BATCH_FIELDS: &[&str] = &[
+    "run",
+    "command",
+    "args",
+    "ranks",
+    "variants",
+    "outputs",
+    "checkpoint",
+    "array",
+    "after",
+    "after_any",
+    "max_failures",
+    "element_inputs",
+    "deadline",
+    "stall_timeout",
+    "start",
+];
+
 /// A workspace's idle time, and the commonest fields of its task document.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]

@@ -18,6 +18,7 @@ mod charging;
 mod deferral;
 mod ending;
 mod enlisting;
+mod extending;
 mod fair_queue;
 pub(super) mod flexibility;
 mod funding;

@@ -19,6 +19,7 @@ mod charging;
 mod credit;
 mod domains;
 mod eviction;
+mod extending;
 mod fetching;
 mod fitting;
 mod flaw;

@@ -6,6 +6,7 @@ use crate::negotiation::amount::{elapsed_in_words, in_words_for};
 use crate::negotiation::capacity::{Placement, Seat, Slot};
 use crate::negotiation::cause::Cause;
 use crate::negotiation::need::Need;
+use crate::negotiation::provider::lease::Lease;
 use crate::negotiation::provider::{Provider, Refusal};
 use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::volumes::HostKey;
@@ -224,6 +225,35 @@ impl Provider {
                 && reservations.iter().all(|it| it.spares(server, each))
                 && !self.is_shut(place, server, claim)
         }
+    }
+
+    /// Whether `added_ms` more for a lease in `slot` would delay a reservation or reach into another's booking.
+    pub(in crate::negotiation::provider) fn is_promised_away(
+        &self,
+        now: Now,
+        lease: &Lease,
+        slot: Slot,
+        added_ms: u64,
+    ) -> bool {
+        let place = (slot.pool, slot.class);
+        let servers = || servers_of(slot, &lease.record.seats.others);
+        let left_ms = lease.left_ms(now.mono);
+        let new_left_ms = left_ms.saturating_add(added_ms);
+
+        // A reservation that starts before the old end has counted the lease already.
+        let is_delayed = |it: &Reservation| {
+            let is_meanwhile = (left_ms..new_left_ms).contains(&it.start.since_ms(now.mono));
+            it.way.place == place && is_meanwhile && servers().any(|server| !it.spares(server, &lease.record.each()))
+        };
+        let is_reserved = !lease.span.is_preemptible && self.calendar.reservations.iter().any(is_delayed);
+
+        let end = now.wall.0.saturating_add(new_left_ms);
+        let mut others = self.bookings_in(place).filter(|booking| Some(booking.id) != lease.span.booking);
+        is_reserved
+            || others.any(|booking| {
+                let is_meanwhile = booking.from().0 < end && now.wall < booking.until();
+                is_meanwhile && servers().any(|server| booking.servers.contains(&server))
+            })
     }
 
     /// Whether a server is closed to this task whatever it has free.

@@ -55,7 +55,8 @@ impl Span {
 
     /// What is left at `now` of a run that was granted before this node started.
     pub(in crate::negotiation::provider) fn restored(now: Now, document: &[u8], extensions: &Extensions) -> Self {
-        let time = read_document(document).map(|task| RunTime::of(&task)).unwrap_or_default();
+        let mut time = read_document(document).map(|task| RunTime::of(&task)).unwrap_or_default();
+        time.limit_ms = extensions.get(tags::LEASE_LIMIT).unwrap_or(time.limit_ms);
         let start = extensions.get(tags::RUN_START).unwrap_or(now.wall);
         let limit_ms = start.0.saturating_add(time.total_ms()).saturating_sub(now.wall.0);
         Self {
@@ -66,6 +67,12 @@ impl Span {
             is_preemptible: false,
             booking: extensions.get(tags::BOOKING),
         }
+    }
+
+    /// Adds time that the run is expected to use.
+    pub(in crate::negotiation::provider) fn lengthen(&mut self, added_ms: u64) {
+        self.likely_ms = self.limit_ms.saturating_add(added_ms / 2);
+        self.limit_ms = self.limit_ms.saturating_add(added_ms);
     }
 
     /// When a program that is ordered to start `now` is expected to run.
@@ -102,6 +109,14 @@ fn ends(now: Monotonic, start: Monotonic, span: &Span) -> (Monotonic, Monotonic)
     let latest = latest.max(now.plus_ms(now.since_ms(latest)));
     let likely = if likely > now { likely } else { now.plus_ms(now.since_ms(start) / 2) };
     (latest, likely.min(latest))
+}
+
+impl Lease {
+    /// The time until a run that has started ends at the latest.
+    pub(in crate::negotiation::provider) fn left_ms(&self, now: Monotonic) -> u64 {
+        let start = if self.is_restored { self.granted } else { self.began.unwrap_or(now) };
+        start.plus_ms(self.span.limit_ms).since_ms(now)
+    }
 }
 
 impl Provider {
