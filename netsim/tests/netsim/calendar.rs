@@ -126,7 +126,7 @@ fn only_a_task_whose_limit_cannot_delay_a_reservation_passes_it() {
     let short = cluster.submit(0, "ana/a", &job(1, 1, 30 * MINUTE), 30 * MINUTE);
     cluster.wait(2 * MINUTE);
     let why = cluster.why(0, long);
-    assert!(why.contains("5.000 chips") && why.contains("a max_runtime below 5"), "{why}");
+    assert!(why.contains(" 5 chips") && why.contains("a max_runtime below 5"), "{why}");
     let why = cluster.why(1, large);
     assert!(why.contains("a server is reserved for this task, and will be free within 1h"), "{why}");
     let expected = cluster.0.machine(1).queue_place(large).unwrap().expected.unwrap();

@@ -37,14 +37,15 @@ pub(super) fn most(a: &Quantity, b: &Quantity) -> Quantity {
 
 /// Formats cores, memory and chips for display.
 pub fn in_words(quantity: &Quantity) -> String {
-    let mut words = format!(
-        "{}.{:03} cores, {} MiB memory",
-        quantity.cpu_milli / 1000,
-        quantity.cpu_milli % 1000,
-        quantity.memory_bytes >> 20
-    );
+    let counted = |milli: u64, noun: &str| {
+        let number = format!("{}.{:03}", milli / 1000, milli % 1000);
+        let plural = if milli == 1000 { "" } else { "s" };
+        format!("{} {noun}{plural}", number.trim_end_matches('0').trim_end_matches('.'))
+    };
+
+    let mut words = format!("{}, {} MiB memory", counted(quantity.cpu_milli, "core"), quantity.memory_bytes >> 20);
     if quantity.chip_milli > 0 {
-        words.push_str(&format!(", {}.{:03} chips", quantity.chip_milli / 1000, quantity.chip_milli % 1000));
+        words.push_str(&format!(", {}", counted(quantity.chip_milli, "chip")));
     }
     words
 }
@@ -92,7 +93,7 @@ mod tests {
     #[test]
     fn missing_chips_are_mentioned_only_if_needed() {
         let has = Quantity { cpu_milli: 1_000, memory_bytes: 1 << 20, ..Quantity::default() };
-        assert_eq!(in_words_for(&has, &has), "1.000 cores, 1 MiB memory");
-        assert_eq!(in_words_for(&has, &Quantity { chip_milli: 1, ..has }), "1.000 cores, 1 MiB memory, no chips");
+        assert_eq!(in_words_for(&has, &has), "1 core, 1 MiB memory");
+        assert_eq!(in_words_for(&has, &Quantity { chip_milli: 1, ..has }), "1 core, 1 MiB memory, no chips");
     }
 }
