@@ -54,7 +54,7 @@ impl IdPart {
 /// Whether `text` is a task's name, or a part of a default name other than its random end.
 fn is_named(name: &str, text: &str) -> bool {
     let stem = name.rsplit_once(NAME_SEPARATOR).map(|(stem, _)| stem);
-    name == text || stem.is_some_and(|stem| stem.split(NAME_SEPARATOR).any(|part| part == text))
+    name == text || stem.is_some_and(|stem| stem == text || stem.split(NAME_SEPARATOR).any(|part| part == text))
 }
 
 /// A task with the name that a user gave.

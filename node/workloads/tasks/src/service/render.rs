@@ -7,6 +7,7 @@ use adapter_files::log::is_stream;
 use consensus_core::negotiation::{Actor, EndedRun, EventKind, TaskEvent, TaskState, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::JobOptions;
 use node_api::access::Owner;
 use node_api::tasks::{EventView, PlaceView, ReasonView, RunView, TaskView, UsageView};
 use node_api::time::rfc3339;
@@ -55,7 +56,7 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
         short_id: super::names::short_id(record.task),
         name,
         state: summary.state.as_str().to_owned(),
-        reason: shown_reason(summary.state, summary.reason.as_ref()),
+        reason: shown_reason(summary.state, summary.reason.as_ref()).map(|reason| with_volumes(reason, &job)),
         principal: qualified(owner.user),
         project: qualified(owner.project),
         origin: members.region(custody.origin),
@@ -100,6 +101,23 @@ fn shown_reason(state: TaskState, recorded: Option<&Reason>) -> Option<ReasonVie
         (None, TaskState::Pending) => Some((&Reason::from(ReasonCode::Queued)).into()),
         (None, _) => None,
     }
+}
+
+/// A lasting volume ties its task to one pool, so other regions' chips are of no use to it.
+fn with_volumes(mut reason: ReasonView, job: &JobOptions) -> ReasonView {
+    use ReasonCode::{BackendUnsupported, ChipUnavailable, NoCandidates, RegionExcluded, ShapeTooLarge};
+    let codes = [BackendUnsupported, ChipUnavailable, NoCandidates, RegionExcluded, ShapeTooLarge];
+
+    if let Some(volume) = job.lasting_volumes.first()
+        && codes.iter().any(|code| code.code() == reason.code)
+    {
+        reason.next_step = format!(
+            "The volume {name} ties the task to the pool that keeps it. `causeway gpus` lists the other pools, and \
+             `causeway volume move {name} --in REGION --pool POOL` moves it to one.",
+            name = volume.name
+        );
+    }
+    reason
 }
 
 fn run_view(run: &EndedRun, members: &KnownMembers) -> RunView {
