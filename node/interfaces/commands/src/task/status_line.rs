@@ -14,6 +14,8 @@ struct State {
     /// The task has not ended its line, as with a progress bar.
     is_mid_line: bool,
     is_disabled: bool,
+    /// This program has printed a message since the task's last output.
+    has_message: bool,
 }
 
 fn write(text: &str) {
@@ -36,6 +38,12 @@ impl StatusLine {
         if self.make_way(false) {
             write("\n");
         }
+        self.state().has_message = true;
+    }
+
+    /// Whether a message was printed since the last call. The task's cursor must not go back above it.
+    pub fn take_message(&self) -> bool {
+        std::mem::take(&mut self.state().has_message)
     }
 
     /// Erases the line before the task's output. Returns whether its earlier output ended within a line.
