@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::io::IsTerminal as _;
 
 /// A submitter's commands, which are listed with their purposes.
-const DESCRIBED: [&str; 14] = [
-    "run", "gpus", "ps", "logs", "status", "cancel", "task", "service", "result", "data", "secret", "volume", "login",
-    "portal",
+const DESCRIBED: [&str; 16] = [
+    "run", "attach", "gpus", "ps", "cost", "logs", "status", "cancel", "task", "service", "result", "data", "secret",
+    "volume", "login", "portal",
 ];
 
 /// Commands that are in no group are listed under "Other".

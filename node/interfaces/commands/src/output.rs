@@ -45,7 +45,7 @@ pub enum Kind {
     Bytes,
     /// Thousandths as a decimal.
     Milli,
-    /// Milliseconds.
+    /// A length of time in milliseconds, or in seconds if the name of its field ends in `_s`.
     Millis,
     /// A reason: its code, and its detail in wide tables.
     Reason,
@@ -213,7 +213,13 @@ impl Output {
         self.columns
             .iter()
             .map(|asked| {
-                let found = columns.iter().find(|column| column.title.eq_ignore_ascii_case(asked));
+                // Earlier releases had the unit in the headings of seconds.
+                let is_named = |column: &&Column| {
+                    let with_unit = column.path.ends_with("_s").then(|| format!("{} S", column.title));
+                    column.title.eq_ignore_ascii_case(asked)
+                        || with_unit.is_some_and(|title| title.eq_ignore_ascii_case(asked))
+                };
+                let found = columns.iter().find(is_named);
                 found
                     .copied()
                     .ok_or_else(|| CliError::usage(format!("there is no column {asked:?}: expected {}", known())))
@@ -298,8 +304,10 @@ fn cell(item: &Value, column: &Column, format: Format, now: jiff::Timestamp) -> 
         },
         Kind::Bytes => value.as_u64().map_or(text, bytes),
         Kind::Milli => value.as_u64().map_or(text, thousandths),
-        Kind::Millis => match value.as_f64() {
-            Some(ms) if ms >= 120_000.0 => duration((ms / 1000.0).round() as u64),
+        Kind::Millis => match value.as_f64().map(|time| if column.path.ends_with("_s") { time * 1000.0 } else { time })
+        {
+            Some(ms) if ms >= 60_000.0 => duration((ms / 1000.0).round() as u64),
+            Some(ms) if ms >= 1000.0 || column.path.ends_with("_s") => format!("{}s", (ms / 100.0).round() / 10.0),
             ms => ms.map_or(text, |ms| format!("{ms:.1} ms")),
         },
         Kind::Reason => match value {
@@ -357,7 +365,7 @@ pub fn thousandths(thousandths: u64) -> String {
 }
 
 fn capital(title: &str) -> String {
-    let lower = title.to_lowercase();
+    let lower = title.to_lowercase().replace("gib", "GiB");
     let mut letters = lower.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }

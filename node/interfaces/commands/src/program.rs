@@ -18,6 +18,12 @@ const PLAN_ERROR: u8 = 255;
 pub enum UserVerb {
     /// Runs a command as a task, with the current folder, and follows it.
     Run(Box<task::command::CommandArgs>),
+    /// Follows a task that was submitted earlier, and fetches its outputs as `run` does.
+    #[doc(hidden)]
+    Attach(task::attach::AttachArgs),
+    /// Shows what this month's money was spent on, or what one task has cost.
+    #[doc(hidden)]
+    Cost(crate::cost::CostArgs),
     /// Lists the accelerators on offer: model, memory, free, start, price.
     Gpus(crate::gpus::GpusArgs),
     #[command(flatten)]
@@ -108,8 +114,10 @@ impl UserVerb {
     pub fn run(self, context: &Context) -> Result<Exit, CliError> {
         match self {
             Self::Run(arguments) => block_on(task::command::run(*arguments, context)),
+            Self::Attach(arguments) => block_on(task::attach::run(arguments, context)),
+            Self::Cost(arguments) => block_on(crate::cost::run(arguments, context)),
             Self::Gpus(arguments) => block_on(crate::gpus::run(arguments, context)),
-            Self::Shortcut(shortcut) => block_on(task::run(shortcut.into(), context)),
+            Self::Shortcut(shortcut) => block_on(shortcut.run(context)),
             Self::Enter(command) => block_on(crate::enter::run(command, context)),
             Self::Login(arguments) => block_on(login::login(arguments, context)),
             Self::Logout => block_on(login::logout(context)),

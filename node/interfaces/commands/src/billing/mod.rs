@@ -40,7 +40,9 @@ pub(crate) async fn add_cost(client: &TaskClient<'_>, task: &mut Reply<TaskView>
         .map(|sum| format!("{} {} ({})", decimal(sum.amount_micro.into()), sum.currency, sum.state.name()))
         .collect();
     if !parts.is_empty() {
-        task.json["cost"] = json!({ "totals": cost.json["totals"], "summary": parts.join(", ") });
+        let is_exact = client.output.format != Format::Table;
+        let summary = if is_exact { parts.join(", ") } else { crate::money::totals_with_state(&cost.totals) };
+        task.json["cost"] = json!({ "totals": cost.json["totals"], "summary": summary });
     }
 }
 

@@ -11,7 +11,7 @@ const PADDING: usize = 2;
 /// The columns that are left out first, and last.
 const SECONDARY: [&str; 9] =
     ["ACCESS", "CLASS", "FIRMNESS", "ANSWERED", "RTT", "LARGEST FIT", "SERVERS", "MEMORY FREE", "CORES FREE"];
-const ESSENTIAL: [&str; 8] = ["NAME", "STATE", "REASON", "REGION", "PRICE/H", "MAX COST", "START", "AGE"];
+const ESSENTIAL: [&str; 9] = ["NAME", "STATE", "COST", "REASON", "REGION", "PRICE/H", "MAX COST", "START", "AGE"];
 
 /// The width of standard output, if it is a terminal. Golden tests must not depend on where they are run.
 pub(super) fn width() -> Option<u16> {

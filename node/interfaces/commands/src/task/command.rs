@@ -11,19 +11,23 @@ use clap::Args;
 use cpi::dictionary::Dictionary;
 use cpi::task::{ChipRequest, RANKS_MAX};
 use node_api::prices::PricedPool;
+use node_api::tasks::table::NAME_SEPARATOR;
 use serde_json::{Value, json};
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
+/// Two such parts and the random end fit into the 64 characters of a name.
+const NAME_PART_CHARS_MAX: usize = 29;
+
 /// Arguments of `causeway run`. Values are written as in a task document.
 #[derive(Debug, Args)]
 #[command(after_help = "The current folder is sent as the run's directory. The exit code is 7 if the task fails.\n\
-    Ctrl-C leaves the task running: `causeway cancel` stops it.\n\n\
+    Ctrl-C leaves the task running: `causeway attach` comes back to it, and `causeway cancel` stops it.\n\n\
     Examples:\n  causeway run --gpus A100:1 --memory 32G -- python train.py\n  \
     causeway run --gpus H800:64 --time 14d --checkpoint ckpt -- torchrun train.py\n  \
     causeway run --env SEED=7 --fetch results/ -- ./simulate --out results")]
 pub struct CommandArgs {
-    /// The task's name. Default: the program's, or the script's if the task is followed at a terminal.
+    /// The task's name. Default: the script's or the program's with a random end, as in train.py~k3f9.
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
@@ -43,8 +47,8 @@ pub struct CommandArgs {
     /// Bring back this file, folder or pattern of the run's directory.
     #[arg(long, value_name = "PATH")]
     fetch: Vec<String>,
-    /// Download into this folder. Default: the current one.
-    #[arg(long, value_name = "DIR", requires = "fetch", conflicts_with = "detach")]
+    /// Download into this folder; with --detach, `causeway attach` will. Default: the current one.
+    #[arg(long, value_name = "DIR", requires = "fetch")]
     output: Option<PathBuf>,
     /// Save this folder periodically, and restore it if the task runs again.
     #[arg(long, value_name = "DIR")]
@@ -78,6 +82,9 @@ pub struct CommandArgs {
     /// Return once the task is accepted, instead of following it.
     #[arg(short, long)]
     detach: bool,
+    /// Repeating the command with the same key and the same files returns the same task.
+    #[arg(long, value_name = "KEY")]
+    idempotency_key: Option<String>,
     /// Show where it would run; nothing is submitted.
     #[arg(long)]
     dry_run: bool,
@@ -112,7 +119,7 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
     }
     super::environment::suggest(&task, &context.output);
     let wait = !arguments.detach;
-    let output = (wait && !arguments.fetch.is_empty()).then(|| arguments.output.unwrap_or_else(|| ".".into()));
+    let output = (!arguments.fetch.is_empty()).then(|| arguments.output.unwrap_or_else(|| ".".into()));
     let dry_run = arguments.dry_run;
     let options = SubmitOptions {
         wait,
@@ -122,6 +129,8 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
         links: arguments.work.links,
         no_summary: true,
         has_default_time_limit: arguments.work.max_runtime.is_none(),
+        has_default_name: arguments.name.is_none(),
+        idempotency_key: arguments.idempotency_key,
         resume: arguments.resume,
         ..SubmitOptions::default()
     };
@@ -157,6 +166,9 @@ impl CommandArgs {
         if let (Value::Object(fields), Value::Object(shared)) = (&mut document, self.work.fields()?) {
             fields.extend(shared);
         }
+        if cfg!(windows) {
+            super::slashes::convert(&mut document, &|path| Path::new(path).exists());
+        }
         Ok(document)
     }
 
@@ -188,14 +200,21 @@ impl CommandArgs {
         Ok(())
     }
 
-    /// The last part of the script's, the program's or the image's path.
+    /// The last part of the script's, the program's or the image's path. The submission adds a random end.
     fn default_name(&self) -> String {
-        // Shell scripts may refer to a task by its program's name.
-        let script = script_in(&self.command).filter(|_| !self.detach && std::io::stdout().is_terminal());
-        let path = script.or(self.command.first()).or(self.work.image.as_ref()).map_or("", String::as_str);
-        let last = path.rsplit('/').next().unwrap_or_default();
-        let name: String = last.chars().filter(|c| !c.is_control()).take(64).collect();
-        if name.is_empty() { "run".to_owned() } else { name }
+        let last_part = |path: &String| -> String {
+            let last = path.rsplit(['/', '\\']).next().unwrap_or_default();
+            last.chars().filter(|c| !c.is_control()).take(NAME_PART_CHARS_MAX).collect()
+        };
+        let program = self.command.first().or(self.work.image.as_ref()).map(last_part).filter(|name| !name.is_empty());
+        let program = program.unwrap_or_else(|| "run".to_owned());
+
+        match script_in(&self.command).map(last_part) {
+            Some(script) if !self.detach && std::io::stdout().is_terminal() => script,
+            // Shell scripts may refer to a task by its program's name.
+            Some(script) if !self.print => format!("{program}{NAME_SEPARATOR}{script}"),
+            _ => program,
+        }
     }
 
     /// The folder to send. A home folder holds keys, so it is sent only if it is named.
@@ -204,8 +223,9 @@ impl CommandArgs {
             return Ok(self.work.workdir.as_deref());
         }
         let current = std::env::current_dir()?;
+        let real = current.canonicalize()?;
         let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
-        if current == Path::new("/") || home.is_some_and(|home| home.starts_with(&current)) {
+        if real.parent().is_none() || home.is_some_and(|home| home.starts_with(&real)) {
             return Err(CliError::Usage {
                 message: format!("this would send all of {}, with your home folder", current.display()),
                 hint: Some("change to the project's folder, or pass --workdir DIR or --no-workdir".to_owned()),

@@ -41,6 +41,15 @@ pub fn is_ended(state: &str) -> bool {
     matches!(state, "succeeded" | "failed" | "cancelled")
 }
 
+/// What is shown of a task's log while a command waits for the task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Logs {
+    None,
+    All,
+    /// From this many lines before its present end.
+    Last(u32),
+}
+
 /// The stream to follow, and the time limit.
 pub(super) struct Subscription<'a> {
     /// `events`, `logs` or `logs:merged`.
@@ -183,11 +192,13 @@ pub(crate) fn event_line(event: &EventView) -> String {
 }
 
 /// Shows a task's progress until it ends: at a terminal as a status line, and otherwise event by event.
-async fn watch(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<(), CliError> {
+/// Events before `since` only update the status line.
+async fn watch(task: &TaskClient<'_>, limit: Option<Duration>, since: jiff::Timestamp) -> Result<(), CliError> {
     let (is_brief, activity) = (is_brief(task.output), Mutex::new(Activity::default()));
     let activity = || activity.lock().unwrap_or_else(PoisonError::into_inner);
     let events = follow_events(task, limit, |event| {
-        if let Some(message) = if is_brief { activity().apply(event) } else { Some(event_line(event)) } {
+        let message = if is_brief { activity().apply(event) } else { Some(event_line(event)) };
+        if let Some(message) = message.filter(|_| !event.at.parse().is_ok_and(|at: jiff::Timestamp| at < since)) {
             task.report(message.trim_end());
         }
         Ok(())
@@ -235,8 +246,24 @@ pub(crate) async fn wait_for_end(
     limit: Option<Duration>,
     logs: bool,
 ) -> Result<Reply<TaskView>, CliError> {
-    let log = async { if logs { show_until_end(task, limit).await } else { Ok(()) } };
-    let followed = tokio::try_join!(watch(task, limit), async { Ok(log.await) });
+    wait_showing(task, limit, if logs { Logs::All } else { Logs::None }).await
+}
+
+/// Like [`wait_for_end`]. With [`Logs::Last`], it also leaves out the earlier events.
+pub(super) async fn wait_showing(
+    task: &TaskClient<'_>,
+    limit: Option<Duration>,
+    logs: Logs,
+) -> Result<Reply<TaskView>, CliError> {
+    let log = async {
+        match logs {
+            Logs::None => Ok(()),
+            Logs::All => show_until_end(task, limit, None).await,
+            Logs::Last(lines) => show_until_end(task, limit, Some(lines)).await,
+        }
+    };
+    let since = if matches!(logs, Logs::Last(_)) { jiff::Timestamp::now() } else { jiff::Timestamp::MIN };
+    let followed = tokio::try_join!(watch(task, limit, since), async { Ok(log.await) });
     task.line.clear();
     // The task decides the exit code, and its outputs are still wanted.
     if let ((), Err(error)) = followed? {

@@ -63,8 +63,12 @@ pub(crate) async fn print_logs(
 
 /// Follows both streams of a task that is being waited for, and ends their last lines. If the reader of standard output
 /// leaves, standard error is still shown.
-pub(super) async fn show_until_end(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<(), CliError> {
-    let options = LogOptions { follow: true, ..LogOptions::default() };
+pub(super) async fn show_until_end(
+    task: &TaskClient<'_>,
+    limit: Option<Duration>,
+    tail: Option<u32>,
+) -> Result<(), CliError> {
+    let options = LogOptions { follow: true, tail, ..LogOptions::default() };
     let mut printer = Printer::new(options, true, &task.line);
     let copied = copy(task, options, limit, &mut printer).await;
     for to_stderr in [false, true] {
@@ -113,7 +117,8 @@ async fn copy_merged(
         ("run", options.run.map(|run| run.to_string())),
         ("rank", options.rank.map(|rank| rank.to_string())),
     ];
-    let what = Subscription { part: "logs:merged", query, limit, after: printer.is_waiting.then_some(START) };
+    let after = (printer.is_waiting && options.tail.is_none()).then_some(START);
+    let what = Subscription { part: "logs:merged", query, limit, after };
     let mut print = |entry: &LogEntry| printer.print(&entry.stream, entry.at.as_deref(), &decode(&entry.base64)?);
     if options.follow {
         return follow_log(task, what, |data| print(&*Reply::<LogEntry>::parse(data)?)).await;
@@ -235,6 +240,10 @@ impl<'a> Printer<'a> {
     }
 
     fn write(&mut self, to_stderr: bool, prefix: Option<&str>, bytes: &[u8]) -> Result<(), CliError> {
+        if self.line.take_message() {
+            self.sinks.iter_mut().filter_map(|sink| sink.filter.as_mut()).for_each(LogFilter::forget_rows);
+        }
+
         let sink = &mut self.sinks[usize::from(to_stderr)];
         let prefixed = prefix.map(|prefix| with_prefix(prefix, sink.at_line_start, bytes));
         sink.at_line_start = bytes.last().map_or(sink.at_line_start, |byte| *byte == b'\n');

@@ -1,6 +1,7 @@
 //! `task`: validates, plans, submits and inspects tasks, and retrieves their results.
 
 mod arrays;
+pub(crate) mod attach;
 pub(crate) mod checkpoint;
 pub mod command;
 mod diff;
@@ -10,6 +11,7 @@ mod environment;
 pub(crate) mod failover;
 pub(crate) mod files;
 pub(crate) mod follow;
+mod git;
 #[doc(hidden)] // for the fuzz targets
 pub mod import;
 pub(crate) mod logs;
@@ -20,9 +22,11 @@ mod report;
 mod retry;
 pub mod shortcuts;
 pub(crate) mod show;
+mod slashes;
 pub(crate) mod spread;
 mod status_line;
 pub(crate) mod submit;
+pub(crate) mod table;
 pub(crate) mod tickets;
 mod top;
 mod verbs;
@@ -42,8 +46,6 @@ use document::read_task;
 use failover::{TaskClient, awaits_adoption};
 use files::{ARTIFACTS, fetch_outputs, read_inputs, warn_of_missing};
 use follow::{RECONNECT_TIMEOUT, is_ended, print_events, wait_for_end};
-use node_api::access::DEFAULT_PROJECT;
-use node_api::auth::OPERATOR;
 use node_api::tasks::ticket::TicketView;
 use node_api::tasks::{ExplainView, PlanView, TaskView};
 use places::{audit, places, verify};
@@ -108,6 +110,9 @@ pub(crate) const STATUS: &[Column] = &[
     column("PROCESSOR", "usage.cpu_ms", Kind::Millis),
     column("MEMORY PEAK", "usage.memory_peak_bytes", Kind::Bytes),
     column("COST", "cost.summary", Kind::Text),
+    column("METRICS", "metrics_text", Kind::Text),
+    column("COMMIT", "commit_text", Kind::Text),
+    column("RESULTS EXPIRE", "expiry_text", Kind::Text),
     column("PROJECT", "project", Kind::Text),
     column("USER", "principal", Kind::Text),
     column("GRAMS CO2E", "carbon.co2e_mg", Kind::Milli),
@@ -309,11 +314,8 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
         TaskCommand::Plan(PlanArgs { file, work }) => return plan(context, &file, &work).await,
         TaskCommand::Run(arguments) => return submit::run(context, *arguments).await,
         TaskCommand::List { state, name, placed_in, user, array, list } => {
-            let mut query = list.query();
-            query.extend([("state", state), ("name", name), ("region", placed_in), ("project", context.project())]);
-            query.extend([("principal", user), ("array", array)]);
-            let page = context.client()?.list("/v1/tasks", query, list.all).await?;
-            output.list(&page, &list_columns(&page), "id")?;
+            let compare = table::CompareArgs::default();
+            table::run(context, table::TableArgs { state, name, placed_in, user, array, compare, list }).await?;
         }
         TaskCommand::Wait { id } | TaskCommand::Status { id, wait: true } => {
             let client = TaskClient::open(context, &id)?;
@@ -366,7 +368,8 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
                 return Ok(Exit::Ok);
             }
             let is_shown = overview::is_shown(output);
-            let named = format!("{} ({}, {})", crate::terminal::line(&before.name), before.short_id, before.state);
+            let name = crate::terminal::line(&before.name);
+            let named = format!("{name} of {} ({}, {})", before.principal, before.short_id, before.state);
             confirm(&format!("cancel {}", if is_shown { &named } else { &id }), yes)?;
             let mut task = cancel(&client, context.limit().unwrap_or(RECONNECT_TIMEOUT)).await?;
             if wait {
@@ -406,18 +409,6 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
         }
     }
     Ok(Exit::Ok)
-}
-
-/// The columns of a list. The owners are shown unless all tasks are the operator's in the default project.
-fn list_columns(page: &serde_json::Value) -> Vec<Column> {
-    let differs =
-        |field: &str, usual| items(page).iter().any(|task| task[field].as_str().is_some_and(|one| one != usual));
-    let has_owners = differs("project", DEFAULT_PROJECT) || differs("principal", OPERATOR);
-    let shown = |column: &Column| match column.path.split_once('.') {
-        Some((field @ ("array" | "element"), _)) => items(page).iter().any(|task| task[field].is_object()),
-        _ => has_owners && matches!(column.path, "project" | "principal"),
-    };
-    COLUMNS.iter().map(|column| Column { wide: column.wide && !shown(column), ..*column }).collect()
 }
 
 /// Cancels a task. If its origin is down, retries for up to `limit` until a custodian has adopted it.
@@ -497,13 +488,23 @@ fn verdict(task: &TaskView) -> Result<Exit, CliError> {
     if task.state == "succeeded" {
         return Ok(Exit::Ok);
     }
-    let next_step = task.reason.as_ref().map_or("", |reason| &reason.next_step);
+    let next_step = with_commands(task.reason.as_ref().map_or("", |reason| &reason.next_step), task);
     let retry = retry::command_for(task).map(|command| format!(" To continue from its checkpoint: {command}"));
     let is_redundant = retry.is_some() && task.reason.as_ref().is_some_and(|reason| reason.code == "cancelled");
     let explained = task.reason.as_ref().filter(|reason| reason.code != "cancelled" && reason.code != "exit_nonzero");
     let page = explained.map(|reason| format!(" See docs/reference/reasons.md#{}.", reason.code)).unwrap_or_default();
-    let advice = format!("{}{page}{}", if is_redundant { "" } else { next_step }, retry.unwrap_or_default());
+    let advice = format!("{}{page}{}", if is_redundant { "" } else { &next_step }, retry.unwrap_or_default());
     Err(CliError::TaskFailed(format!("{} {}", end_text(task), advice.trim_start())))
+}
+
+/// Completes the commands that a reason's advice names. An array has no log, but its first failed element does.
+fn with_commands(advice: &str, task: &TaskView) -> String {
+    let failed = task.array.as_ref().and_then(|array| array.failed_indices.as_ref()?.split([',', '-']).next());
+    let id = failed.map_or_else(|| task.short_id.clone(), |index| format!("{}.{index}", task.short_id));
+
+    let complete =
+        |advice: String, verb| advice.replace(&format!("`task {verb}`"), &format!("`causeway task {verb} {id}`"));
+    ["logs", "explain", "events"].into_iter().fold(advice.to_owned(), complete)
 }
 
 /// How a task ended: `the task ended as failed: The run used more memory than it asked for. (used 1 GiB of 1 GiB)`.
@@ -522,7 +523,7 @@ fn next_for(output: &Output, task: &TaskView) {
         "failed" if task.array.is_some() => format!("causeway task list --array {id} --state failed"),
         "running" if task.array.is_some() => format!("causeway task list --array {id}"),
         "failed" => format!("causeway task logs {id}"),
-        "running" => format!("causeway task logs -f {id}"),
+        "running" => format!("causeway attach {id}"),
         _ => format!("causeway task explain {id}"),
     });
 }

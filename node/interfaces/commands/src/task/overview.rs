@@ -11,6 +11,7 @@ use cpi::task::script_of;
 use cpi::units::DurationText;
 use jiff::Timestamp;
 use node_api::artifacts::TransferView;
+use node_api::tasks::table::TaskRow;
 use node_api::tasks::{EventView, TaskView};
 use serde_json::{Value, json};
 use std::io::IsTerminal as _;
@@ -73,6 +74,7 @@ pub(super) async fn transfer_text(client: &TaskClient<'_>) -> Option<String> {
 /// Adds the cost to a task's JSON and, for a terminal, the other leading rows.
 pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
     add_cost(client, task).await;
+    add_row(client, task).await;
     if !is_shown(client.output) {
         if client.output.format == Format::Table
             && may_transfer(&task.state)
@@ -111,6 +113,29 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
     let spot = serde_json::from_value(purchase["spot"].clone()).ok();
     let spot = spot.map(|terms| format!(" (spot: {})", crate::spot::terms_text(&terms))).unwrap_or_default();
     task.json["price"] = json!(price.map(|price| format!("{price} an hour{spot}")));
+}
+
+/// For a table, adds the task's metrics, its commit, and when its results expire.
+async fn add_row(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
+    if !matches!(client.output.format, Format::Table | Format::Wide) {
+        return;
+    }
+    let Ok(row) = serde_json::from_value::<TaskRow>(part(client, "/row").await) else { return };
+
+    let metric = |(name, number): (&String, &f64)| format!("{name}={}", super::table::number_text(*number));
+    task.json["metrics_text"] = json!(row.metrics.iter().map(metric).collect::<Vec<_>>().join(" "));
+    task.json["commit_text"] = json!(row.git_commit.as_deref().map(super::table::commit_text));
+
+    let expiry = row.results_expire_at.and_then(|at| at.parse::<Timestamp>().ok());
+    task.json["expiry_text"] = json!(expiry.map(|at| expiry_text(at, Timestamp::now(), &row.task.short_id)));
+}
+
+fn expiry_text(at: Timestamp, now: Timestamp, id: &str) -> String {
+    let date = at.strftime("%Y-%m-%d %H:%M UTC");
+    match at.duration_since(now).as_secs() {
+        ..=0 => format!("{date} (expired)"),
+        left => format!("{date}, in {}; to keep them longer: causeway result keep {id}", crate::output::age(left)),
+    }
 }
 
 /// When the running attempt started. The task's own start is that of its first attempt.
@@ -159,7 +184,7 @@ fn resources_text(purchase: &Value) -> Option<String> {
 }
 
 /// In whole minutes from an hour on.
-fn duration(seconds: i64) -> DurationText {
+pub(super) fn duration(seconds: i64) -> DurationText {
     let seconds = seconds.max(0) as u64;
     DurationText { ms: (if seconds < 3600 { seconds } else { seconds - seconds % 60 }).saturating_mul(1000) }
 }

@@ -9,7 +9,7 @@ use crate::terminal;
 use cpi::reason::ReasonCode;
 use node_api::page::Page;
 use node_api::tasks::TaskView;
-use node_api::tasks::report::{LEFT_BEHIND, LeftBehindView, OutputNoteView, RunReportView};
+use node_api::tasks::report::{LEFT_BEHIND, LeftBehindView, LeftFileView, OutputNoteView, RunReportView};
 use std::path::Path;
 use std::time::Duration;
 
@@ -106,6 +106,8 @@ fn lines(report: &RunReportView, task: &TaskView, checkpoint: Option<&str>) -> V
         "not_uploaded" => {
             format!("output {path:?} was not uploaded ({detail}); get it with: causeway task artifacts {id} --output .")
         }
+        "unchanged" => format!("output {path:?} was not returned: {detail}"),
+        "has_inputs" => format!("output {path:?} is not all new: {detail}"),
         _ => format!("output {path:?} is lost: {detail}"),
     };
     // Only the last run's outputs count, and its reason may have named a limit already.
@@ -115,30 +117,44 @@ fn lines(report: &RunReportView, task: &TaskView, checkpoint: Option<&str>) -> V
     let prefix = if task.runs > 1 { format!("run {}: ", report.run) } else { String::new() };
     let mut lines: Vec<String> = warnings.map(|warning| format!("warning: {prefix}{warning}")).collect();
     let Some(left) = &report.left_behind else { return lines };
-    let is_all_in = |folder: &&str| {
-        left.files == left.largest.len() as u64
-            && left.largest.iter().all(|file| file.kept && Path::new(&file.path).starts_with(folder))
-    };
-    if let Some((folder, archive)) = checkpoint.filter(is_all_in).zip(report.kept.first().filter(|one| !one.expired)) {
-        let name = &archive.path;
-        lines.push(format!(
-            "{prefix}to download the last state of {folder}: causeway task artifacts {id} {name} --output ."
-        ));
-    } else {
-        lines.push(format!("{prefix}new files that are not outputs of the task ({}):", bytes(left.size_bytes)));
-        lines.extend(left_behind_lines(report, left, id));
+    // An earlier release does not count the files of the checkpoint folder, but may have named them all.
+    let is_saved = |file: &&LeftFileView| checkpoint.is_some_and(|folder| Path::new(&file.path).starts_with(folder));
+    let (saved, others): (Vec<_>, Vec<_>) = left.largest.iter().partition(is_saved);
+    let count = left.files.saturating_sub(left.checkpoint_files.max(saved.len() as u64));
+    let saved_bytes = saved.iter().map(|file| file.size_bytes).fold(0, u64::saturating_add).max(left.checkpoint_bytes);
+
+    if let Some(folder) = checkpoint.filter(|_| count < left.files && is_last) {
+        let kept = report.kept.first().filter(|archive| !archive.expired);
+        let command = match (&task.checkpoint, kept) {
+            (Some(_), _) => Some(format!("causeway task checkpoint {id} --output {folder}")),
+            (None, Some(archive)) => Some(format!("causeway task artifacts {id} {}/{folder} --output .", archive.path)),
+            (None, None) => None,
+        };
+        lines.extend(command.map(|command| format!("{prefix}to download the last state of {folder}: {command}")));
+    }
+    if count > 0 {
+        let size = bytes(left.size_bytes.saturating_sub(saved_bytes));
+        lines.push(format!("{prefix}new files that are not outputs of the task ({size}):"));
+        lines.extend(file_lines(&others, count));
+        lines.extend(keeping_lines(report, left, id));
     }
     lines
 }
 
-fn left_behind_lines(report: &RunReportView, left: &LeftBehindView, id: &str) -> Vec<String> {
+/// Names the largest of `count` files.
+fn file_lines(largest: &[&LeftFileView], count: u64) -> Vec<String> {
     let mut lines = Vec::new();
-    for file in left.largest.iter().take(NAMES_SHOWN) {
+    for file in largest.iter().take(NAMES_SHOWN) {
         lines.push(format!("  {}  {}{}", file.path, bytes(file.size_bytes), if file.kept { "" } else { "  not kept" }));
     }
-    if left.files > lines.len() as u64 {
-        lines.push(format!("  and {} more", left.files - lines.len() as u64));
+    if count > lines.len() as u64 {
+        lines.push(format!("  and {} more", count - lines.len() as u64));
     }
+    lines
+}
+
+fn keeping_lines(report: &RunReportView, left: &LeftBehindView, id: &str) -> Vec<String> {
+    let mut lines = Vec::new();
     let (region, limit) = (&report.region, bytes(left.bytes_max));
     if left.kept_files < left.files || left.problem.is_some() {
         let why = left.problem.clone().unwrap_or_else(|| format!("the limit is {limit}"));

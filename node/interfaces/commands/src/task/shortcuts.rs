@@ -1,14 +1,18 @@
 //! The `task` verbs that also work at the top level.
 
+use super::table::{self, CompareArgs, TableArgs};
 use super::{TaskCommand, logs};
-use crate::ListArgs;
+use crate::{CliError, Context, Exit, ListArgs};
 use clap::Subcommand;
 
 /// A top-level name of a [`TaskCommand`].
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
 pub enum Shortcut {
-    /// Lists tasks, newest first: short for `task list`.
+    /// Lists tasks with their time, cost and metrics: short for `task list`.
+    #[command(
+        after_help = "Examples:\n  causeway ps --array sweep --sort loss\n  causeway ps --sort -cost --columns name,lr,loss,cost"
+    )]
     #[non_exhaustive]
     Ps {
         /// Only tasks in one of these comma-separated states, or `open` or `ended`.
@@ -26,6 +30,9 @@ pub enum Shortcut {
         /// The elements of this array, which are otherwise left out.
         #[arg(long, value_name = "ID")]
         array: Option<String>,
+        #[doc(hidden)]
+        #[command(flatten)]
+        compare: CompareArgs,
         #[command(flatten)]
         list: ListArgs,
     },
@@ -60,10 +67,22 @@ pub enum Shortcut {
     },
 }
 
+impl Shortcut {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, CliError> {
+        match self {
+            Self::Ps { state, name, placed_in, user, array, compare, list } => {
+                let arguments = TableArgs { state, name, placed_in, user, array, compare, list };
+                table::run(context, arguments).await.map(|()| Exit::Ok)
+            }
+            other => super::run(other.into(), context).await,
+        }
+    }
+}
+
 impl From<Shortcut> for TaskCommand {
     fn from(shortcut: Shortcut) -> Self {
         match shortcut {
-            Shortcut::Ps { state, name, placed_in, user, array, list } => {
+            Shortcut::Ps { state, name, placed_in, user, array, list, .. } => {
                 Self::List { state, name, placed_in, user, array, list }
             }
             Shortcut::Logs { id, options } => Self::Logs { id, options },

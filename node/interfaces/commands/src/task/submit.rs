@@ -3,21 +3,22 @@
 use super::document::read_task;
 use super::failover::TaskClient;
 use super::files::{LinkArgs, check_target, fetch_outputs_since, is_stdout, read_inputs, warn_of_missing};
-use super::follow::wait_for_end;
+use super::follow::{Logs, wait_showing};
 use super::work::WorkArgs;
 use super::{COLUMNS, show_plan, verdict};
 use crate::client::{Client, Extra};
 use crate::exit::{CliError, Exit};
-use crate::output::Format;
+use crate::output::{Format, Output};
 use crate::{Context, Reply};
 use clap::Args;
 use cpi::task::{TaskDocument, TaskSpec};
 use node_api::members::MemberView;
 use node_api::problem::Code;
+use node_api::tasks::table::{GIT_COMMIT_HEADER, NAME_SEPARATOR};
 use node_api::tasks::ticket::TICKET_HEADER;
 use node_api::tasks::{PlanView, TaskView, key_for_origin};
 use reqwest::Method;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 /// Arguments of `task run`.
@@ -63,6 +64,20 @@ pub(super) struct SubmitOptions {
     /// Set by `causeway run` without `--time`.
     #[arg(skip)]
     pub has_default_time_limit: bool,
+    /// Set by `causeway run` without `--name`. The name then gets an end that tells the task from others.
+    #[arg(skip)]
+    pub has_default_name: bool,
+}
+
+/// What to show and fetch of a task that is followed to its end.
+pub(super) struct Following {
+    pub logs: Logs,
+    /// Where its outputs go.
+    pub folder: Option<PathBuf>,
+    /// When its inputs were read, if this command submitted it.
+    pub submitted: Option<SystemTime>,
+    /// As in [`SubmitOptions`].
+    pub no_summary: bool,
 }
 
 /// `task run`.
@@ -83,6 +98,7 @@ pub(super) async fn submit(
     arguments.output.as_deref().map(check_target).transpose()?;
     // With the user's key, the task may be from an earlier submission.
     let submitted = arguments.idempotency_key.is_none().then(SystemTime::now);
+    let git_commit = super::git::commit_of(&code_folder(&spec, file));
     let mut inputs = read_inputs(&mut spec, file, arguments.links, output)?;
     inputs.restore_times(&mut spec, arguments.plan.as_deref());
     let client = context.client()?;
@@ -100,9 +116,12 @@ pub(super) async fn submit(
     }
     inputs.upload(&client, output).await?;
     let key = arguments.idempotency_key.clone().unwrap_or_else(|| new_key(origin.as_ref()));
+    if arguments.has_default_name {
+        spec.name = format!("{}{NAME_SEPARATOR}{}", spec.name, name_suffix(&key));
+    }
     let resumes = !query.is_empty();
     query.push(("plan", arguments.plan.clone()));
-    let post = || post_task(&client, &spec, &query, &key);
+    let post = || post_task(&client, &spec, &query, &key, git_commit.as_deref());
     let posted = if resumes { super::checkpoint::when_arrived(output, post).await } else { post().await };
     let task = posted.inspect_err(|error| {
         if may_be_taken(error) {
@@ -138,48 +157,95 @@ pub(super) async fn follow_submitted(
     let client = TaskClient::new(client, output, &id);
     // The ticket is a secret, so it must not be printed with the task.
     client.keep(task.json.as_object_mut().and_then(|fields| fields.remove("ticket")).unwrap_or_default());
+    if let Some(folder) = &arguments.output {
+        super::attach::remember_folder(&id, folder);
+    }
     if !arguments.wait {
         super::environment::show_build(context, &task.json, false).await?;
         super::overview::print(output, &task)?;
-        let verb = if task.array.is_some() { "wait" } else { "logs -f" };
-        output.next(format!("causeway task {verb} {id}"));
+        output.next(format!("causeway attach {}", task.short_id));
         return Ok(Exit::Ok);
     }
     output.say(format!("task {id} accepted by {}", task.origin));
     if output.draws() {
         let short = &task.short_id;
         output.say(format!("after Ctrl-C it keeps running, and is charged; to stop it: causeway cancel {short}"));
+        output.say(format!("to come back to it: causeway attach {short}"));
     }
     if arguments.logs && task.array.is_some() {
         output.say(format!("each element has its own log: causeway task logs {}.INDEX", task.short_id));
     }
-    client.note_response();
+
     super::environment::show_build(context, &task.json, arguments.logs).await?;
-    let ended = wait_for_end(&client, context.limit(), arguments.logs && task.array.is_none()).await;
-    let task = ended.inspect_err(|_| output.say(format!("the task continues: causeway task wait {id}")))?;
-    super::overview::report_end(&client, &task).await;
-    if let Some(folder) = &arguments.output
+
+    let logs = if arguments.logs && task.array.is_none() { Logs::All } else { Logs::None };
+    let following = Following { logs, folder: arguments.output, submitted, no_summary: arguments.no_summary };
+    follow_to_end(context, &client, following).await
+}
+
+/// Waits for a task that the node is known to have, and downloads its outputs.
+pub(super) async fn follow_to_end(
+    context: &Context,
+    client: &TaskClient<'_>,
+    following: Following,
+) -> Result<Exit, CliError> {
+    let Following { logs, folder, submitted, no_summary } = following;
+    let id = client.id;
+    let output = &context.output;
+
+    // Also with --quiet, because the results would otherwise expire unfetched.
+    let explain_return = |error: &CliError| {
+        let login = if error.exit() == Exit::Denied { "log in again, and run " } else { "" };
+        let command = if folder.is_some() { "attach" } else { "task wait" };
+        let loud = Output { quiet: output.quiet && folder.is_none(), ..output.clone() };
+        loud.say(format!(
+            "the task continues, and keeps its results; to come back to it: {login}causeway {command} {id}"
+        ));
+    };
+
+    client.note_response();
+    let task = wait_showing(client, context.limit(), logs).await.inspect_err(explain_return)?;
+    super::overview::report_end(client, &task).await;
+
+    if let Some(folder) = &folder
         && (task.state == "succeeded" || !task.artifacts.is_empty() || task.array.is_some())
     {
-        let fetch = async |client: &Client| fetch_outputs_since(client, output, &id, None, folder, submitted).await;
+        let fetch = async |client: &Client| fetch_outputs_since(client, output, id, None, folder, submitted).await;
         match client.persist(context.limit(), fetch).await {
             // The task's own failure decides the exit code.
             Err(error) if task.state != "succeeded" => output.say(format!("error: {error}")),
-            fetched => fetched?,
+            Err(error) => {
+                output.say(format!("to try the download again: causeway attach {id}"));
+                return Err(error);
+            }
+            Ok(()) => super::attach::forget_folder(id),
         }
     } else if !task.artifacts.is_empty() {
         output.say(format!("to download its outputs: causeway task artifacts {id} --output ."));
     }
     warn_of_missing(output, &task);
-    super::report::show(&client, &task).await;
+    super::report::show(client, &task).await;
     let output = output.refreshed();
     match output.format {
-        _ if arguments.output.as_deref().is_some_and(is_stdout) => {}
-        Format::Table if task.array.is_none() && arguments.no_summary => {}
+        _ if folder.as_deref().is_some_and(is_stdout) => {}
+        Format::Table if task.array.is_none() && no_summary => {}
         Format::Table if task.array.is_none() => output.list(&task.json, COLUMNS, "id")?,
         _ => super::overview::print_plain(&output, &task)?,
     }
     verdict(&task)
+}
+
+/// The folder with a task's code: its workdir, or else that of its document.
+fn code_folder(spec: &TaskDocument, file: &str) -> PathBuf {
+    let base = Path::new(file).parent().unwrap_or(Path::new(""));
+    Path::new(".").join(base).join(spec.job.workdir.as_deref().unwrap_or_default())
+}
+
+/// Four letters and digits. They follow from the idempotency key, so that a repeated submission has the same name.
+fn name_suffix(key: &str) -> String {
+    const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
+    let digest = cpi::ids::ContentDigest::of(key.as_bytes());
+    digest.0[..4].iter().map(|byte| char::from(ALPHABET[usize::from(byte % 32)])).collect()
 }
 
 /// This node's own member. `None` until the node has learned of its admission.
@@ -203,7 +269,7 @@ fn residency_warning(spec: &TaskSpec, origin: &MemberView) -> Option<String> {
 
 /// Generates an idempotency key that only this origin accepts. It contains the member id, which is never reused.
 pub(crate) fn new_key(origin: Option<&MemberView>) -> String {
-    let key = node_telemetry::trace::TraceId::random().to_string();
+    let key = data_encoding::HEXLOWER.encode(&rand::random::<[u8; 16]>());
     origin.map(|origin| key_for_origin(&origin.id, &key)).unwrap_or(key)
 }
 
@@ -213,12 +279,12 @@ async fn post_task(
     spec: &TaskDocument,
     query: &[(&'static str, Option<String>)],
     key: &str,
+    git_commit: Option<&str>,
 ) -> Result<Reply<TaskView>, CliError> {
-    let extra = || Extra {
-        query: query.to_vec(),
-        headers: vec![("idempotency-key", key.to_owned()), (TICKET_HEADER, "true".to_owned())],
-        ..Extra::json(spec)
-    };
+    let mut headers = vec![("idempotency-key", key.to_owned()), (TICKET_HEADER, "true".to_owned())];
+    headers.extend(git_commit.map(|commit| (GIT_COMMIT_HEADER, commit.to_owned())));
+
+    let extra = || Extra { query: query.to_vec(), headers: headers.clone(), ..Extra::json(spec) };
     reconnecting(|| client.call_as(Method::POST, "/v1/tasks", extra())).await
 }
 

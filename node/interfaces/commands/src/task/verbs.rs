@@ -3,6 +3,7 @@
 use super::TaskCommand;
 use super::checkpoint::{self, CheckpointArgs};
 use super::retry::{self, RetryArgs};
+use super::table::{self, TableArgs};
 use super::top::{self, TopArgs};
 use crate::Context;
 use crate::exit::{CliError, Exit};
@@ -18,6 +19,9 @@ pub enum TaskVerb {
     Checkpoint(CheckpointArgs),
     /// `task top`.
     Top(TopArgs),
+    /// `task list`.
+    #[doc(hidden)]
+    List(TableArgs),
     /// The other verbs.
     Other(TaskCommand),
 }
@@ -27,6 +31,7 @@ impl Subcommand for TaskVerb {
         TaskCommand::augment_subcommands(command)
             .mut_subcommand("retry", |_| RetryArgs::augment_args(Command::new("retry").alias("rerun")))
             .mut_subcommand("checkpoint", |_| CheckpointArgs::augment_args(Command::new("checkpoint")))
+            .mut_subcommand("list", |_| TableArgs::augment_args(Command::new("list")))
             .subcommand(TopArgs::augment_args(Command::new("top")))
     }
 
@@ -44,6 +49,7 @@ impl FromArgMatches for TaskVerb {
         match matches.subcommand() {
             Some(("retry", matches)) => RetryArgs::from_arg_matches(matches).map(Self::Retry),
             Some(("checkpoint", matches)) => CheckpointArgs::from_arg_matches(matches).map(Self::Checkpoint),
+            Some(("list", matches)) => TableArgs::from_arg_matches(matches).map(Self::List),
             Some(("top", matches)) => TopArgs::from_arg_matches(matches).map(Self::Top),
             _ => TaskCommand::from_arg_matches(matches).map(Self::Other),
         }
@@ -59,6 +65,7 @@ impl TaskVerb {
     pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
         match self {
             Self::Other(command) => super::run(command, context).await,
+            Self::List(arguments) => table::run(context, arguments).await.map(|()| Exit::Ok),
             Self::Top(arguments) => top::run(context, arguments).await.map(|()| Exit::Ok),
             Self::Retry(arguments) => retry::run(context, arguments).await,
             Self::Checkpoint(arguments) => checkpoint::run(context, arguments).await.map(|()| Exit::Ok),

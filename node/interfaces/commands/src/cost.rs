@@ -1,0 +1,111 @@
+//! `causeway cost`: what a month's money was spent on, or what one task has cost.
+
+use crate::client::encode;
+use crate::exit::{CliError, Exit};
+use crate::money::{totals_text, totals_with_state};
+use crate::output::{Column, Format, Kind, column, wide};
+use crate::task::table::{chip_hours_text, time_text};
+use crate::{Context, ListArgs, Reply};
+use clap::Args;
+use consensus_billing::period::Period;
+use node_api::tasks::array::SHORT_ID_CHARS;
+use node_api::tasks::table::{SpendingView, TaskRow};
+use serde_json::json;
+
+const COLUMNS: &[Column] = &[
+    column("KIND", "kind", Kind::Text),
+    column("NAME", "name", Kind::Text),
+    column("ID", "shown_id", Kind::Text),
+    column("USER", "user", Kind::Text),
+    column("PROJECT", "project", Kind::Text),
+    column("TIME", "time", Kind::Text),
+    column("CHIP-HOURS", "chip_hours", Kind::Text),
+    column("COST", "amount", Kind::Text),
+    wide("STATE", "cost.state", Kind::Text),
+];
+
+const ONE_TASK: &[Column] = &[
+    column("NAME", "name", Kind::Text),
+    column("STATE", "state", Kind::Text),
+    column("ELEMENTS", "array.summary", Kind::Text),
+    column("TIME", "time", Kind::Text),
+    column("CHIP-HOURS", "chip_hours", Kind::Text),
+    column("COST", "amount", Kind::Text),
+];
+
+/// Arguments of `causeway cost`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  causeway cost\n  causeway cost --month 2026-01 --user alice\n  causeway cost sweep"
+)]
+pub struct CostArgs {
+    /// Only this task or array, over its whole life: its id, short id or name.
+    #[arg(conflicts_with_all = ["month", "user"])]
+    task: Option<String>,
+    /// The month, such as 2026-01. Default: the current one.
+    #[arg(long, visible_alias = "period", value_name = "MONTH")]
+    month: Option<Period>,
+    /// Only what this user submitted or ordered.
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+pub(crate) async fn run(arguments: CostArgs, context: &Context) -> Result<Exit, CliError> {
+    match &arguments.task {
+        Some(task) => show_task(context, task).await?,
+        None => show_month(context, arguments).await?,
+    }
+    Ok(Exit::Ok)
+}
+
+fn is_table(context: &Context) -> bool {
+    matches!(context.output.format, Format::Table | Format::Wide)
+}
+
+async fn show_task(context: &Context, task: &str) -> Result<(), CliError> {
+    let path = format!("/v1/tasks/{}/row", encode(task));
+    let row = context.client()?.get_as::<TaskRow>(&path, Vec::new()).await?;
+    let Some(cost) = &row.cost else {
+        let message = format!("you lack the permission `cost` in project {}", row.task.project);
+        return Err(CliError::Failed { message, exit: Exit::Denied });
+    };
+
+    let mut item = row.json.clone();
+    if is_table(context) {
+        let amount = if cost.totals.is_empty() { "nothing so far".to_owned() } else { totals_with_state(&cost.totals) };
+        item["amount"] = json!(amount);
+        item["time"] = json!(time_text(row.run_ms));
+        item["chip_hours"] = json!(chip_hours_text(row.chip_ms));
+    }
+    context.output.one(&item, ONE_TASK, "id")
+}
+
+async fn show_month(context: &Context, arguments: CostArgs) -> Result<(), CliError> {
+    let mut query = arguments.list.query();
+    query.push(("month", arguments.month.map(|month| month.to_string())));
+    query.extend([("user", arguments.user), ("project", context.project())]);
+
+    let page = context.client()?.list("/v1/costs", query, arguments.list.all).await?;
+    let spending = Reply::<SpendingView>::parse(page)?;
+    let mut page = spending.json.clone();
+    if !is_table(context) {
+        return context.output.list(&page, COLUMNS, "name");
+    }
+
+    for (row, item) in page["items"].as_array_mut().into_iter().flatten().zip(&spending.items) {
+        row["shown_id"] = json!(item.id.as_ref().and_then(|id| id.get(id.len().saturating_sub(SHORT_ID_CHARS)..)));
+        row["time"] = json!(time_text(item.run_ms));
+        row["chip_hours"] = json!(chip_hours_text(item.chip_ms));
+        row["amount"] = json!(totals_text(std::slice::from_ref(&item.cost)));
+    }
+
+    if spending.totals.is_empty() {
+        context.output.say(format!("nothing was charged in {}", spending.month));
+        return Ok(());
+    }
+    context.output.list(&page, COLUMNS, "name")?;
+    context.output.say(format!("total in {}: {}", spending.month, totals_text(&spending.totals)));
+    Ok(())
+}
