@@ -205,3 +205,18 @@ async fn a_login_is_renewed_by_use_up_to_its_bound_and_can_be_revoked() {
     access.limit_sessions(&limits).await.unwrap();
     assert!(works_on(&earlier, 1) && !works_on(&earlier, 3));
 }
+
+#[tokio::test]
+async fn only_a_declassifier_lifts_restrictions_or_passes_the_role_on() {
+    let access = region().await;
+    let may_declassify =
+        |caller: &Caller, project: &str| access.may_declassify(&caller.credential().unwrap().id, project);
+    let lead = access.caller(&access.user_with("lead", "lead", Some("a")).await);
+    let sam = access.caller(&access.user_with("sam", "submitter", Some("a")).await);
+    assert!(!may_declassify(&lead, "a") && !may_declassify(&sam, "a"));
+    refusal(access.grant(&lead, grant("declassifier", "lead", Some("a"))).await, Code::Denied, "declassify");
+
+    access.grant(&Caller::operator(), grant("declassifier", "lead", Some("a"))).await.expect("granted");
+    access.grant(&lead, grant("declassifier", "sam", Some("a"))).await.expect("passed on");
+    assert!(may_declassify(&sam, "a") && !may_declassify(&sam, "b"));
+}

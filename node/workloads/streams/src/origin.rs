@@ -80,6 +80,9 @@ impl Streams {
         if member == self.mesh.me() {
             return self.provider.clone().open(member, request).await;
         }
+
+        // Another region learns no user's name. This region's audit log has it.
+        let request = Request { user: "user".to_owned(), ..request };
         let carriers = Arc::clone(lock(&self.carriers).entry((member, is_direct)).or_default());
         let (accounts, run) = (self.provider.accounts().clone(), request.run);
         accounts.note_requested(run, AHEAD_BYTES);

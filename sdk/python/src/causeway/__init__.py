@@ -1,5 +1,6 @@
 """Submit tasks to a Causeway node, follow them and fetch their outputs."""
 
+from ._places import Policy, Restrictions
 from ._streams import Forward
 from .client import Client, Document
 from .errors import ApiError, CausewayError, ServiceFailed, TaskFailed, Unreachable, WaitTimeout
@@ -41,10 +42,12 @@ __all__ = [
     "LogEntry",
     "Offer",
     "Plan",
+    "Policy",
     "Purchase",
     "Reason",
     "Refusal",
     "Replica",
+    "Restrictions",
     "RunReport",
     "Service",
     "ServiceFailed",

@@ -37,7 +37,8 @@ class DatasetCalls:
         """Uploads a folder or a file as the next version. If nothing has changed, returns the latest version.
 
         With `task:TASK/OUTPUT` as the source, nothing is transferred. `copies` is the number of regions that store it.
-        The restrictions default to those of the latest version. An empty list lifts one.
+        The restrictions default to those of the latest version. An empty list drops one, which needs the right to
+        declassify if the files are already stored under it.
         """
         given = {"residency": residency, "classifications": classification}
         new: Json = {key: [one] if isinstance(one, str) else list(one) for key, one in given.items() if one is not None}

@@ -22,6 +22,7 @@ from ._http import Connection, Outage
 from ._inputs import Inputs
 from ._merge import Merge
 from ._outputs import save
+from ._places import PlaceCalls
 from ._services import Services
 from ._streams import Forward, execute
 from ._volumes import Volumes
@@ -51,7 +52,7 @@ LOG_START = "start:0:0"
 CHECKPOINT_POLL_SECONDS = 60
 
 
-class Client(DatasetCalls):
+class Client(PlaceCalls, DatasetCalls):
     """A client of one node.
 
     Arguments default to CAUSEWAY_ADDR, CAUSEWAY_TOKEN, CAUSEWAY_PROJECT and CAUSEWAY_CA_FILE, and then to the context

@@ -53,7 +53,7 @@ fails 22 404 get "$URL/v1/tasks/job/file?path=/proc/self/environ"
 
 # Both ends keep a record, and neither a custodian nor the provider can enter.
 prints '"target": "exec"' causeway audit list --all -o json
-AT=$NODE1 eventually prints '"principal": "operator@r0"' causeway audit list --all -o json
+AT=$NODE1 eventually prints '"principal": "user@r0"' causeway audit list --all -o json
 for AT in "$NODE1" "$NODE2"; do
   AT=$AT eventually fails 4 'only at its origin, r0' causeway exec "$id" -- true
 done

@@ -20,11 +20,13 @@ use crate::{Turns, Volumes, failed};
 use async_trait::async_trait;
 use consensus_core::time::Timestamp;
 use consensus_store::Records;
-use cpi::ids::{ContentDigest, TaskId};
+use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::Reason;
+use cpi::residency::admits;
 use cpi::task::job::TaskDocument;
 use node_api::access::Owner;
 use node_api::datasets::DatasetView;
+use node_api::places::Restrictions;
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::time::{now_ms, rfc3339};
 use node_api::volume_snapshots::{
@@ -32,6 +34,7 @@ use node_api::volume_snapshots::{
 };
 use node_api::volumes::{NewVolume, VolumeState, VolumeView};
 use node_storage::{Table, tables};
+use node_tasks::places::volume_restrictions;
 use serde::{Deserialize, Serialize};
 use std::io::Read;
 use std::ops::RangeInclusive;
@@ -330,6 +333,17 @@ impl Snapshots {
             None => {}
         }
 
+        if let Some(member) = request.region.as_deref().and_then(|region| self.volumes.member_named(region)) {
+            let restrictions = match request.snapshot {
+                Some(version) => {
+                    let snapshot = self.snapshot(key, version)?;
+                    Restrictions::new(snapshot.residency, snapshot.classifications)
+                }
+                None => volume_restrictions(self.records(), row.volume)?,
+            };
+            self.check_residency(&key.1, &restrictions, member)?;
+        }
+
         self.abandon(key, &mut row).await?;
 
         let owner = Owner { user, project: &key.0 };
@@ -345,6 +359,16 @@ impl Snapshots {
             return Err(error);
         }
         Ok(())
+    }
+
+    /// Refuses a move before anything is rented. The restoring task checks the classifications too.
+    fn check_residency(&self, name: &str, restrictions: &Restrictions, member: MemberId) -> Result<(), ApiError> {
+        let members = self.volumes.parts.members.load();
+        let Some(place) = members.get(&member).map(|known| &known.place) else { return Ok(()) };
+        if admits(&restrictions.residency, member, &place.country, &place.city) {
+            return Ok(());
+        }
+        Err(ApiError::new(Code::Refused, format!("volume {name} {restrictions}, so it cannot be in {}", place.region)))
     }
 
     fn snapshot(&self, (project, name): &Key, version: u32) -> Result<DatasetView, ApiError> {

@@ -58,6 +58,10 @@ pub enum ProjectVerb {
         #[arg(value_parser = name)]
         id: String,
     },
+    /// Shows or changes the providers, custodians and areas that a project may use.
+    #[command(after_help = "Examples:\n  causeway project policy clinic\n  \
+        causeway project policy clinic --providers beijing,dalian --custodians none --areas CN")]
+    Policy(super::policy::PolicyArgs),
 }
 
 /// Runs a subcommand.
@@ -88,6 +92,7 @@ pub async fn run(verb: ProjectVerb, context: &Context) -> Result<Exit, CliError>
             let filter = vec![("project", name.or_else(|| context.project_flag()))];
             INVITATIONS.list(context, &context.client()?, &list, filter).await?;
         }
+        ProjectVerb::Policy(args) => super::policy::run(args, context).await?,
         ProjectVerb::Uninvite { id } => {
             INVITATIONS.remove(&context.client()?, &id).await?;
             output.say(format!("revoked invitation {id}"));

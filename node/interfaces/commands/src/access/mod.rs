@@ -2,6 +2,7 @@
 
 pub mod group;
 pub mod invitation;
+mod policy;
 pub mod project;
 pub mod role;
 pub mod token;

@@ -1,6 +1,7 @@
 //! `data`: a project's datasets.
 
 mod cache;
+mod restrictions;
 
 use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
@@ -105,6 +106,12 @@ pub enum DataCommand {
     /// Deletes a dataset, one version, or one region's copy.
     #[command(after_help = "Examples:\n  causeway data delete corpus@2\n  causeway data delete corpus@3 --from dalian")]
     Delete(DeleteArgs),
+    /// Shows where a dataset, a volume or a task's results must stay.
+    #[command(after_help = "Examples:\n  causeway data restrictions records\n  causeway data restrictions task:train")]
+    Restrictions(restrictions::ObjectArgs),
+    /// Lifts the restrictions of a dataset, a volume or a task's results. It needs the role declassifier or admin.
+    #[command(after_help = "Example:\n  causeway data declassify task:train --reason 'weights only, reviewed'")]
+    Declassify(restrictions::DeclassifyArgs),
     /// For operators: makes a folder of the site's shared file system a dataset that is read in place and never leaves.
     #[command(
         after_help = "Example:\n  causeway data register imagenet /shared/imagenet --pools h800 --project vision"
@@ -212,6 +219,8 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
             (new.site_folder, new.pools) = (Some(folder), pools);
             add(&client, output, &name, &new).await?;
         }
+        DataCommand::Restrictions(args) => args.show(context).await?,
+        DataCommand::Declassify(args) => args.run(context).await?,
         DataCommand::Get { dataset, folder, delete } => get(&client, context, &dataset, folder, delete).await?,
         DataCommand::List { name, list } => {
             let mut query = list.query();

@@ -49,7 +49,8 @@ impl TaskService {
     #[doc(hidden)]
     pub async fn obstacle_to(&self, project: &str, spec: &TaskDocument) -> Result<Option<String>, TaskError> {
         let cause = |reason: ReasonView| if reason.detail.is_empty() { reason.sentence } else { reason.detail };
-        let request = self.plan_request(spec, &[])?;
+        let mut request = self.plan_request(spec, &[])?;
+        self.confine_plan(project, spec, &[], &mut request).await?;
         let name = project.to_owned();
         let need = request.need.clone();
         if let Some(quota) = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?
