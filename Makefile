@@ -45,7 +45,7 @@ PYTHON ?= python3.12
 PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby mix sdk backends \
+.PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby mix mix-leak sdk backends \
 	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
 	test-build test-docs test-nodes test-rust test-simulator test-mix test-marathon test-browser release-tools profiling e2e quick check-slow check-scripts \
 	check-portal
@@ -248,6 +248,10 @@ mix: build ## all features together under seeded events, for about MINUTES minut
 	@scripts/setup.sh mix
 	$(BIN)/soak --mix --minutes $(if $(filter file,$(origin MINUTES)),5,$(MINUTES)) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak \
 		$(if $(PROGRAMS),--programs $(PROGRAMS)) $(if $(OLD),--old $(OLD)) $(if $(REGIONS),--regions $(REGIONS)) $(if $(EVENTS),--events $(EVENTS))
+
+mix-leak: build ## shows that the mix finds a restricted record outside its province, by letting one out (needs root)
+	@scripts/setup.sh mix
+	$(BIN)/soak --mix --plant-leak --regions 2 --events restart --output $(CARGO_TARGET_DIR)/soak
 
 upgrade-test: build ## a rolling upgrade from the last release under load (OLD_COMMIT=151be17, or OLD=path/to/causeway)
 	old=$$($(if $(OLD),realpath -e -- "$(OLD)",scripts/old-release.sh $(OLD_COMMIT))) \

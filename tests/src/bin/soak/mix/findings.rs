@@ -21,6 +21,8 @@ pub enum Check {
     Progress,
     /// After everything is deleted, nothing is held, and the ledgers agree and stand still.
     Emptiness,
+    /// A marked record is never readable outside its allowed regions.
+    Residency,
     /// A healthy federation does what its users ask.
     Action,
     /// Every node and worker comes back, and none panics.
@@ -65,6 +67,11 @@ impl Findings {
     /// Whether this violation is reported already, so that nothing waits for it again.
     pub fn has(&self, check: Check, subject: &str) -> bool {
         self.violations.iter().any(|known| known.check == check && known.subject == subject)
+    }
+
+    /// Whether this check has failed, and no other.
+    pub fn has_only(&self, check: Check) -> bool {
+        !self.violations.is_empty() && self.violations.iter().all(|known| known.check == check)
     }
 
     pub fn add(&mut self, check: Check, subject: &str, error: &anyhow::Error) {

@@ -55,6 +55,9 @@ pub struct MixOptions {
     /// These events in this order, instead of the seed's.
     #[arg(long, requires = "mix", value_delimiter = ',')]
     events: Vec<Event>,
+    /// Let a restricted record out on purpose. The run then passes only if the check of residency, and no other, fails.
+    #[arg(long, requires = "mix")]
+    plant_leak: bool,
     /// Seconds for which a check may fail before that is a violation.
     #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u64).range(10..=3600))]
     settle: u64,
@@ -106,6 +109,7 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
             }
         };
 
+        world.plants_leak = options.plant_leak;
         if let Err(error) = run_events(&mut world, &mut events, &mut findings) {
             findings.add(Check::Recovery, &world.regions[0].name, &error);
         }
@@ -114,7 +118,8 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
     for log in e2e::ring::files_below(&shell.logs) {
         findings.record(Check::Recovery, &log.display().to_string(), e2e::soak::check_log(&log));
     }
-    findings.write(&soak.folder)
+    let passed = findings.write(&soak.folder)?;
+    Ok(if options.plant_leak { findings.has_only(Check::Residency) } else { passed })
 }
 
 fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Findings) -> anyhow::Result<()> {
@@ -126,8 +131,13 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
     while let Some(event) = events.pop_front() {
         objects::delete_some(world, findings);
         objects::act(world, findings);
+        let record = checks::residency::create(world, findings);
+
         events::inject(world, event, findings)?;
         checks::settle(world, findings);
+        if let Some(record) = record {
+            checks::residency::check(world, &record, findings);
+        }
     }
 
     findings.begin("the deletion of everything");

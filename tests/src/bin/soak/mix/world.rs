@@ -30,6 +30,8 @@ pub struct World {
     pub has_cloud: bool,
     /// False until just before the seller's upgrade, because the bookings of earlier releases lock volumes out.
     pub may_book: bool,
+    /// Whether the operator lifts a record's restrictions, unknown to the check that must then fail.
+    pub plants_leak: bool,
     pub objects: Vec<Object>,
     /// Each dataset version that was ever acknowledged, as `PROJECT/NAME@VERSION`.
     pub versions: BTreeSet<String>,
@@ -50,6 +52,7 @@ impl World {
             seller: (buyer + 1) % regions,
             has_cloud,
             may_book: true,
+            plants_leak: false,
             objects: Vec::new(),
             versions: BTreeSet::new(),
             receipts: BTreeMap::new(),

@@ -3,6 +3,7 @@
 mod contents;
 mod emptiness;
 mod ownership;
+pub mod residency;
 
 use self::contents::{Status, Waiting};
 use super::findings::{Check, Findings};
