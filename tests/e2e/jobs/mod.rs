@@ -19,6 +19,7 @@ mod logs;
 pub(crate) mod machines;
 mod models;
 mod object_storage;
+mod places;
 mod python;
 mod results;
 mod retries;
