@@ -1,5 +1,6 @@
 //! `exec`: runs a command inside a running task.
 
+use super::escape::Escape;
 use super::socket::{Socket, Until, lost, standard};
 use crate::Context;
 use crate::exit::{CliError, Exit};
@@ -17,8 +18,10 @@ const READ_BYTES: usize = 64 << 10;
 const SIGINT: u8 = 2;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  causeway exec train -- nvidia-smi\n  causeway exec train --rank 1\n  \
-    causeway exec train -- sh -c 'tail -n 20 *.log'")]
+#[command(
+    after_help = "At a terminal, Enter ~ . disconnects, as in ssh.\n\nExamples:\n  causeway exec train -- nvidia-smi\n  causeway exec train --rank 1\n  \
+    causeway exec train -- sh -c 'tail -n 20 *.log'"
+)]
 pub struct ExecArgs {
     /// The task's id, short id or name.
     task: String,
@@ -80,7 +83,7 @@ pub(super) async fn run(arguments: ExecArgs, context: &Context) -> Result<Exit, 
         biased;
         code = print_output(from_run) => code,
         code = relayed => code,
-        code = send_input(start, to_run) => code,
+        code = send_input(start, to_run, is_interactive.then(Escape::default)) => code,
     };
     drop(raw_mode);
     // The command's exit code need not be one of this program's.
@@ -106,7 +109,7 @@ async fn print_output(from_run: ReadHalf<DuplexStream>) -> Result<u8, CliError> 
 }
 
 /// Sends the command, then this program's input and signals. Completes only if the user gives up.
-async fn send_input(start: Start, to_run: WriteHalf<DuplexStream>) -> Result<u8, CliError> {
+async fn send_input(start: Start, to_run: WriteHalf<DuplexStream>, mut escape: Option<Escape>) -> Result<u8, CliError> {
     let mut frames = FramedWrite::new(to_run, FrameCodec::default());
     let (mut resized, mut interrupted) = (signal(SignalKind::window_change())?, signal(SignalKind::interrupt())?);
     let mut terminated = signal(SignalKind::terminate())?;
@@ -138,7 +141,16 @@ async fn send_input(start: Start, to_run: WriteHalf<DuplexStream>) -> Result<u8,
             }
             _ = terminated.recv() => return Ok(143),
         };
-        frame = signalled.unwrap_or_else(|| Frame::Stdin(buffer.freeze()));
+        frame = match (signalled, &mut escape) {
+            (Some(frame), _) => frame,
+            (None, Some(escape)) if has_input => match escape.filter(&buffer) {
+                None => return Err(lost("you typed ~.")),
+                // An empty frame would close the input, so repeat the size.
+                Some(typed) if typed.is_empty() => Frame::Resize(size().0, size().1),
+                Some(typed) => Frame::Stdin(typed.into()),
+            },
+            (None, _) => Frame::Stdin(buffer.freeze()),
+        };
     }
 }
 

@@ -1,5 +1,6 @@
 //! `exec`, `port-forward`, `ssh` and `ssh-config`: the commands that enter a running task.
 
+mod escape;
 mod exec;
 pub(crate) mod forward;
 pub mod pool;

@@ -13,6 +13,8 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 const READ_BYTES: usize = 64 << 10;
+/// The node sends a ping after 20 s without data, so it has missed three.
+const SILENCE_MAX: Duration = Duration::from_secs(65);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An open stream.
@@ -103,7 +105,8 @@ impl Socket {
         };
         let receive = async {
             loop {
-                match from_run.next().await {
+                let next = tokio::time::timeout(SILENCE_MAX, from_run.next()).await;
+                match next.map_err(|_| lost("the node has not responded for a minute"))? {
                     Some(Ok(Message::Binary(bytes))) if bytes.is_empty() => break,
                     Some(Ok(Message::Binary(bytes))) => {
                         output.write_all(&bytes).await?;
@@ -127,7 +130,7 @@ impl Socket {
         }
         // The node closes once it has passed everything on.
         if until == Until::BothEnd && to_run.send(Message::Close(None)).await.is_ok() {
-            while let Some(Ok(_)) = from_run.next().await {}
+            while let Ok(Some(Ok(_))) = tokio::time::timeout(SILENCE_MAX, from_run.next()).await {}
         }
         Ok(())
     }

@@ -88,9 +88,10 @@ pub(super) fn print_config(context: &Context) -> Result<Exit, CliError> {
     let mut text = format!("Host *{DOMAIN}\n  ProxyCommand {} %n\n", proxy_command(context, &[])?);
     text.extend(OPTIONS.map(|(name, value)| format!("  {name} {value}\n")));
     std::io::stdout().write_all(text.as_bytes())?;
-    context
-        .output
-        .say("Add these lines to ~/.ssh/config. Then use TASK.causeway, or TASK.rankN.causeway, as the host.");
+    context.output.say(
+        "Put these lines at the top of ~/.ssh/config, above any `Host *`: ssh takes the first value of each option. Then use \
+        TASK.causeway, or TASK.rankN.causeway, as the host.",
+    );
     Ok(Exit::Ok)
 }
 
