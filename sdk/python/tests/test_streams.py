@@ -51,7 +51,7 @@ def test_commands_and_ports_of_a_running_task():
         client.cancel(task)
 
 
-def test_a_workspace_keeps_its_home_and_changes_between_starts():
+def test_a_workspace_keeps_its_home_and_changes_between_starts(tmp_path):
     with Client() as client:
         assert client.workspaces.create("desk", 0.05, cpu=1, memory="256 MiB", timeout=60).state == "running"
         client.exec("desk", "echo kept > notes")
@@ -59,8 +59,11 @@ def test_a_workspace_keeps_its_home_and_changes_between_starts():
             client.workspaces.update("desk", cpu=2)
         assert client.workspaces.stop("desk").state == "stopped"
         assert client.workspaces.update("desk", cpu=None, env={"SEED": "7"}).spec["memory"] == "256 MiB"
+        (tmp_path / "code").write_text("sent")
+        client.workspaces.update("desk", workdir=tmp_path, max_runtime="1h")
         client.workspaces.start("desk", timeout=60)
-        assert client.exec("desk", "echo $(cat notes) $SEED").stdout == b"kept 7\n"
+        assert client.exec("desk", "echo $(cat notes) $SEED $(cat code)").stdout == b"kept 7 sent\n"
+        assert client.workspaces.extend("desk", 3600).time_left_s > 3600
         assert [workspace.name for workspace in client.workspaces] == ["desk"]
         client.workspaces.delete("desk")
         assert not list(client.workspaces)

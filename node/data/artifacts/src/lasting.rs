@@ -14,6 +14,8 @@ use std::io::{self, Read};
 const NEVER_MS: u64 = u64::MAX;
 /// Begins the ids of the pins of templates. A task's id begins with the time.
 const TEMPLATE: [u8; 6] = *b"\x7ftempl";
+/// Begins the ids of the pins of workspaces.
+const WORKSPACE: [u8; 6] = *b"\x7fworks";
 
 impl ArtifactStore {
     /// Adds `digests` to the lasting pin `id`. Durable on return. Blocking.
@@ -44,9 +46,26 @@ impl ArtifactStore {
         self.all_lasting_pins().into_iter().filter(|id| id.0.starts_with(&TEMPLATE)).collect()
     }
 
+    /// A new id for the lasting pin of a workspace's inputs.
+    #[doc(hidden)]
+    pub fn new_workspace_pin() -> TaskId {
+        let mut id = Self::new_template_pin();
+        id.0[..WORKSPACE.len()].copy_from_slice(&WORKSPACE);
+        id
+    }
+
+    /// The ids of the lasting pins of workspaces.
+    #[doc(hidden)]
+    pub fn workspace_pins(&self) -> Vec<TaskId> {
+        self.all_lasting_pins().into_iter().filter(|id| id.0.starts_with(&WORKSPACE)).collect()
+    }
+
     /// The ids of the other lasting pins.
     pub fn lasting_pins(&self) -> Vec<TaskId> {
-        self.all_lasting_pins().into_iter().filter(|id| !id.0.starts_with(&TEMPLATE)).collect()
+        self.all_lasting_pins()
+            .into_iter()
+            .filter(|id| !id.0.starts_with(&TEMPLATE) && !id.0.starts_with(&WORKSPACE))
+            .collect()
     }
 
     fn all_lasting_pins(&self) -> Vec<TaskId> {

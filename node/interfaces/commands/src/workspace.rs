@@ -1,15 +1,19 @@
 //! `workspace`: interactive tasks with a lasting home volume.
 
+mod document;
+
 use crate::client::{Extra, encode};
 use crate::enter::forward::{Forward, listen};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column, print, wide};
+use crate::task::work::WorkArgs;
 use crate::{Client, Context, ListArgs, Reply, confirm, duration};
 use clap::{Args, Subcommand};
 use consensus_billing::money::decimal;
-use cpi::units::ByteSize;
+use cpi::units::{ByteSize, DurationText};
+use document::Draft;
 use node_api::volumes::VolumeView;
-use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceState, WorkspaceView};
+use node_api::workspaces::{ExtendWorkspace, NewWorkspace, StartWorkspace, WorkspaceState, WorkspaceView};
 use reqwest::Method;
 use serde::Deserialize;
 use std::time::{Duration, Instant};
@@ -29,7 +33,8 @@ const COLUMNS: &[Column] = &[
     wide("CREATED BY", "created_by", Kind::Text),
     column("AGE", "created_at", Kind::Age),
     column("STOPS IN S", "stops_in_s", Kind::Text),
-    column("DETAIL", "detail", Kind::Text),
+    wide("TIME LEFT S", "time_left_s", Kind::Text),
+    column("DETAIL", "warning|detail", Kind::Text),
 ];
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
@@ -91,7 +96,17 @@ pub enum WorkspaceCommand {
         #[arg(short, long)]
         detach: bool,
     },
-    /// Changes the chips, image or other resources of a stopped workspace, or the idle time of any.
+    /// Gives a running workspace more time before its time limit.
+    #[command(after_help = "Example:\n  causeway workspace extend lab --by 12h")]
+    Extend {
+        /// The workspace's name.
+        name: String,
+        /// The time to add to this start, as in 4h.
+        #[arg(long, visible_alias = "for", value_name = "TIME", value_parser = seconds)]
+        by: u64,
+    },
+    /// Changes the resources, inputs or other fields of a stopped workspace. A running one takes a new idle time, or a
+    /// higher time limit.
     Update(Box<UpdateArgs>),
     /// Stops and deletes a workspace, its home volume and the files in it.
     #[command(visible_alias = "remove")]
@@ -106,7 +121,13 @@ pub enum WorkspaceCommand {
 
 /// Arguments of `workspace create`. Values are written as in a task document.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  causeway workspace create lab --gpus H800:1 --size 100GiB --idle 2h")]
+#[command(
+    after_help = "It stays in one region. Default: with accelerators, that of the best offer; else the node's own.\n\
+    The workdir is copied into the home, and other inputs and volumes are linked there.\n\n\
+    Examples:\n  causeway workspace create lab --gpus H800:1 --size 100GiB --idle 2h\n  \
+    causeway workspace create lab --workdir . --input data:corpus --input hf://Qwen/Qwen3-8B\n  \
+    causeway workspace create lab --file train.yaml"
+)]
 pub struct CreateArgs {
     /// 1 to 27 of a-z, 0-9 and -.
     name: String,
@@ -115,10 +136,7 @@ pub struct CreateArgs {
     size: Option<u64>,
     #[command(flatten)]
     spec: SpecArgs,
-    /// The region that keeps and runs it. Default: with accelerators, that of the best offer; else the node's own.
-    #[arg(long = "in", value_name = "REGION")]
-    keeper: Option<String>,
-    /// A pool of that region.
+    /// A pool of the region that --in names.
     #[arg(long, value_name = "NAME")]
     pool: Option<String>,
     /// Return without waiting for it to run.
@@ -129,32 +147,14 @@ pub struct CreateArgs {
 /// What a workspace runs on.
 #[derive(Debug, Args)]
 struct SpecArgs {
-    /// Container image.
-    #[arg(long)]
-    image: Option<String>,
-    /// Accelerators: a number, a model, or both as in A100:8.
-    #[arg(long, visible_alias = "chips", value_name = "MODEL:N")]
-    gpus: Option<String>,
-    /// Cores. Default: the accelerators' share of the server, or 1.
-    #[arg(long, value_name = "N")]
-    cpu: Option<String>,
-    /// Memory, as in 16G. Default: the accelerators' share of the server, or 2 GiB.
-    #[arg(long, value_name = "SIZE")]
-    memory: Option<String>,
-    /// Scratch storage outside the home volume.
-    #[arg(long, value_name = "SIZE")]
-    storage: Option<String>,
-    /// The longest time from a start to its stop. Default 7d.
-    #[arg(long, value_name = "TIME")]
-    max_runtime: Option<String>,
+    /// A task document to begin with. Its command, outputs and checkpoint are left out.
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<String>,
+    #[command(flatten)]
+    work: WorkArgs,
     /// Stop after being idle for this long, or `never`. Default 1h.
     #[arg(long, value_name = "TIME", value_parser = idle_seconds)]
     idle: Option<u64>,
-    #[command(flatten)]
-    env: crate::task::env::EnvArgs,
-    /// Pass this secret of the project as a variable.
-    #[arg(long, value_name = "NAME")]
-    secret: Vec<String>,
 }
 
 /// Arguments of `workspace update`.
@@ -169,29 +169,6 @@ pub struct UpdateArgs {
     spec: SpecArgs,
 }
 
-impl SpecArgs {
-    /// Sets what was given. Variables and secrets are added.
-    fn apply(self, spec: &mut WorkspaceSpec) -> Result<(), CliError> {
-        spec.env.extend(self.env.variables()?);
-        spec.secrets.retain(|name| !self.secret.contains(name));
-        spec.secrets.extend(self.secret);
-        spec.idle_after_s = self.idle.or(spec.idle_after_s);
-        for (field, given) in [
-            (&mut spec.image, self.image),
-            (&mut spec.gpus, self.gpus),
-            (&mut spec.cpu, self.cpu),
-            (&mut spec.memory, self.memory),
-            (&mut spec.storage, self.storage),
-            (&mut spec.max_runtime, self.max_runtime),
-        ] {
-            if given.is_some() {
-                *field = given.filter(|text| text != "none");
-            }
-        }
-        Ok(())
-    }
-}
-
 fn size(text: &str) -> Result<u64, String> {
     text.parse::<ByteSize>().map(|size| size.0).map_err(|_| "expected a size such as 500MB or 10GiB".to_owned())
 }
@@ -202,8 +179,15 @@ fn idle_seconds(text: &str) -> Result<u64, String> {
         _ if text.parse::<f64>().is_ok() => {
             Err("expected a time with a unit, such as 30m or 2h, or `never`".to_owned())
         }
-        _ => Ok(duration(text)?.as_secs().max(1)),
+        _ => seconds(text),
     }
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    if text.parse::<f64>().is_ok() {
+        return Err("expected a time with a unit, such as 30m or 2h".to_owned());
+    }
+    Ok(duration(text)?.as_secs().max(1))
 }
 
 fn path(name: &str, verb: &str) -> String {
@@ -214,31 +198,12 @@ fn path(name: &str, verb: &str) -> String {
 pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, CliError> {
     let client = context.client()?;
     match command {
-        WorkspaceCommand::Create(arguments) => {
-            let CreateArgs { name, size, spec, keeper, pool, detach } = *arguments;
-            let mut new = NewWorkspace::default();
-            (new.name, new.size_bytes, new.region, new.pool) = (name, size, keeper, pool);
-            spec.apply(&mut new.spec)?;
-            let created: Reply<WorkspaceView> = client.post_as("/v1/workspaces", &new).await?;
-            announce_volume(context, &client, &created.volume).await;
-            match show_started(context, &client, created, detach).await {
-                // Its home is still empty, and would be charged.
-                Err(CliError::TaskFailed(why)) => {
-                    let left = match delete(&client, &new.name).await {
-                        Ok(()) => "Nothing is kept".to_owned(),
-                        Err(_) => format!("Its home is charged until you run `causeway workspace delete {}`", new.name),
-                    };
-                    return Err(CliError::TaskFailed(format!("{why}\n{left}.")));
-                }
-                shown => shown?,
-            }
-        }
-        WorkspaceCommand::Update(arguments) => {
-            let UpdateArgs { name, spec: changes } = *arguments;
-            let mut spec = client.get_as::<WorkspaceView>(&path(&name, ""), Vec::new()).await?.spec.clone();
-            changes.apply(&mut spec)?;
-            let updated = client.call(Method::PUT, &path(&name, "/spec"), Extra::json(&spec)).await?;
-            context.output.one(&updated, COLUMNS, "name")?;
+        WorkspaceCommand::Create(arguments) => create(context, &client, *arguments).await?,
+        WorkspaceCommand::Update(arguments) => update(context, &client, *arguments).await?,
+        WorkspaceCommand::Extend { name, by } => {
+            let mut wanted = ExtendWorkspace::default();
+            wanted.by_s = by;
+            show_changed(context, &client.post_as(&path(&name, "/extend"), &wanted).await?)?;
         }
         WorkspaceCommand::List(list) => {
             context.output.list(&client.list("/v1/workspaces", list.query(), list.all).await?, COLUMNS, "name")?;
@@ -262,6 +227,71 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
         }
     }
     Ok(Exit::Ok)
+}
+
+async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Result<(), CliError> {
+    let CreateArgs { name, size, spec: SpecArgs { file, work, idle }, pool, detach } = arguments;
+    let mut new = NewWorkspace::default();
+    new.name = name;
+    new.size_bytes = size;
+    new.pool = pool;
+    new.spec.idle_after_s = idle;
+
+    // One region only places the home, which may move later.
+    let mut fields = work.fields()?;
+    if let [region] = &work.regions[..] {
+        new.region = Some(region.clone());
+        fields["placement"] = serde_json::json!({});
+    }
+    let draft = Draft::new(context, file.as_deref(), Default::default())?;
+    new.document = draft.finish(context, client, &work, fields).await?;
+
+    let created: Reply<WorkspaceView> = client.post_as("/v1/workspaces", &new).await?;
+    announce_volume(context, client, &created.volume).await;
+    match show_started(context, client, created, detach).await {
+        // Its home is still empty, and would be charged.
+        Err(CliError::TaskFailed(why)) => {
+            let left = match delete(client, &new.name).await {
+                Ok(()) => "Nothing is kept".to_owned(),
+                Err(_) => format!("Its home is charged until you run `causeway workspace delete {}`", new.name),
+            };
+            Err(CliError::TaskFailed(format!("{why}\n{left}.")))
+        }
+        shown => shown,
+    }
+}
+
+async fn update(context: &Context, client: &Client, arguments: UpdateArgs) -> Result<(), CliError> {
+    let UpdateArgs { name, spec: SpecArgs { file, work, idle } } = arguments;
+    let mut workspace: Reply<WorkspaceView> = client.get_as(&path(&name, ""), Vec::new()).await?;
+
+    let draft = Draft::new(context, file.as_deref(), workspace.document.clone())?;
+    let document = draft.finish(context, client, &work, work.fields()?).await?;
+    if document != workspace.document {
+        workspace = client.call_as(Method::PUT, &path(&name, "/document"), Extra::json(&document)).await?;
+    }
+
+    if idle.is_some() {
+        let mut spec = workspace.spec.clone();
+        spec.idle_after_s = idle;
+        workspace = client.call_as(Method::PUT, &path(&name, "/spec"), Extra::json(&spec)).await?;
+    }
+    show_changed(context, &workspace)
+}
+
+/// Shows a workspace, and how long it will run.
+fn show_changed(context: &Context, workspace: &Reply<WorkspaceView>) -> Result<(), CliError> {
+    context.output.one(&workspace.json, COLUMNS, "name")?;
+
+    let Some(left) = workspace.time_left_s.map(DurationText::from_secs) else { return Ok(()) };
+    context.output.say(match workspace.restarts_for_s.map(DurationText::from_secs) {
+        Some(more) => format!(
+            "warning: its provider cannot extend this run, so it starts again in {left}, for {more}; its processes end \
+            then, and its home is kept"
+        ),
+        None => format!("it reaches its time limit in {left}"),
+    });
+    Ok(())
 }
 
 /// Polls until the workspace has left `state`, and reports why it waits.
@@ -371,7 +401,7 @@ async fn open(context: &Context, client: &Client, name: &str, port: u16, no_open
     }
 }
 
-/// Shows the idle warning. Completes when the workspace has stopped.
+/// Shows each warning that the workspace will stop. Completes when the workspace has stopped.
 async fn watch(context: &Context, client: &Client, name: &str) -> CliError {
     let mut is_warned = false;
     loop {
@@ -381,11 +411,9 @@ async fn watch(context: &Context, client: &Client, name: &str) -> CliError {
             let why = workspace.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
             return CliError::Failed { message: format!("workspace {name} has stopped{why}"), exit: Exit::Conflict };
         }
-        if let Some(seconds) = workspace.stops_in_s.filter(|_| !is_warned) {
-            context
-                .output
-                .say(format!("warning: workspace {name} is idle, and stops in {seconds} s unless it is used"));
+        if let Some(warning) = workspace.warning.as_ref().filter(|_| !is_warned) {
+            context.output.say(format!("warning: {warning}"));
         }
-        is_warned = workspace.stops_in_s.is_some();
+        is_warned = workspace.warning.is_some();
     }
 }

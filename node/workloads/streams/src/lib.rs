@@ -9,6 +9,7 @@
 
 mod activity;
 mod apps;
+mod extending;
 mod origin;
 mod provider;
 pub mod routes;
@@ -26,6 +27,7 @@ pub use provider::Provider;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::apps::{Apps, serve_apps};
+    pub use crate::extending::{ExtendError, RunClock};
 }
 
 /// What an origin sends at the beginning of a stream. It grows by fields with `#[serde(default)]`.
@@ -45,6 +47,7 @@ fn describe(target: &Target) -> String {
         Target::Exec => "exec".to_owned(),
         Target::Ssh => "ssh".to_owned(),
         Target::Notice { .. } => "notice".to_owned(),
+        Target::TimeLimit { .. } => "extension".to_owned(),
         _ => "files".to_owned(),
     }
 }

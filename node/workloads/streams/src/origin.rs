@@ -27,8 +27,8 @@ type AllCarriers = BTreeMap<(MemberId, bool), Arc<Carriers>>;
 pub struct Streams {
     mesh: MeshHandle,
     members: KnownMembers,
-    tasks: Arc<TaskReadModel>,
-    provider: Provider,
+    pub(crate) tasks: Arc<TaskReadModel>,
+    pub(crate) provider: Provider,
     allows_direct: bool,
     carriers: Arc<Mutex<AllCarriers>>,
     activities: Arc<Mutex<BTreeMap<TaskId, Weak<Mutex<Counts>>>>>,
@@ -124,7 +124,7 @@ impl Streams {
         Ok(Box::new(Counted(self.open(task, rank, target, user).await?, Box::new(count))))
     }
 
-    fn run_of(&self, id: TaskId) -> Result<(MemberId, RunKey), AttachError> {
+    pub(crate) fn run_of(&self, id: TaskId) -> Result<(MemberId, RunKey), AttachError> {
         let task = self.tasks.task(id).map_err(|error| Refusal::Unavailable.because(error.to_string()))?;
         let task = task.ok_or_else(|| Refusal::NotRunning.because(format!("task {id} has no run at this node")))?;
         if task.custody.origin != self.mesh.me() {

@@ -2,7 +2,7 @@
 
 use crate::watched::{Report, Watched};
 use crate::{Request, describe};
-use adapter_contract::attach::{AttachError, Refusal, RunStream};
+use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::sync::lock;
 use consensus_core::internal::Shared;
 use consensus_store::{Records, StoreError};
@@ -15,9 +15,10 @@ use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
 use node_runs::logs::LogService;
 use node_storage::{Table, tables};
+use node_tasks::negotiation::NegotiationHandle;
 use node_tasks::service::origin_of_id;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -44,6 +45,7 @@ struct Inner {
     audited: Mutex<(Instant, BTreeSet<String>)>,
     closed_pools: watch::Sender<BTreeSet<String>>,
     writing: tokio::sync::Mutex<()>,
+    negotiation: OnceLock<NegotiationHandle>,
 }
 
 impl Provider {
@@ -68,6 +70,7 @@ impl Provider {
             audited,
             closed_pools,
             writing,
+            negotiation: OnceLock::new(),
         }));
         let served = provider.clone();
         mesh.serve_tunnels(move |from, tunnel| {
@@ -79,6 +82,10 @@ impl Provider {
 
     pub(crate) fn accounts(&self) -> &Accounts {
         &self.0.accounts
+    }
+
+    pub(crate) fn negotiation_slot(&self) -> &OnceLock<NegotiationHandle> {
+        &self.0.negotiation
     }
 
     pub(crate) fn allows(&self, pool: &str) -> bool {
@@ -124,6 +131,10 @@ impl Provider {
         if !self.allows(&pool) {
             return Err(Refusal::Denied.because(refused));
         }
+        if let Target::TimeLimit { limit_ms } = request.target {
+            return self.extend(&*adapter, key, limit_ms).await;
+        }
+
         let stream = adapter.attach(key, request.rank, request.target.clone()).await?;
         let mut pools = self.0.closed_pools.subscribe();
         let closed = async move {

@@ -2,8 +2,9 @@
 
 use crate::Workspaces;
 use crate::service::{WORKSPACES, failed};
-use crate::task::volume_of;
+use crate::task::{parse, volume_of};
 use async_trait::async_trait;
+use cpi::task::job::DATASET_SCHEME;
 use node_api::access::Owner;
 use node_api::problem::ApiError;
 use node_api::workspaces::WorkspaceState;
@@ -23,6 +24,17 @@ impl Source for Workspaces {
                 object.uses(Kind::Secret.in_project(&project, secret), Effect::Stalls);
             }
 
+            // A workspace outlives what it reads, because its home has its owner's work.
+            if let Ok(task) = parse(&name, &row.document()) {
+                for input in &task.job.datasets {
+                    let dataset = input.from.trim_start_matches(DATASET_SCHEME);
+                    object.uses(Kind::Dataset.in_project(&project, dataset), Effect::Stalls);
+                }
+                for volume in &task.job.lasting_volumes {
+                    object.uses(Kind::Volume.in_project(&project, &volume.name), Effect::Stalls);
+                }
+            }
+
             // Deleting a workspace deletes its home, which other tasks and services may use.
             object.parts.push(home);
             objects.push(object);
@@ -39,6 +51,6 @@ impl Source for Workspaces {
         if self.get(&key)?.state == WorkspaceState::Stopped {
             WORKSPACES.remove(&self.records, &key).await.map_err(failed)?;
         }
-        Ok(())
+        self.release_pins().await
     }
 }

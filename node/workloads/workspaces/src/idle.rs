@@ -77,6 +77,11 @@ impl Monitor {
     }
 }
 
+pub(crate) fn warning(name: &str, left: Duration) -> String {
+    let left = cpi::units::DurationText { ms: left.as_secs().saturating_mul(1000) };
+    format!("workspace {name} is idle, and stops in {left} unless it is used")
+}
+
 fn is_loaded(load: Option<&UsagePoint>, has_chips: bool) -> bool {
     let Some(load) = load else { return true };
     load.cpu_milli.is_none_or(|milli| milli > CPU_MILLI_MAX)
@@ -87,6 +92,7 @@ impl Workspaces {
     pub(crate) async fn round(self) -> Result<(), StoreError> {
         let rows = WORKSPACES.rows(&self.records).collect::<Result<Vec<(Key, Row)>, StoreError>>()?;
         lock(&self.monitors).retain(|id, _| rows.iter().any(|(_, row)| row.task == Some(*id)));
+        lock(&self.warned).retain(|id, _| rows.iter().any(|(_, row)| row.task == Some(*id)));
         let mut checks = futures::stream::FuturesUnordered::new();
         for (key, row) in rows {
             checks.push(self.clone().check_logged(key, row));
@@ -105,20 +111,34 @@ impl Workspaces {
         if row.submission.is_some() {
             return self.resume(key).await;
         }
-        let idle_after = Duration::from_secs(row.spec.idle_after_s.unwrap_or(IDLE_AFTER_S));
-        let Some(id) = row.task.filter(|_| !idle_after.is_zero()) else { return Ok(()) };
-        if state_of(self.task_of(row)?.as_ref()) != WorkspaceState::Running {
+        let Some(id) = row.task else { return Ok(()) };
+        let task = self.task_of(row)?;
+        let state = state_of(task.as_ref());
+        if state == WorkspaceState::Stopped && row.renewal.is_some() {
+            return self.renew(key).await;
+        }
+
+        let Some(task) = task.filter(|_| state == WorkspaceState::Running) else {
             lock(&self.monitors).remove(&id);
             return Ok(());
+        };
+        self.warn_of_limits(&key.1, row, id, &task).await;
+        self.check_idle(key, row, id).await
+    }
+
+    async fn check_idle(&self, key: &Key, row: &Row, id: TaskId) -> Result<(), ApiError> {
+        let idle_after = Duration::from_secs(row.spec.idle_after_s.unwrap_or(IDLE_AFTER_S));
+        if idle_after.is_zero() {
+            return Ok(());
         }
+
         let Some(window) = self.due(id, idle_after) else { return Ok(()) };
         let load = self.tasks.recent_load(id, window).await;
-        let is_loaded = is_loaded(load.as_ref(), row.spec.gpus.is_some() && !row.without_chips);
+        let is_loaded = is_loaded(load.as_ref(), row.has_chips() && !row.without_chips);
         let step = lock(&self.monitors).get_mut(&id).map(|monitor| monitor.check(Instant::now(), is_loaded));
         match step {
             Some(Step::Warn(left)) => {
-                let left = cpi::units::DurationText { ms: left.as_secs().saturating_mul(1000) };
-                let text = format!("workspace {} is idle, and stops in {left} unless it is used", key.1);
+                let text = warning(&key.1, left);
                 // The API shows the warning too.
                 let _ = self.streams.open(id, 0, Target::Notice { text }, USER).await;
                 Ok(())

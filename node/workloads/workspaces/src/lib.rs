@@ -5,14 +5,17 @@
 //! stop, or idle after a warning -> the task is cancelled       delete -> the volume is deleted
 //! ```
 //!
-//! Placement, billing and entering treat the task like any other. A workspace exists only at its origin.
+//! Its owner's task document gives it inputs, an environment, volumes and a placement. Placement, billing and entering
+//! treat the task like any other. A workspace exists only at its origin.
 
 mod dependants;
 mod idle;
+mod limit;
 mod names;
 mod orphans;
 pub mod routes;
 mod service;
+mod spec;
 mod task;
 
 pub use service::Workspaces;

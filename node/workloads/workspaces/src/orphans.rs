@@ -21,7 +21,7 @@ fn may_be_workspace(task: &TaskRecord) -> bool {
 /// The id of the home volume, if this is a workspace's task.
 fn home_of(task: &TaskDocument) -> Option<TaskId> {
     let home = task.job.lasting_volumes.iter().find(|volume| volume.home && volume.name == volume_of(&task.name))?;
-    let sleeps = task.command.last().is_some_and(|script| script == SCRIPT);
+    let sleeps = task.command.iter().any(|script| script.ends_with(SCRIPT));
     home.site.as_ref().filter(|_| sleeps).map(|site| site.id)
 }
 
@@ -40,7 +40,19 @@ impl Workspaces {
                 self.tasks.cancel(USER, id).await?;
             }
         }
-        Ok(())
+        self.renew_pins().await
+    }
+
+    /// Pins the inputs of every workspace again. One whose inputs are gone reports that at its next start.
+    async fn renew_pins(&self) -> Result<(), ApiError> {
+        let _changing = self.changing.lock().await;
+        let rows: Vec<_> = WORKSPACES.rows(&self.records).collect::<Result<_, _>>().map_err(failed)?;
+        for ((_, name), row) in rows {
+            if let Some((pin, task)) = row.pin.zip(crate::task::parse(&name, &row.document()).ok()) {
+                let _ = self.tasks.pin_workspace(Some(pin), &task).await;
+            }
+        }
+        self.release_pins().await
     }
 
     /// The workspace that names `task`, or else has its home. The project of a recovered task may be unknown.
@@ -71,7 +83,8 @@ impl Workspaces {
 
         let is_open = state_of(self.task_of(&row)?.as_ref()) != WorkspaceState::Stopped;
         let replaced = row.task.replace(task).filter(|_| is_open);
-        row.without_chips = row.spec.gpus.is_some() && document.resources.chips.is_none();
+        row.without_chips =
+            row.has_chips() && document.resources.chips.is_none() && document.resources.compute.is_none();
         row.was_idle = false;
         self.store(key, &row).await?;
 

@@ -1,15 +1,19 @@
 //! `/v1/workspaces`: the workspaces of the project that `X-Project` names.
 
 use crate::Workspaces;
-use crate::service::{Key, state_of};
-use crate::task::{document, fields, volume_of};
+use crate::limit::Extension;
+use crate::service::{Definition, Key, state_of};
+use crate::spec::{self, Document};
+use crate::task::{document_of, fields, validated, volume_of};
 use axum::extract::State;
 use axum::http::StatusCode;
 use node_api::access::{Owner, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::volumes::NewVolume;
-use node_api::workspaces::{NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceState, WorkspaceView};
+use node_api::workspaces::{
+    ExtendWorkspace, NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceState, WorkspaceView,
+};
 use node_dependencies::internal::{Kind, Removal, RemovalQuery};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
@@ -20,6 +24,8 @@ use utoipa_axum::router::OpenApiRouter;
 
 const NAME_BYTES_MAX: usize = 27;
 const SIZE_BYTES: u64 = 20 << 30;
+/// The fields of a document, other than its chips, that can rule out a pool.
+const PLACING_FIELDS: [&str; 7] = ["placement", "booking", "capacity", "volumes", "inputs", "environment", "user"];
 const IDLE_AFTER_S_MAX: u64 = 90 * 24 * 3600;
 
 /// The routes of this feature.
@@ -29,6 +35,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         create => AnyProject(Submit),
         get => AnyProject(View),
         update => AnyProject(Submit),
+        replace_document => AnyProject(Submit),
+        extend => AnyProject(Submit),
         start => AnyProject(Submit),
         stop => AnyProject(Cancel),
         delete => AnyProject(Cancel),
@@ -64,7 +72,8 @@ async fn create(
 ) -> Result<(StatusCode, Json<WorkspaceView>), ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
     check(&new)?;
-    let (key, task) = (key_of(&owner, new.name.clone()), document(&state, &new.name, &new.spec, false)?);
+    let key = key_of(&owner, new.name.clone());
+    let definition = define(&state, &new.name, document_of(&new), new.spec.idle_after_s)?;
     let Service(workspaces) = workspaces?;
     if workspaces.row(&key).is_ok() {
         let error = ApiError::new(Code::Conflict, format!("workspace {} already exists", new.name));
@@ -78,13 +87,18 @@ async fn create(
         let detail = format!("task {} has the name {} and has not ended", other.short_id, new.name);
         return Err(ApiError::new(Code::Conflict, detail).hint("Choose another name."));
     }
-    let volume = place_volume(&state, &owner, &new).await?;
-    workspaces.create(&owner, &key, volume, new.spec).await?;
+    let volume = place_volume(&state, &owner, &new, &definition.document).await?;
+    let task = definition.task.clone();
+    workspaces.create(&owner, &key, volume, definition).await?;
     if let Err(error) = workspaces.start(&owner, &key, task, false).await {
         let _ = workspaces.delete(&key).await;
         return Err(error);
     }
     Ok((StatusCode::CREATED, Json(workspaces.get(&key)?)))
+}
+
+fn define(state: &AppState, name: &str, document: Document, idle_after_s: Option<u64>) -> Result<Definition, ApiError> {
+    Ok(Definition { task: validated(state, name, &document, false)?, document, idle_after_s })
 }
 
 /// Checks the fields that the validation of its task does not cover.
@@ -109,18 +123,32 @@ fn check_idle(spec: &WorkspaceSpec, field: &str) -> Result<(), ApiError> {
 }
 
 /// A workspace runs where its volume is, so the volume goes to a pool that offers to run the workspace.
-async fn place_volume(state: &AppState, owner: &Owner<'_>, new: &NewWorkspace) -> Result<NewVolume, ApiError> {
+async fn place_volume(
+    state: &AppState,
+    owner: &Owner<'_>,
+    new: &NewWorkspace,
+    document: &Document,
+) -> Result<NewVolume, ApiError> {
     let mut volume = NewVolume::new(volume_of(&new.name), new.size_bytes.unwrap_or(SIZE_BYTES));
     (volume.region, volume.pool) = (new.region.clone(), new.pool.clone());
-    if new.pool.is_some() || new.spec.gpus.is_none() {
+
+    let mut task = fields(&new.name, document, false);
+    if let Some(region) = &new.region {
+        task["placement"]["regions"] = json!([region]);
+    }
+    let has_chips = spec::CHIP_FIELDS.iter().any(|field| !task["resources"][*field].is_null());
+    let is_choosy = has_chips || PLACING_FIELDS.iter().any(|field| document.contains_key(*field));
+    if new.pool.is_some() || !is_choosy {
         return Ok(volume);
     }
-    let mut task = fields(&new.name, &new.spec, false);
-    if let Some(region) = &new.region {
-        task["placement"] = json!({ "regions": [region] });
+
+    let task = DocumentBody::json(&task).parse(state)?;
+    let mut plan = state.services().tasks()?.plan_document(&owner.to_string(), task).await?;
+    if !has_chips {
+        // The editor is nearest in the node's own region.
+        plan.offers.sort_by_key(|offer| offer.region != state.region().as_str());
     }
-    let (principal, task) = (owner.to_string(), DocumentBody::json(&task).parse(state)?);
-    let plan = state.services().tasks()?.plan_document(&principal, task).await?;
+
     let Some(offer) = plan.offers.into_iter().next() else {
         let why = plan.reason.map(|reason| format!(": {}", reason.sentence)).unwrap_or_default();
         let error = ApiError::new(Code::Conflict, format!("no pool offers to run the workspace now{why}"));
@@ -143,7 +171,8 @@ async fn get(
     Ok(Json(workspaces.get(&key_of(&creator.owner(&state, Permission::View)?, name))?))
 }
 
-/// Replaces what a workspace runs on. Unless it has stopped, only its idle time may change.
+/// Replaces a workspace's idle time and the fields of its document that `spec` has. Unless it has stopped, only its idle
+/// time may change, and its time limit rise.
 #[utoipa::path(put, path = "/v1/workspaces/{workspace}/spec", tag = "workspaces", request_body = WorkspaceSpec,
     params(("workspace" = String, Path, description = "The workspace's name")),
     responses((status = 200, description = "The workspace", body = WorkspaceView)))]
@@ -156,10 +185,72 @@ async fn update(
 ) -> Result<Json<WorkspaceView>, ApiError> {
     let (owner, Service(workspaces)) = (creator.owner(&state, Permission::Submit)?, workspaces?);
     let key = key_of(&owner, name);
-    workspaces.row(&key)?;
+    let row = workspaces.row(&key)?;
     check_idle(&spec, "idle_after_s")?;
-    document(&state, &key.1, &spec, false)?;
-    workspaces.update(&key, spec).await?;
+
+    let mut document = row.document();
+    spec::apply(&mut document, &row.spec, &spec);
+    change(&workspaces, &owner, &key, define(&state, &key.1, document, spec.idle_after_s)?, &state).await
+}
+
+/// Replaces a workspace's task document. Unless it has stopped, only its time limit may rise.
+#[utoipa::path(put, path = "/v1/workspaces/{workspace}/document", tag = "workspaces", request_body = Object,
+    params(("workspace" = String, Path, description = "The workspace's name")),
+    responses((status = 200, description = "The workspace", body = WorkspaceView)))]
+async fn replace_document(
+    State(state): State<AppState>,
+    workspaces: Result<Service<Workspaces>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(mut document): Json<Document>,
+) -> Result<Json<WorkspaceView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let Service(workspaces) = workspaces?;
+    let key = key_of(&owner, name);
+    let idle_after_s = workspaces.row(&key)?.spec.idle_after_s;
+
+    document.retain(|field, _| field != "name");
+    change(&workspaces, &owner, &key, define(&state, &key.1, document, idle_after_s)?, &state).await
+}
+
+async fn change(
+    workspaces: &Workspaces,
+    owner: &Owner<'_>,
+    key: &Key,
+    definition: Definition,
+    state: &AppState,
+) -> Result<Json<WorkspaceView>, ApiError> {
+    if workspaces.check_update(key, &definition)? {
+        let next = validated(state, &key.1, &definition.document, workspaces.row(key)?.without_chips)?;
+        workspaces.extend(owner, key, Extension::To(definition.task.max_runtime.ms), next).await?;
+    }
+
+    workspaces.update(key, definition).await?;
+    Ok(Json(workspaces.get(key)?))
+}
+
+/// Gives a running workspace more time. If its provider cannot extend the run, the workspace starts again at its time
+/// limit, and `restarts_for_s` says for how long.
+#[utoipa::path(post, path = "/v1/workspaces/{workspace}/extend", tag = "workspaces", request_body = ExtendWorkspace,
+    params(("workspace" = String, Path, description = "The workspace's name")),
+    responses((status = 200, description = "The workspace", body = WorkspaceView)))]
+async fn extend(
+    State(state): State<AppState>,
+    workspaces: Result<Service<Workspaces>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(wanted): Json<ExtendWorkspace>,
+) -> Result<Json<WorkspaceView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let Service(workspaces) = workspaces?;
+    let key = key_of(&owner, name);
+    let row = workspaces.row(&key)?;
+    if wanted.by_s == 0 {
+        return Err(ApiError::field(FieldError::new("by_s", "expected more than 0")));
+    }
+
+    let next = validated(&state, &key.1, &row.document(), row.without_chips)?;
+    workspaces.extend(&owner, &key, Extension::By(wanted.by_s.saturating_mul(1000)), next).await?;
     Ok(Json(workspaces.get(&key)?))
 }
 
@@ -176,7 +267,7 @@ async fn start(
 ) -> Result<Json<WorkspaceView>, ApiError> {
     let (owner, Service(workspaces)) = (creator.owner(&state, Permission::Submit)?, workspaces?);
     let key = key_of(&owner, name);
-    let task = document(&state, &key.1, &workspaces.row(&key)?.spec, options.without_chips)?;
+    let task = validated(&state, &key.1, &workspaces.row(&key)?.document(), options.without_chips)?;
     workspaces.start(&owner, &key, task, options.without_chips).await?;
     Ok(Json(workspaces.get(&key)?))
 }

@@ -1,7 +1,9 @@
 //! The stored workspaces, and their starts and stops.
 
 use crate::idle::Monitor;
+use crate::limit::{self, Renewal, Warned};
 use crate::names::Names;
+use crate::spec::{self, Document};
 use crate::task::volume_of;
 use adapter_contract::sync::lock;
 use consensus_store::Records;
@@ -20,7 +22,7 @@ use node_telemetry::background;
 use node_telemetry::trace::TraceId;
 use node_volumes::Volumes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
@@ -35,7 +37,14 @@ pub(crate) type Key = (String, String);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Row {
+    /// The idle time, and a view of `document`.
     pub spec: WorkspaceSpec,
+    /// `None` in a row of release 0.3.0, where `spec` has everything.
+    #[serde(default)]
+    document: Option<Document>,
+    /// Keeps the uploaded inputs of `document`.
+    #[serde(default)]
+    pub pin: Option<TaskId>,
     region: String,
     pub created_by: String,
     created_at: String,
@@ -45,6 +54,37 @@ pub(crate) struct Row {
     pub was_idle: bool,
     /// Stored before its submission, and repeated after a crash, so that no task runs without an idle stop.
     pub submission: Option<Submission>,
+    #[serde(default)]
+    pub renewal: Option<Renewal>,
+}
+
+impl Row {
+    pub fn has_chips(&self) -> bool {
+        let resources = self.document.as_ref().and_then(|document| document.get("resources"));
+        self.spec.gpus.is_some() || resources.is_some_and(|resources| !resources["compute"].is_null())
+    }
+
+    pub fn document(&self) -> Document {
+        self.document.clone().unwrap_or_else(|| {
+            let mut document = Document::new();
+            spec::apply(&mut document, &WorkspaceSpec::default(), &self.spec);
+            document
+        })
+    }
+}
+
+/// What a workspace is to run on.
+pub(crate) struct Definition {
+    pub document: Document,
+    /// The validated task of `document`, with its chips.
+    pub task: TaskDocument,
+    pub idle_after_s: Option<u64>,
+}
+
+impl Definition {
+    fn spec(&self, name: &str) -> Result<WorkspaceSpec, ApiError> {
+        Ok(spec::of(&self.document, &crate::task::parse(name, &self.document)?, self.idle_after_s))
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -64,6 +104,9 @@ pub struct Workspaces {
     pub(crate) volumes: Volumes,
     /// Of the running workspaces that stop when they are idle.
     pub(crate) monitors: Arc<Mutex<BTreeMap<TaskId, Monitor>>>,
+    pub(crate) warned: Arc<Mutex<BTreeMap<TaskId, Warned>>>,
+    /// Serialises extensions.
+    pub(crate) extending: Arc<tokio::sync::Mutex<()>>,
     /// Serialises the changes of rows.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -83,6 +126,19 @@ pub(crate) fn state_of(task: Option<&TaskView>) -> WorkspaceState {
     }
 }
 
+/// Why a task waits or has ended, unless it was cancelled.
+fn detail_of(task: &TaskView) -> Option<String> {
+    if limit::is_at_limit(task) {
+        return Some("it reached its time limit".to_owned());
+    }
+
+    let reason = task.reason.as_ref().filter(|_| !task.cancel_requested)?;
+    Some(match reason.detail.as_str() {
+        "" => reason.sentence.clone(),
+        detail => format!("{} ({detail})", reason.sentence),
+    })
+}
+
 impl Workspaces {
     /// Opens the service, and watches for idle workspaces until `stop` is cancelled.
     pub fn open(
@@ -93,7 +149,16 @@ impl Workspaces {
         stop: &CancellationToken,
     ) -> Self {
         tasks.resolve_with(Arc::new(Names(records.clone())));
-        let this = Self { records, tasks, streams, volumes, monitors: Arc::default(), changing: Arc::default() };
+        let this = Self {
+            records,
+            tasks,
+            streams,
+            volumes,
+            monitors: Arc::default(),
+            warned: Arc::default(),
+            extending: Arc::default(),
+            changing: Arc::default(),
+        };
         background::every("workspaces", ROUND_EVERY, stop, this.clone(), Self::round);
 
         let workspaces = this.clone();
@@ -121,12 +186,20 @@ impl Workspaces {
     }
 
     pub(crate) fn view(&self, key: &Key, row: Row) -> Result<WorkspaceView, ApiError> {
-        let (task, mut view) = (self.task_of(&row)?, WorkspaceView::default());
-        view.state = if row.submission.is_some() { WorkspaceState::Starting } else { state_of(task.as_ref()) };
-        let reason = task.filter(|task| !task.cancel_requested).and_then(|task| task.reason);
-        view.detail = if row.was_idle { Some("it was idle".to_owned()) } else { reason.map(|reason| reason.sentence) };
-        let left = row.task.and_then(|id| lock(&self.monitors).get(&id)?.warned_for(Instant::now()));
-        view.stops_in_s = left.filter(|_| view.state == WorkspaceState::Running).map(|left| left.as_secs());
+        let task = self.task_of(&row)?;
+        let mut view = WorkspaceView::default();
+        view.state = state_of(task.as_ref());
+        view.detail = if row.was_idle { Some("it was idle".to_owned()) } else { task.as_ref().and_then(detail_of) };
+        view.restarts_for_s = row.renewal.as_ref().map(|renewal| renewal.for_ms / 1000);
+
+        if row.submission.is_some() || (row.renewal.is_some() && task.as_ref().is_some_and(limit::is_at_limit)) {
+            view.state = WorkspaceState::Starting;
+        }
+        if let Some((id, task)) = row.task.zip(task).filter(|_| view.state == WorkspaceState::Running) {
+            self.show_limits(&key.1, &row, id, &task, &mut view);
+        }
+
+        view.document = row.document();
         (view.project, view.name, view.volume) = (key.0.clone(), key.1.clone(), volume_of(&key.1));
         (view.task, view.region, view.spec) = (row.task.map(|id| id.to_string()), row.region, row.spec);
         // Its volume may have moved.
@@ -135,6 +208,18 @@ impl Workspaces {
         }
         (view.without_chips, view.created_by, view.created_at) = (row.without_chips, row.created_by, row.created_at);
         Ok(view)
+    }
+
+    fn show_limits(&self, name: &str, row: &Row, id: TaskId, task: &TaskView, view: &mut WorkspaceView) {
+        let clock = self.streams.run_clock(id);
+        let idle_left = lock(&self.monitors).get(&id).and_then(|monitor| monitor.warned_for(Instant::now()));
+        view.time_left_s = clock.map(|clock| clock.left_ms / 1000);
+        view.stops_in_s =
+            idle_left.map(|left| left.as_secs()).into_iter().chain(clock.and_then(limit::stops_in_s)).min();
+
+        view.warning = limit::reported_warning(name, task)
+            .or_else(|| idle_left.map(|left| crate::idle::warning(name, left)))
+            .or_else(|| limit::time_warning(name, row, clock?));
     }
 
     pub(crate) fn get(&self, key: &Key) -> Result<WorkspaceView, ApiError> {
@@ -152,37 +237,89 @@ impl Workspaces {
         owner: &Owner<'_>,
         key: &Key,
         volume: NewVolume,
-        spec: WorkspaceSpec,
+        definition: Definition,
     ) -> Result<(), ApiError> {
+        let spec = definition.spec(&key.1)?;
         let region = self.volumes.create(owner, volume).await?.region;
-        let (created_by, created_at) = (owner.user.to_owned(), format!("{:.3}", jiff::Timestamp::now()));
         let row = Row {
             spec,
+            document: Some(definition.document),
+            pin: None,
             region,
-            created_by,
-            created_at,
+            created_by: owner.user.to_owned(),
+            created_at: format!("{:.3}", jiff::Timestamp::now()),
             task: None,
             without_chips: false,
             was_idle: false,
             submission: None,
+            renewal: None,
         };
         self.store(key, &row).await
     }
 
-    /// Replaces the specification, and begins the idle time again.
-    pub(crate) async fn update(&self, key: &Key, spec: WorkspaceSpec) -> Result<(), ApiError> {
-        let _changing = self.changing.lock().await;
-        let mut row = self.row(key)?;
-        row.spec.idle_after_s = spec.idle_after_s;
-        if row.spec != spec && self.get(key)?.state != WorkspaceState::Stopped {
-            let detail = format!("workspace {} has not stopped, so only its idle time can change", key.1);
-            let hint = format!("Run `causeway workspace stop {}` first.", key.1);
-            return Err(ApiError::new(Code::Conflict, detail).hint(hint));
+    /// Refuses a change that a workspace cannot take unless it has stopped. Returns whether it raises the time limit.
+    pub(crate) fn check_update(&self, key: &Key, definition: &Definition) -> Result<bool, ApiError> {
+        let row = self.row(key)?;
+        let state = self.get(key)?.state;
+        if state == WorkspaceState::Stopped {
+            return Ok(false);
         }
-        row.spec = spec;
+
+        let old = crate::task::parse(&key.1, &row.document())?;
+        let mut new = crate::task::parse(&key.1, &definition.document)?;
+        let limit = std::mem::replace(&mut new.max_runtime, old.max_runtime);
+        let is_raised = limit.ms > old.max_runtime.ms && state == WorkspaceState::Running;
+        if new == old && (is_raised || limit.ms == old.max_runtime.ms) {
+            return Ok(is_raised);
+        }
+
+        let detail =
+            format!("workspace {} has not stopped, so only its idle time can change, or its time limit rise", key.1);
+        Err(ApiError::new(Code::Conflict, detail).hint(format!("Run `causeway workspace stop {}` first.", key.1)))
+    }
+
+    /// Replaces the definition, and begins the idle time again.
+    pub(crate) async fn update(&self, key: &Key, definition: Definition) -> Result<(), ApiError> {
+        let _changing = self.changing.lock().await;
+        self.check_update(key, &definition)?;
+
+        let mut row = self.row(key)?;
+        row.spec = definition.spec(&key.1)?;
+        row.pin = Some(self.tasks.pin_workspace(None, &definition.task).await?);
+        row.document = Some(definition.document);
         self.store(key, &row).await?;
+
         lock(&self.monitors).retain(|id, _| Some(*id) != row.task);
-        Ok(())
+        self.release_pins().await
+    }
+
+    /// Gives up the inputs that no workspace has any more. The caller holds `changing`.
+    pub(crate) async fn release_pins(&self) -> Result<(), ApiError> {
+        let mut used = BTreeSet::new();
+        for row in WORKSPACES.rows(&self.records) {
+            used.extend(row.map_err(failed)?.1.pin);
+        }
+        Ok(self.tasks.retain_workspace_pins(&used).await?)
+    }
+
+    /// Resolves the names in a task as they stand now.
+    pub(crate) async fn submission(
+        &self,
+        owner: &Owner<'_>,
+        key: &Key,
+        mut task: TaskDocument,
+    ) -> Result<Submission, ApiError> {
+        self.tasks.resolve_names(&key.0, &mut task).await?;
+        if !task.job.task_inputs.is_empty() {
+            // Results become datasets, which outlive their tasks.
+            self.tasks.check_template(&key.0, &mut task).await?;
+        }
+
+        Ok(Submission {
+            principal: owner.to_string(),
+            idempotency_key: format!("{KEY_PREFIX}{}", TraceId::random()),
+            document: serde_json::to_string(&task).map_err(failed)?,
+        })
     }
 
     /// Submits `document` unless the workspace has a task already, whose idle time then begins again.
@@ -190,10 +327,10 @@ impl Workspaces {
         &self,
         owner: &Owner<'_>,
         key: &Key,
-        mut document: TaskDocument,
+        document: TaskDocument,
         without_chips: bool,
     ) -> Result<(), ApiError> {
-        self.tasks.resolve_names(&key.0, &mut document).await?;
+        let submission = self.submission(owner, key, document.clone()).await?;
         let _changing = self.changing.lock().await;
         let mut row = self.row(key)?;
         self.submit(key, &mut row).await?;
@@ -209,11 +346,9 @@ impl Workspaces {
                 return Ok(());
             }
         }
-        row.submission = Some(Submission {
-            principal: owner.to_string(),
-            idempotency_key: format!("{KEY_PREFIX}{}", TraceId::random()),
-            document: serde_json::to_string(&document).map_err(failed)?,
-        });
+        row.pin = Some(self.tasks.pin_workspace(row.pin, &document).await?);
+        row.submission = Some(submission);
+        row.renewal = None;
         (row.without_chips, row.was_idle) = (without_chips, false);
         self.store(key, &row).await?;
         self.submit(key, &mut row).await
@@ -249,6 +384,9 @@ impl Workspaces {
         let mut row = self.row(key)?;
         self.submit(key, &mut row).await?;
         let is_open = state_of(self.task_of(&row)?.as_ref()) != WorkspaceState::Stopped;
+        if idle.is_none_or(|idle| Some(idle) == row.task) && row.renewal.take().is_some() {
+            self.store(key, &row).await?;
+        }
         let Some(task) = row.task.filter(|task| is_open && idle.is_none_or(|idle| idle == *task)) else {
             return Ok(());
         };
@@ -267,9 +405,10 @@ impl Workspaces {
             return Err(error.hint(format!("Run `causeway workspace stop {}` first.", key.1)));
         }
         match self.volumes.delete(&key.0, &volume_of(&key.1)).await {
-            Err(error) if error.code != Code::NotFound => Err(error),
-            _ => WORKSPACES.remove(&self.records, key).await.map_err(failed),
+            Err(error) if error.code != Code::NotFound => return Err(error),
+            _ => WORKSPACES.remove(&self.records, key).await.map_err(failed)?,
         }
+        self.release_pins().await
     }
 }
 

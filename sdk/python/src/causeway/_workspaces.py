@@ -1,23 +1,33 @@
 """A project's workspaces."""
 
+import json
+import os
+import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 from ._http import Connection
+from ._inputs import Inputs
 from .errors import ApiError, CausewayError, WaitTimeout
 from .models import Json, Workspace
 
 POLL_SECONDS = 0.3
 DELETE_SECONDS = 30.0
+RESOURCES = ("gpus", "cpu", "memory", "storage")
+CHIPS = ("gpus", "chips", "accelerators", "compute")
+# The fields that can name files on this machine.
+LOCAL = ("workdir", "inputs", "environment")
 
 
 class Workspaces:
     """The calls of `Client.workspaces`. Iterating over it yields the project's workspaces.
 
-    `spec` has the keywords `gpus`, `cpu`, `memory`, `storage`, `image`, `max_runtime`, `env` and `secrets`, written as
-    in a task document, and `idle_after_s`, which is 0 for never. Enter a workspace with `Client.exec` or `forward`.
+    `spec` has the fields of a task document as keywords, such as `image`, `workdir`, `inputs`, `environment`, `volumes`,
+    `secrets` and `placement`; `gpus`, `cpu`, `memory` and `storage` stand for its `resources`. Local paths are relative
+    to the current folder. `idle_after_s` is 0 for never. Enter a workspace with `Client.exec` or `forward`.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -41,21 +51,43 @@ class Workspaces:
         pool: str | None = None,
         wait: bool = True,
         timeout: float | None = None,
+        follow_links: bool = False,
         **spec: Any,
     ) -> Workspace:
         """Creates a workspace and its home volume, which is charged until it is deleted, and starts it."""
         size_bytes = None if size_gib is None else round(size_gib * (1 << 30))
-        body = {"name": name, "size_bytes": size_bytes, "region": region, "pool": pool, "spec": _spec(spec)}
+        idle = {"idle_after_s": spec.pop("idle_after_s", None)}
+        body = {"name": name, "size_bytes": size_bytes, "region": region, "pool": pool, "spec": idle}
+        body["document"] = self._uploaded(_changed({}, spec), follow_links)
         created = Workspace.parse(self._connection.call("POST", "/v1/workspaces", json=body))
         return self._running(created, timeout) if wait else created
 
     def get(self, name: str) -> Workspace:
         return Workspace.parse(self._connection.call("GET", _path(name)))
 
-    def update(self, name: str, **spec: Any) -> Workspace:
-        """Changes a stopped workspace, or the idle time of any. `None` restores a default."""
-        body = _spec({**self.get(name).spec, **spec})
-        return Workspace.parse(self._connection.call("PUT", _path(name) + "/spec", json=body))
+    def update(self, name: str, *, follow_links: bool = False, **spec: Any) -> Workspace:
+        """Changes a stopped workspace. A running one takes a new idle time or a higher `max_runtime`.
+
+        Each keyword replaces its field, and `None` restores the default.
+        """
+        workspace = self.get(name)
+        fields = {key: value for key, value in spec.items() if key != "idle_after_s"}
+        if fields:
+            document = _changed(workspace.document, fields)
+            if any(field in fields for field in LOCAL):
+                document = self._uploaded(document, follow_links)
+            workspace = Workspace.parse(self._connection.call("PUT", _path(name) + "/document", json=document))
+        if "idle_after_s" in spec:
+            body = {**workspace.spec, "idle_after_s": spec["idle_after_s"]}
+            workspace = Workspace.parse(self._connection.call("PUT", _path(name) + "/spec", json=body))
+        return workspace
+
+    def extend(self, name: str, seconds: float) -> Workspace:
+        """Gives a running workspace more time.
+
+        If its provider cannot extend the run, it starts again at its limit, and `restarts_for_s` says for how long.
+        """
+        return Workspace.parse(self._connection.call("POST", _path(name) + "/extend", json={"by_s": round(seconds)}))
 
     def start(self, name: str, *, chips: bool = True, wait: bool = True, timeout: float | None = None) -> Workspace:
         """Starts a stopped workspace, or postpones the stop of an idle one."""
@@ -81,6 +113,21 @@ class Workspaces:
                     raise
                 time.sleep(1)
 
+    def _uploaded(self, document: Json, follow_links: bool) -> Json:
+        """Uploads the local files of a document as a task's, and returns it with their digests."""
+        if not any(field in document for field in LOCAL):
+            return document
+        text = json.dumps({**document, "name": "workspace", "command": ["sh"]}, default=os.fspath, ensure_ascii=False)
+        parsed = self._connection.call("POST", "/v1/tasks:validate", json={"text": text})
+        if not parsed.get("document"):
+            raise ApiError(422, {"code": "invalid", "reason": "invalid_task", "detail": parsed["errors"][0]["message"]})
+
+        with tempfile.TemporaryDirectory() as scratch:
+            inputs = Inputs(Path(), Path(scratch), follow_links)
+            resolved = inputs.resolve(parsed["document"])
+            inputs.upload(self._connection)
+        return _given({**document, **{field: resolved.get(field) for field in LOCAL}})
+
     def _running(self, workspace: Workspace, timeout: float | None) -> Workspace:
         workspace = self._after("starting", workspace, timeout)
         if workspace.state != "running":
@@ -102,6 +149,32 @@ def _path(name: str) -> str:
     return "/v1/workspaces/" + quote(name, safe="")
 
 
-def _spec(spec: Json) -> Json:
-    given = {key: value for key, value in spec.items() if value is not None}
-    return given | {key: str(given[key]) for key in ("cpu", "gpus") if key in given}
+def _given(fields: Mapping[str, Any]) -> Json:
+    return {key: value for key, value in fields.items() if value is not None}
+
+
+def _changed(document: Json, fields: Json) -> Json:
+    """A document with `fields` in place of its own."""
+    resources = dict(fields.get("resources", document.get("resources")) or {})
+    if "gpus" in fields:
+        resources = {key: value for key, value in resources.items() if key not in CHIPS}
+    resources |= {key: fields[key] for key in RESOURCES if key in fields}
+    changed = {**document, **{key: value for key, value in fields.items() if key not in RESOURCES}}
+
+    # An uploaded workdir, and the files of an environment, are among the stored inputs.
+    stored = document.get("inputs", [])
+    inputs = changed.get("inputs") or []
+    inputs = list(inputs) if isinstance(inputs, list | tuple) else [inputs]
+    if "inputs" in fields:
+        inputs += [one for one in stored if _is_workdir(one) or _place(one).startswith(".causeway")]
+    if "workdir" in fields:
+        inputs = [one for one in inputs if not _is_workdir(one)]
+    return _given({**changed, "inputs": inputs or None, "resources": _given(resources) or None})
+
+
+def _place(source: object) -> str:
+    return str(source.get("path", "")) if isinstance(source, Mapping) else ""
+
+
+def _is_workdir(source: object) -> bool:
+    return isinstance(source, Mapping) and _place(source) == "." and bool(source.get("folder"))

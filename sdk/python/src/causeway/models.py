@@ -381,6 +381,21 @@ class Workspace:
     def parse(cls, raw: Json) -> Self:
         return cls(raw["name"], raw["state"], raw["region"], raw["spec"], raw.get("task"), raw.get("detail"), raw)
 
+    @property
+    def document(self) -> Json:
+        """Its task document, without its name, command and home."""
+        return dict(self.raw.get("document") or {})
+
+    @property
+    def time_left_s(self) -> int | None:
+        """While it runs: the time until its time limit."""
+        return self.raw.get("time_left_s")
+
+    @property
+    def restarts_for_s(self) -> int | None:
+        """If its run could not be extended: the time for which it starts again at its limit."""
+        return self.raw.get("restarts_for_s")
+
 
 @dataclass(frozen=True)
 class Volume:

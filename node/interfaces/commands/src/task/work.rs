@@ -112,15 +112,14 @@ impl WorkArgs {
         }
 
         let mut document = canonical_fields(parsed);
-        self.apply(&mut document, file)?;
+        self.apply_fields(&mut document, self.fields()?, file)?;
         parsed.document = parse_fields(&document)?.document;
         Ok(())
     }
 
-    /// Applies the flags to a document's fields. Variables, secrets, inputs and volumes are added, and replace those
+    /// Applies the flags' `fields` to a document's. Variables, secrets, inputs and volumes are added, and replace those
     /// of the same name or path. The document's local paths are relative to `file`, which may be empty.
-    pub(crate) fn apply(&self, document: &mut Value, file: &str) -> Result<(), CliError> {
-        let mut fields = self.fields()?;
+    pub(crate) fn apply_fields(&self, document: &mut Value, mut fields: Value, file: &str) -> Result<(), CliError> {
         let is_elsewhere = Path::new(file).parent().is_some_and(|folder| !folder.as_os_str().is_empty());
         expand_lists(&mut fields, is_elsewhere)?;
 

@@ -72,6 +72,24 @@ impl TaskService {
         named_inputs(spec).into_iter().chain(self.folder_parts(spec)?).map(check).collect()
     }
 
+    /// Keeps a workspace's uploaded inputs until [`Self::retain_workspace_pins`] leaves out the returned pin. `pin` is the
+    /// earlier one for the same inputs, if there is one.
+    #[doc(hidden)]
+    pub async fn pin_workspace(&self, pin: Option<TaskId>, spec: &TaskDocument) -> Result<TaskId, TaskError> {
+        self.pin_template(Some(pin.unwrap_or_else(node_artifacts::ArtifactStore::new_workspace_pin)), spec).await
+    }
+
+    /// Removes the pins of all other workspaces.
+    #[doc(hidden)]
+    pub async fn retain_workspace_pins(&self, pins: &std::collections::BTreeSet<TaskId>) -> Result<(), TaskError> {
+        let store = self.parts.store.clone();
+        let mut unused = store.workspace_pins();
+        unused.retain(|pin| !pins.contains(pin));
+
+        let unpinned = spawn_blocking(move || unused.into_iter().try_for_each(|pin| store.unpin_lasting(pin)));
+        Ok(unpinned.await.map_err(std::io::Error::other)??)
+    }
+
     /// Pins the artifacts of the inputs for `task`, and returns them.
     pub(super) async fn keep_inputs(&self, task: TaskId, spec: &TaskDocument) -> Result<Vec<ContentDigest>, TaskError> {
         let digests = self.find_inputs(spec)?;
