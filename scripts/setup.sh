@@ -52,6 +52,7 @@ case ${1:-} in
            want openssl    "the certificate of the mail tests"    command -v openssl
            want python3-aiosmtpd "the SMTP server of the mail tests" /usr/bin/python3 -c 'import aiosmtpd'
            want openssh-client "a program of the sandbox's tests"  command -v ssh
+           want python3-paramiko "an SSH client of the tests"     /usr/bin/python3 -c 'import paramiko'
            want rsync      "copies files into runs in the tests"  command -v rsync
            want podman     "pulls the images of the tests"        command -v podman
            want runc       "podman needs a runtime"               command -v runc

@@ -80,6 +80,11 @@ NEEDS = [
         "hash curl wget ssh rsync openssl && scripts/nginx.sh",
         "entering:: jobs::serving:: jobs::containers:: runner::network:: local_sandbox::environment::",
     ),
+    Need(
+        "root, OpenSSH's server and Paramiko",
+        "[ $(id -u) = 0 ] && /usr/bin/python3 -c 'import paramiko' && scripts/sshd.sh",
+        "entering::ssh_behaves",
+    ),
 ]
 
 

@@ -41,6 +41,18 @@ async fn openssh_copies_and_forwards_without_a_server_in_the_run() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ssh_behaves_as_a_real_sshd_does() {
+    let fetched = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/sshd.sh")).output().unwrap();
+    assert!(fetched.status.success(), "{}", String::from_utf8_lossy(&fetched.stderr));
+    scenario(&ring(1).await, "sshd", &[("SSHD_ROOT", String::from_utf8_lossy(&fetched.stdout).trim())]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_workspace_has_a_tasks_inputs_and_outlives_its_limits() {
+    scenario(&ring(2).await, "limits", &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_pass_a_forward_proxy_and_nginx() {
     scenario(&ring(1).await, "proxies", &[]);
 }
