@@ -158,6 +158,7 @@ pub fn request(operation: &str) -> Option<Value> {
         "standby_invite" => json!({ "ttl_s": 900 }),
         "standby_promote" => json!({ "force": false }),
         "pools_evict" => json!({ "reason": "the servers are needed for maintenance" }),
+        "pools_set_booking_terms" => json!({ "share_percent": 50, "notice_s": 86_400, "fee_percent": 10 }),
         "pools_set_spot" => json!({ "discount_permille": 600, "notice_ms": 120_000 }),
         "pools_set_elastic" => json!({ "source_pool": "cloud", "max": 8, "idle_s": 600 }),
         "pools_add_points" => {

@@ -140,7 +140,12 @@ impl Datasets {
         };
         let due = self.parts.mesh.call(EGRESS, writer, &version.id).await;
         let due = due.map_err(|error| Reason::new(ReasonCode::PeerUnreachable, error.to_string()))?;
-        let (Some(period), Some(accounts)) = (due, self.accounts()?) else { return Ok(()) };
+        let (Some(mut period), Some(accounts)) = (due, self.accounts()?) else { return Ok(()) };
+
+        // A receipt for more than the version's size, or for any time, is disputed.
+        period.size_bytes = period.size_bytes.min(version.content.map_or(0, |content| content.size_bytes));
+        period.price_hour_micro = 0;
+
         let name = format!("data:{} (egress)", reference(key));
         let labelled = accounts.label_volume(egress_id(version.id), &name, &version.created_by).await;
         labelled.map_err(|error| failed(error.detail))?;

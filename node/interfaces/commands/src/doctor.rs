@@ -1,5 +1,6 @@
 //! `doctor`: checks this machine and its node, and suggests a fix for each problem.
 
+mod bookings;
 mod chips;
 mod governance;
 mod hosts;
@@ -330,6 +331,7 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
     if let Ok(pools) = crate::prices::own_pools(&client).await {
         prices::report(findings, pools.iter().flat_map(|pool| &pool.price_warnings));
     }
+    bookings::check(findings, &client).await;
     match client.get_as::<RegistryStatusView>("/v1/registry", Vec::new()).await {
         Ok(status) => clock(findings, &status),
         Err(error) => findings.add("key", Some(false), error.to_string(), &suggest_fix(&error)),

@@ -36,6 +36,12 @@ const WHOLE: u64 = 100_000_000;
 pub(crate) struct Discount(pub u64);
 
 impl Discount {
+    /// This discount, followed by another of `permille`.
+    pub fn and_permille(self, permille: u32) -> Self {
+        let share = WHOLE.saturating_sub(self.0) * 1000_u64.saturating_sub(permille.into()) / 1000;
+        Self(WHOLE - share)
+    }
+
     /// An amount before the discount. `None` if the discount is 100 %.
     pub fn undo(self, micro: i128) -> Option<i128> {
         let share = WHOLE.checked_sub(self.0).filter(|share| *share > 0)?;

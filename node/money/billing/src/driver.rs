@@ -5,12 +5,15 @@ use crate::allocations::AllocationWatch;
 use crate::backlog;
 use crate::inbox::{Decision, Inbox, Input, Read, Reply, now};
 use crate::index::{self, ReceiptIndex};
+use crate::products::SoldAs;
 use crate::service::Accounts;
 use crate::store::{BasisLookup, NodeStore};
 use consensus_billing::period::Calendar;
 use consensus_billing::receipt::Message;
 use consensus_billing::statement::Party;
 use consensus_billing::{Billing, Commit, Config, DAY_MS, Identity, Observation, SettleError, SettlementConfig};
+use consensus_core::capability::MONTHLY_EGRESS;
+use consensus_core::negotiation::Attempt;
 use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
@@ -215,6 +218,7 @@ pub(crate) fn observe(billing: &mut Billing<NodeStore>, at: Timestamp, observati
 #[derive(Default)]
 struct Unsent {
     commit: Commit,
+    products: Vec<(Attempt, SoldAs)>,
     replies: Vec<(Reply, Result<(), SettleError>)>,
 }
 
@@ -256,7 +260,12 @@ impl Driver {
         match input {
             Input::Observed(at, observation) => observe(&mut self.billing, at, observation),
             Input::Noted(_, fact) => self.billing.note(fact),
+            Input::Sold(run, sold_as) => self.unsent.products.push((run, sold_as)),
             Input::Frame(from, frame) => {
+                if let Some(capabilities) = self.mesh.capabilities(from) {
+                    self.billing.note_monthly_egress(from, capabilities.has(MONTHLY_EGRESS));
+                }
+
                 let members = self.members.load();
                 // Suspended members still settle their runs.
                 let owns = |member, key: &[u8; 32]| {
@@ -295,9 +304,14 @@ impl Driver {
     }
 
     fn flush(&mut self) -> Result<(), StoreError> {
-        self.store.write(&self.unsent.commit, RecordBatch::default())?;
+        let mut batch = RecordBatch::default();
+        for (run, sold_as) in &self.unsent.products {
+            sold_as.put(*run, &mut batch);
+        }
+        self.store.write(&self.unsent.commit, batch)?;
+
         drop(self.inbox.take_uncommitted());
-        let Unsent { commit, replies } = std::mem::take(&mut self.unsent);
+        let Unsent { commit, replies, .. } = std::mem::take(&mut self.unsent);
         for (to, message) in commit.messages {
             if let Err(error) = self.mesh.send(to, StreamClass::Billing, message.to_bytes().into()) {
                 tracing::debug!(member = %to, %error, "failed to send a billing message; the provider will repeat it");

@@ -1,6 +1,7 @@
 //! The driver's bounded queue. Placement, the mesh and the routes append to it without waiting.
 
 use crate::backlog::Entry;
+use crate::products::SoldAs;
 use crate::store::NodeStore;
 use bytes::Bytes;
 use consensus_billing::charging::Fact;
@@ -11,7 +12,9 @@ use consensus_billing::rental::{Rental, RentalPeriod};
 use consensus_billing::tariff::Tariffs;
 use consensus_billing::{Billing, Observation, SettleError};
 use consensus_core::internal::Shared;
-use consensus_core::negotiation::{Attempt, CheckpointMark, Record, Restored, RowExtensions, RunNotice};
+use consensus_core::negotiation::{
+    Attempt, CheckpointMark, LeaseRecord, Record, Restored, Row, RowExtensions, RunNotice,
+};
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 pub(crate) use node_api::time::now;
@@ -52,6 +55,7 @@ pub(crate) type Reply = oneshot::Sender<Result<(), SettleError>>;
 pub(crate) enum Input {
     Observed(Timestamp, Observation),
     Noted(Timestamp, Fact),
+    Sold(Attempt, SoldAs),
     Frame(MemberId, Bytes),
     Decided(Decision, Reply),
     Tariffs(Tariffs),
@@ -103,6 +107,12 @@ impl Inbox {
 
     pub(crate) fn note(&self, facts: impl Iterator<Item = Fact>) {
         self.append(|push| facts.for_each(|fact| push(Input::Noted(now(), fact))));
+    }
+
+    fn note_product(&self, lease: &LeaseRecord, rows: &RowExtensions) {
+        if let Some(sold_as) = SoldAs::of_lease(lease, &rows.get(Row::Lease(lease.attempt))) {
+            self.append(|push| push(Input::Sold(lease.attempt, sold_as)));
+        }
     }
 
     /// Appends another member's message, unless too many are queued.
@@ -168,11 +178,21 @@ impl RunObserver for Inbox {
     }
 
     fn restored_extended(&self, restored: &Restored, rows: &RowExtensions) {
+        for lease in &restored.leases {
+            self.note_product(lease, rows);
+        }
+
         self.note(Fact::of_restart(restored, rows));
         self.restored(restored);
     }
 
     fn stored_extended(&self, records: &[Record], rows: &RowExtensions) {
+        for record in records {
+            if let Record::Lease(lease) = record {
+                self.note_product(lease, rows);
+            }
+        }
+
         self.note(Fact::of_records(records, rows));
         self.stored(records);
     }

@@ -1,4 +1,6 @@
-//! Billing for the tests of features that charge rent. No API: it may change in any release.
+//! Plumbing for other crates, and billing for the tests of those that charge rent. No API: any release may change it.
+
+pub use crate::products::product_of;
 
 use crate::driver::{DriverParts, start_driver};
 use crate::index::ReceiptIndex;

@@ -26,6 +26,7 @@ pub mod internal;
 mod labels;
 mod machines;
 mod planned_stop;
+mod products;
 mod recovery;
 mod rentals;
 pub mod routes;

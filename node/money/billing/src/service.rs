@@ -237,7 +237,12 @@ impl Accounts {
         let mut totals: BTreeMap<Currency, CostView> = BTreeMap::new();
         for (key, row) in self.runs_of(task).map_err(internal)? {
             let (Run::Purchase(bought), Some(view)) = (&row, self.view(key.0, &row)) else { continue };
-            let Some(amount) = bought.cost(now()) else { continue };
+            // An interim receipt may include time that the reported end of the run shows to be free.
+            let is_reported =
+                !bought.receipts.is_closed() && bought.ending.is_some_and(|end| end.is_lost || end.wall_ms.is_some());
+            let Some(amount) = (if is_reported { bought.estimate(now()) } else { bought.cost(now()) }) else {
+                continue;
+            };
             let total = totals.entry(amount.currency().clone()).or_insert_with(|| CostView {
                 amount_micro: 0,
                 agreed_micro: 0,

@@ -1,7 +1,7 @@
 //! Billing's tables in the node's record store, and its view of the stored tasks.
 
 use crate::index::ReceiptIndex;
-use crate::{evidence, labels};
+use crate::{evidence, labels, products};
 use consensus_billing::Commit;
 use consensus_billing::change::Change;
 use consensus_billing::measure::Basis;
@@ -65,12 +65,14 @@ impl NodeStore {
             // Only a new purchase is added to its project's index.
             if let (Table::Projects, Ok((run, _))) = (table, parse_key(key)) {
                 labels::note_task(self, run.task, &mut batch);
+                products::note_purchase(self, run, &mut batch);
             }
         }
         for row in changes.chunks(BATCH_MAX).map(Change::encode) {
             // No change occurs twice, so its digest is a unique key.
             UNREPORTED.put(&mut batch, &ContentDigest::of(&row), &row);
         }
+        products::note_corrections(changes, &mut batch);
         crate::credit_notes::request_excess(&mut batch, changes);
         evidence::enqueue(&mut batch, &disputes.iter().filter_map(evidence::of_dispute).collect::<Vec<_>>());
         self.index.commit(&self.records, writes, batch)

@@ -12,6 +12,7 @@ use consensus_store::RecordBatch;
 use cpi::dictionary::Dictionary;
 use cpi::ids::TaskId;
 use node_api::access::Owner;
+use node_api::products::Product;
 use node_storage::{Key, Table, tables};
 use node_tasks::negotiation::{TaskEntry, TaskReadModel};
 use std::collections::BTreeMap;
@@ -130,9 +131,12 @@ impl Collector {
                 return Ok(false);
             }
             for change in &changes {
-                let bought = change.after.as_ref().or(change.before.as_ref()).filter(|_| change.project.is_some());
-                let user = bought.map(|receipt| node_billing::user_of(&self.rollups.records, receipt)).transpose()?;
-                self.count_change(change, (owner_at, &user.flatten().unwrap_or_default()), additions);
+                let Some(receipt) = change.after.as_ref().or(change.before.as_ref()) else { continue };
+                let records = &self.rollups.records;
+                let user = if change.project.is_some() { node_billing::user_of(records, receipt)? } else { None };
+                let product = node_billing::internal::product_of(records, receipt)?;
+
+                self.count_change(change, product, (owner_at, &user.unwrap_or_default()), additions);
             }
             Ok(true)
         })
@@ -141,7 +145,13 @@ impl Collector {
     /// Adds the difference between two receipts of a run. It is dated by the later one, but within the month that the
     /// receipt charges it in, so that a month's cost is that of its statements. After an early close that month has not
     /// begun, and the difference is dated now.
-    fn count_change(&self, change: &Change, (owner_at, user): (&OwnerLookup<'_>, &str), additions: &mut Additions) {
+    fn count_change(
+        &self,
+        change: &Change,
+        product: Product,
+        (owner_at, user): (&OwnerLookup<'_>, &str),
+        additions: &mut Additions,
+    ) {
         let Change { project, metered_at, before, after } = change;
         let Some(latest) = after.as_ref().or(before.as_ref()) else { return };
         // For each figure: its known part, and the time for which it is missing.
@@ -158,7 +168,7 @@ impl Collector {
             for mark in receipt.marks() {
                 let figures = differences.entry((mark.period, labels.clone())).or_default();
                 for (mark, sign) in previous.replace(mark).map(|mark| (mark, -sign)).into_iter().chain([(mark, sign)]) {
-                    for (figure, value, ms) in totals(receipt, &mark, g_per_kwh) {
+                    for (figure, value, ms) in totals(receipt, &mark, g_per_kwh).filter(|it| counts(product, it.0)) {
                         let (known, missing_ms) = figures.entry(figure).or_default();
                         match value {
                             Some(value) => *known = known.saturating_add(value.saturating_mul(sign)),
@@ -167,7 +177,11 @@ impl Collector {
                     }
                 }
             }
-            if sign == 1 && receipt.is_closing() && !before.as_ref().is_some_and(Receipt::is_closing) {
+            if sign == 1
+                && counts(product, Figure::Runs)
+                && receipt.is_closing()
+                && !before.as_ref().is_some_and(Receipt::is_closing)
+            {
                 differences.entry((receipt.period, labels)).or_default().insert(Figure::Runs, (1, 0));
             }
         }
@@ -200,6 +214,18 @@ impl Collector {
             labels.chip = basis.chip.as_ref().map(|chip| chip.model.clone()).unwrap_or_default();
         }
         (labels, g_per_kwh)
+    }
+}
+
+/// Whether a product adds to a figure. A booking's hours are those on the invoice, and its energy is that of its runs.
+fn counts(product: Product, figure: Figure) -> bool {
+    let is_of_work = matches!(figure, Figure::Runs | Figure::WattHours | Figure::Co2Grams);
+    match product {
+        _ if figure == Figure::Amount => true,
+        Product::Booking => !is_of_work,
+        Product::BookedRun => is_of_work,
+        Product::Storage | Product::Egress | Product::CancellationFee => false,
+        _ => true,
     }
 }
 

@@ -3,10 +3,12 @@
 use crate::app::App;
 use anyhow::Context as _;
 use consensus_billing::measure::Basis;
+use consensus_core::internal::{BookingTerms, CancellationTerms};
 use node_alerts::Alerts;
 use node_billing::budgets::Budgets;
 use node_billing::tariffs::TariffService;
 use node_billing::{BasisLookup, BillingParts, Bookings, CreditNotes, Inbox, Settlements};
+use node_config::internal::BookingsSection;
 use node_credit::{Credit, CreditParts};
 use node_registry::dictionary::DictionaryService;
 use node_reports::{ReportParts, Reports};
@@ -49,6 +51,8 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
     background::spawn("budgets", app.provide(budgets).run(app.stop.clone()));
     let key = app.identity.signing_key().clone();
     let identity = consensus_billing::Identity { me: app.me, federation: app.membership.federation.id, key };
+    let terms = default_booking_terms(&app.config.bookings);
+    negotiation.update(move |machine, _| machine.set_default_booking_terms(terms)).await?;
     let bookings = Bookings::start(accounts.clone(), identity, app.mesh.clone(), negotiation.clone(), &app.stop);
     app.provide(bookings.context("reading the bookings")?);
     let credit_notes = CreditNotes::new(accounts.clone(), app.mesh.clone(), alerts.clone());
@@ -58,6 +62,12 @@ pub(super) async fn billing(app: &mut App) -> anyhow::Result<()> {
     app.late.billing.set(Arc::new(settlements.clone()));
     app.provide(settlements);
     Ok(())
+}
+
+fn default_booking_terms(section: &BookingsSection) -> BookingTerms {
+    let BookingsSection { share_percent, allow_unpriced, notice_s, late_fee_percent, fee_percent } = *section;
+    let cancellation = CancellationTerms { notice_ms: notice_s * 1000, late_fee_percent, fee_percent };
+    BookingTerms { share_percent, allow_unpriced, cancellation }
 }
 
 pub(super) async fn volumes(app: &mut App) -> anyhow::Result<()> {

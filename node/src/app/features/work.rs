@@ -83,6 +83,7 @@ pub(super) async fn secrets_and_checkpoints(app: &mut App) -> anyhow::Result<()>
     app.provide(services.secrets.secrets().clone());
     services.secrets.clone().serve_peers(&app.mesh);
     services.checkpoints.serve_acknowledgements();
+    services.checkpoints.acknowledge_kept_work(&app.stop);
     Arc::new(app.provide(services.checkpoints.clone())).serve_peers(&app.mesh);
     Ok(())
 }

@@ -159,6 +159,15 @@ require_isolation = true
 [adapters.local.devices]
 required = true
 
+# Other regions can book half of each pool's servers, if those have a price. Of the time that they cancel, they pay for
+# the next day in full and for a tenth of the rest. `causeway booking terms POOL` gives a pool terms of its own.
+[bookings]
+share_percent = 50
+allow_unpriced = false
+notice_s = 86400
+late_fee_percent = 100
+fee_percent = 10
+
 # This machine. Prices are in millionths of the currency per hour; without them, the pool is free.
 [[pools]]
 name = "general"

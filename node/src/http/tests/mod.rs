@@ -324,6 +324,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/pools/{pool}/drain",
     "/v1/pools/{pool}/signal",
     "/v1/pools/{pool}/spot",
+    "/v1/pools/{pool}/booking-terms",
     "/v1/pools/{pool}/elastic",
     "/v1/pools/{pool}/series",
     "/v1/workers/{worker}/network",

@@ -92,6 +92,7 @@ impl Plugins {
             let limits = seen.limits.get("local").and_then(|pools| pools.get(&pool));
             details.declared_chips = limits.map(|limits| limits.declared_chips.clone()).unwrap_or_default();
             details.spot = self.market.spot_terms(&pool);
+            details.booking_terms = self.market.booking_terms(&pool);
             details.domains = domains.remove(&pool).unwrap_or_default();
             details.software = software.remove(&pool).unwrap_or_default();
             details.is_ended = stored.ended.contains(&pool);

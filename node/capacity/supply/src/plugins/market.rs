@@ -1,9 +1,11 @@
-//! Stores each pool's spot terms and its series of prices and carbon intensity, and gives them to the negotiator.
+//! Stores each pool's spot and booking terms and its series of prices and carbon intensity, and gives them to the negotiator.
 
 use super::manager::{Plugins, lock};
 use crate::hosts::unstored;
+use consensus_core::internal::{BookingTerms, CancellationTerms};
 use consensus_core::negotiation::{HISTORY_HOURS, HOUR_MS, Negotiator, Series, Signal, SpotTerms};
 use consensus_store::{Records, StoreError};
+use node_api::booking_terms::ChangeBookingTerms;
 use node_api::problem::{ApiError, FieldError};
 use node_api::spot::{ChangeSpot, SeriesPoint};
 use node_api::time::now_ms;
@@ -15,6 +17,7 @@ use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 const SPOT: Table<String, SpotTerms> = Table::versioned::<1>(tables::POOL_SPOT_TERMS);
+const BOOKING: Table<String, BookingTerms> = Table::versioned::<1>(tables::POOL_BOOKING_TERMS);
 const SERIES: Table<String, Vec<Hour>> = Table::versioned::<1>(tables::POOL_SERIES);
 const AHEAD_HOURS_MAX: u64 = 62 * 24;
 /// The highest value of each of [`Hour::values`].
@@ -36,6 +39,7 @@ struct Hour {
 pub(super) struct Market {
     records: Records,
     spot: Mutex<BTreeMap<String, SpotTerms>>,
+    booking: Mutex<BTreeMap<String, BookingTerms>>,
     /// Serializes changes.
     writing: tokio::sync::Mutex<()>,
 }
@@ -43,12 +47,46 @@ pub(super) struct Market {
 impl Market {
     pub fn open(records: Records) -> Result<Self, StoreError> {
         let spot: BTreeMap<String, SpotTerms> = SPOT.rows(&records).collect::<Result<_, _>>()?;
-        Ok(Self { records, spot: Mutex::new(spot), writing: tokio::sync::Mutex::default() })
+        let booking: BTreeMap<String, BookingTerms> = BOOKING.rows(&records).collect::<Result<_, _>>()?;
+        Ok(Self {
+            records,
+            spot: Mutex::new(spot),
+            booking: Mutex::new(booking),
+            writing: tokio::sync::Mutex::default(),
+        })
     }
 
     pub fn spot_terms(&self, pool: &str) -> Option<SpotTerms> {
         lock(&self.spot).get(pool).copied()
     }
+
+    /// `None` if the pool has the region's.
+    pub fn booking_terms(&self, pool: &str) -> Option<BookingTerms> {
+        lock(&self.booking).get(pool).copied()
+    }
+}
+
+fn changed_terms(old: BookingTerms, change: &ChangeBookingTerms) -> Result<BookingTerms, FieldError> {
+    let percent = |field: &str, new: Option<u32>, old: u32| match new.unwrap_or(old) {
+        percent @ 0..=100 => Ok(percent),
+        _ => Err(FieldError::new(field, "expected 0 to 100")),
+    };
+
+    let notice_ms = change.notice_s.map_or(old.cancellation.notice_ms, |seconds| seconds.saturating_mul(1000));
+    if notice_ms > CancellationTerms::MAX.notice_ms {
+        return Err(FieldError::new("notice_s", "expected at most 366 days"));
+    }
+
+    let cancellation = CancellationTerms {
+        notice_ms,
+        late_fee_percent: percent("late_fee_percent", change.late_fee_percent, old.cancellation.late_fee_percent)?,
+        fee_percent: percent("fee_percent", change.fee_percent, old.cancellation.fee_percent)?,
+    };
+    Ok(BookingTerms {
+        share_percent: percent("share_percent", change.share_percent, old.share_percent)?,
+        allow_unpriced: change.allow_unpriced.unwrap_or(old.allow_unpriced),
+        cancellation,
+    })
 }
 
 fn series_of(hours: &[Hour]) -> Series {
@@ -148,6 +186,31 @@ impl Plugins {
         Ok(terms)
     }
 
+    /// Changes a pool's booking terms or, without a `change`, gives it the region's. Existing bookings keep theirs.
+    pub(crate) async fn set_booking_terms(
+        &self,
+        negotiation: &NegotiationHandle,
+        pool: &str,
+        change: Option<ChangeBookingTerms>,
+    ) -> Result<(), ApiError> {
+        let _one = self.market.writing.lock().await;
+        let name = pool.to_owned();
+        let old = negotiation.inspect(move |machine| machine.provider().booking_terms(&name)).await?;
+        let terms = change.map(|change| changed_terms(old, &change)).transpose().map_err(ApiError::field)?;
+
+        BOOKING.write(&self.market.records, pool, terms.as_ref()).await.map_err(unstored)?;
+        match terms {
+            Some(terms) => lock(&self.market.booking).insert(pool.to_owned(), terms),
+            None => lock(&self.market.booking).remove(pool),
+        };
+        Ok(self.send_pools(negotiation).await?)
+    }
+
+    /// Whether a pool has booking terms of its own.
+    pub(crate) fn has_booking_terms(&self, pool: &str) -> bool {
+        self.market.booking_terms(pool).is_some()
+    }
+
     /// Adds points with their currency to a pool's series or, without any, removes it. Returns the hours in which points
     /// were kept.
     pub(crate) async fn set_series(
@@ -171,9 +234,10 @@ impl Plugins {
         Ok(kept_hours(hour))
     }
 
-    /// Removes the spot terms and the series of a retired pool, so that a later one of its name does not inherit them.
+    /// Removes the terms and the series of a retired pool, so that a later one of its name does not inherit them.
     pub async fn forget_market(&self, negotiation: &NegotiationHandle, pool: &str) -> Result<(), ApiError> {
         self.set_spot(negotiation, pool, None).await?;
+        self.set_booking_terms(negotiation, pool, None).await?;
         self.set_series(negotiation, pool, None).await.map(drop)
     }
 }

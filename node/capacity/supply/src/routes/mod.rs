@@ -3,6 +3,7 @@
 mod adapters;
 mod additions;
 mod approvals;
+mod booking_terms;
 mod chip_names;
 mod elastic;
 mod guests;
@@ -28,6 +29,9 @@ pub fn router() -> OpenApiRouter<AppState> {
         pools::signal => Region(Pools),
         market::set_spot => Region(Pools),
         market::remove_spot => Region(Pools),
+        booking_terms::list_booking_terms => Region(Inspect),
+        booking_terms::set_booking_terms => Region(Pools),
+        booking_terms::remove_booking_terms => Region(Pools),
         market::series => Region(Inspect),
         market::add_points => Region(Pools),
         market::remove_series => Region(Pools),

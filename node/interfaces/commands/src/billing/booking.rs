@@ -1,5 +1,6 @@
 //! `booking`: buys whole servers for days or months, in any region.
 
+use super::booking_terms::{self, TermsArgs, cancellation_text};
 use super::is_table;
 use crate::client::{Client, Extra, encode};
 use crate::output::{Column, Kind, Output, column, wide};
@@ -7,6 +8,7 @@ use crate::{CliError, Context, Exit, ListArgs, confirm};
 use clap::{Args, Subcommand};
 use consensus_billing::money::{Currency, parse_micro};
 use jiff::Timestamp;
+use node_api::booking_terms::BookingParty;
 use node_api::bookings::{BookingExtension, BookingOfferView, BookingOffers, BookingView, NewBooking};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -24,6 +26,7 @@ const OFFER_COLUMNS: &[Column] = &[
     column("UNTIL", "until", Kind::Text),
     column("PER HOUR", "price_hour", Kind::Text),
     column("TOTAL", "total", Kind::Text),
+    column("CANCELLATION", "fees", Kind::Text),
 ];
 
 const COLUMNS: &[Column] = &[
@@ -40,6 +43,8 @@ const COLUMNS: &[Column] = &[
     column("UNTIL", "terms.until", Kind::Text),
     wide("PER HOUR", "terms.price_hour", Kind::Text),
     column("TOTAL", "terms.total", Kind::Text),
+    wide("CANCELLATION", "terms.fees", Kind::Text),
+    wide("CANCELLED BY", "cancelled.user|cancelled.by", Kind::Text),
     wide("WORKERS", "workers", Kind::Text),
     wide("PROBLEM", "problem", Kind::Text),
 ];
@@ -74,7 +79,7 @@ pub enum BookingCommand {
     /// Shows when and at what price each region would sell such servers.
     #[command(after_help = "Example:\n  causeway booking offers --gpus H800:64 --from 2027-03-01 --for 14d")]
     Offers(Wanted),
-    /// Buys the best offer. Its whole time is charged, used or not; tasks with `booking: NAME` run on it at no charge.
+    /// Buys the best offer. Its servers are charged while in service, used or not; tasks with `booking: NAME` run on them.
     #[command(after_help = "Example:\n  causeway booking create pretrain --gpus H800:64 --from 2027-03-01 --for 14d")]
     Create {
         /// The name by which tasks refer to it.
@@ -118,7 +123,7 @@ pub enum BookingCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Ends a booking now. Its runs are stopped, and only the time so far is charged.
+    /// Ends a booking now. Its runs are stopped, and the time so far is charged, with the fee in its terms.
     #[command(after_help = "Example:\n  causeway booking cancel pretrain")]
     Cancel {
         /// Its name or id.
@@ -127,6 +132,9 @@ pub enum BookingCommand {
         #[arg(short, long)]
         yes: bool,
     },
+    /// Shows or sets how much of this region's pools other regions can book, and what a cancellation costs them.
+    #[command(after_help = "Example:\n  causeway booking terms h800 --share 75 --notice 7d --late-fee 100 --fee 10")]
+    Terms(TermsArgs),
 }
 
 fn time(text: &str) -> Result<Timestamp, &'static str> {
@@ -148,6 +156,7 @@ fn shorten(output: &Output, terms: &mut Value) {
     for name in ["price_hour", "total"] {
         terms[name] = json!(amount(terms[format!("{name}_micro")].as_u64().unwrap_or(0), &currency));
     }
+    terms["fees"] = json!(cancellation_text(serde_json::from_value(terms["cancellation"].clone()).ok()));
     for name in ["from", "until"] {
         if let Some(at) = terms[name].as_str().and_then(|text| text.parse::<Timestamp>().ok()) {
             terms[name] = json!(format!("{at:.0}"));
@@ -159,6 +168,13 @@ fn show(output: &Output, view: &BookingView) -> Result<(), CliError> {
     let mut item = json!(view);
     shorten(output, &mut item["terms"]);
     view.problem.iter().for_each(|problem| output.say(problem));
+    if let Some(cancelled) = &view.cancelled {
+        let side = if cancelled.by == BookingParty::Provider { &view.terms.region } else { &view.buyer };
+        let who = cancelled.user.as_ref().unwrap_or(side);
+        let fee = amount(cancelled.fee_micro, &view.terms.currency);
+        let bound = if view.unconfirmed { "at most " } else { "" };
+        output.say(format!("{who} cancelled it as of {}; the fee is {bound}{fee}", cancelled.at));
+    }
     output.one(&item, COLUMNS, "id")
 }
 
@@ -189,8 +205,8 @@ impl Wanted {
             output.say(format!("no response from {}", offers.unreachable.join(", ")));
         } else if offers.items.is_empty() {
             output.say(
-                "no bookable server class is that large, or sold for that long (90 days by default); \
-                see `causeway pool list`",
+                "no bookable server class is that large, or sold for that long (90 days by default), or its \
+                provider's terms allow less of it; see `causeway pool list`",
             );
         }
         Ok(offers.items.iter().filter(|it| self.pool.as_ref().is_none_or(|pool| *pool == it.pool)).cloned().collect())
@@ -216,6 +232,7 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
             page["items"].as_array_mut().into_iter().flatten().for_each(|item| shorten(output, &mut item["terms"]));
             return output.list(&page, COLUMNS, "id").map(|()| Exit::Ok);
         }
+        BookingCommand::Terms(arguments) => return booking_terms::run(arguments, &client, output).await,
         BookingCommand::Get { booking } => client.get_as::<BookingView>(&path(&booking, ""), Vec::new()).await?,
         BookingCommand::Create { name, wanted, max_price, yes } => {
             let offers = wanted.offers(&client, output).await?;
@@ -231,6 +248,7 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
             }
             let (servers, total) = (offer.servers, amount(offer.total_micro, &offer.currency));
             let place = format!("{}/{}", offer.region, offer.pool);
+            output.say(format!("cancellation: {}", cancellation_text(offer.cancellation)));
             confirm(
                 &format!("book {servers} servers of {place} from {} until {} for {total}", offer.from, offer.until),
                 yes,
@@ -240,6 +258,7 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
             (new.pool, new.class) = (offer.pool.clone(), offer.class.clone());
             new.from = (offer.delayed || wanted.from.is_some()).then(|| offer.from.clone());
             (new.duration_s, new.currency) = (wanted.length.as_secs(), offer.currency.clone());
+            new.cancellation = offer.cancellation;
             // Under a tariff, the mean price moves a little with the start.
             new.price_hour_micro_max = max_price.unwrap_or(offer.price_hour_micro + offer.price_hour_micro / 1000);
             client.post_as::<BookingView>("/v1/bookings", &new).await?
@@ -255,7 +274,14 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
             client.post_as::<BookingView>(&path(&booking, "/extend"), &extension).await?
         }
         BookingCommand::Cancel { booking, yes } => {
-            confirm(&format!("end the booking {booking} and stop its runs"), yes)?;
+            // The permission to cancel does not include that to read.
+            let known = client.get_as::<BookingView>(&path(&booking, ""), Vec::new()).await.ok();
+            let fee = known.as_ref().filter(|known| known.project.is_some()).and_then(|known| {
+                let micro = known.cancellation_fee_micro.filter(|micro| *micro > 0)?;
+                Some(format!(", for a fee of {}", amount(micro, &known.terms.currency)))
+            });
+
+            confirm(&format!("end the booking {booking} and stop its runs{}", fee.unwrap_or_default()), yes)?;
             client.call_as::<BookingView>(Method::POST, &path(&booking, "/cancel"), Extra::default()).await?
         }
     };

@@ -9,6 +9,7 @@ use consensus_billing::money::decimal;
 use consensus_billing::rounding::shortest;
 use node_api::billing::invoice::{ChargeKind, ChargedRun, DetailedCharge};
 use node_api::page::{LIMIT_MAX, Page};
+use node_api::products::Pricing;
 
 /// A file format of charges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -54,7 +55,30 @@ const CSV: &[Field] = &[
     ("local_from", |it| local(it, &it.from)),
     ("local_until", |it| local(it, &it.until)),
     ("time_zone", |it| optional(&it.time_zone)),
+    ("product", product),
+    ("quantity", |it| it.pricing.map(quantity).unwrap_or_default()),
+    ("unit", |it| it.pricing.map(|pricing| pricing.unit.name().to_owned()).unwrap_or_default()),
+    ("unit_price", unit_price),
+    ("credit", credit),
 ];
+
+pub(super) fn product(charge: &DetailedCharge) -> String {
+    charge.pricing.map(|pricing| pricing.product.name().to_owned()).unwrap_or_default()
+}
+
+pub(super) fn quantity(pricing: Pricing) -> String {
+    let sign = if pricing.quantity_nano < 0 { "-" } else { "" };
+    let nano = pricing.quantity_nano.unsigned_abs();
+    format!("{sign}{}.{:09}", nano / 1_000_000_000, nano % 1_000_000_000)
+}
+
+pub(super) fn unit_price(charge: &DetailedCharge) -> String {
+    millionths(charge.pricing.and_then(|pricing| pricing.unit_price_micro))
+}
+
+pub(super) fn credit(charge: &DetailedCharge) -> String {
+    millionths(charge.pricing.map(|pricing| pricing.credit_micro))
+}
 
 pub(super) fn millionths(micro: Option<i64>) -> String {
     micro.map(|micro| decimal(micro.into())).unwrap_or_default()

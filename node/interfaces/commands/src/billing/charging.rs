@@ -10,7 +10,8 @@ pub(super) fn describe(item: &mut Value, ReceiptDetails { receipt, charging, .. 
     let interrupted_at = charging.as_ref().and_then(|charging| charging.interrupted_at.as_ref());
     let lost = interrupted_at.filter(|_| receipt.billed_ms > 0);
     let lost = lost.map(|at| format!("everything from that checkpoint to the interruption at {at}"));
-    item["free_time"] = json!(receipt.free.iter().map(free).chain(lost).collect::<Vec<_>>().join(", "));
+    item["free_time"] =
+        json!(receipt.free.iter().map(|time| free(receipt, time)).chain(lost).collect::<Vec<_>>().join(", "));
     if charging.as_ref().is_some_and(|charging| charging.terms.declared_chips) {
         item["devices"] = json!("none; the chips were only declared");
     }
@@ -29,10 +30,11 @@ fn seconds(ms: u64) -> String {
     format!("{}.{:03} s", ms / 1000, ms % 1000)
 }
 
-fn free(time: &FreeTimeView) -> String {
+fn free(receipt: &ReceiptView, time: &FreeTimeView) -> String {
     let why = match time.reason.as_str() {
+        "frozen" if receipt.kind == "reservation" => " (the share of its servers that were out of service)",
         "frozen" => " (its lease had expired)",
-        "unmetered" => " (the provider's node was down)",
+        "unmetered" => " (the provider's node was down, or a cancellation had not arrived)",
         "superseded" => " (the run was given up)",
         "provider_fault" => " (the provider ended the run)",
         _ => "",

@@ -2,11 +2,14 @@
 //!
 //! Standard columns hold only ASCII, which the validator requires; free text is in the `x_` columns.
 
-use super::charges::{Field, amount, discount, free_time, measure, millionths, of_run, optional};
+use super::charges::{
+    Field, amount, credit, discount, free_time, measure, millionths, of_run, optional, product, quantity, unit_price,
+};
 use crate::spreadsheet::text;
 use consensus_billing::money::decimal;
 use jiff::Timestamp;
 use node_api::billing::invoice::{ChargeKind, ChargedRun, DetailedCharge};
+use node_api::products::{InvoiceUnit, Pricing, Product};
 
 pub(super) const FIELDS: &[Field] = &[
     ("BilledCost", amount),
@@ -24,15 +27,15 @@ pub(super) const FIELDS: &[Field] = &[
     ("ChargePeriodStart", |it| second(&it.from, 0)),
     // The validator's rules for ConsumedQuantity need this column.
     ("CommitmentDiscountStatus", |_| String::new()),
-    ("ConsumedQuantity", |it| of_run(it, hours)),
-    ("ConsumedUnit", unit),
+    ("ConsumedQuantity", |it| untimed(it).map_or_else(|| of_run(it, hours), quantity)),
+    ("ConsumedUnit", |it| unit(it, untimed(it))),
     ("ContractedCost", amount),
     ("EffectiveCost", amount),
     ("InvoiceId", |it| optional(&it.invoice)),
     ("InvoiceIssuerName", provider),
     ("ListCost", |it| decimal(it.list_amount_micro.unwrap_or(it.amount_micro).into())),
-    ("PricingQuantity", |it| of_run(it, hours)),
-    ("PricingUnit", unit),
+    ("PricingQuantity", |it| it.pricing.map_or_else(|| of_run(it, hours), quantity)),
+    ("PricingUnit", |it| unit(it, it.pricing)),
     ("ProviderName", provider),
     ("PublisherName", provider),
     ("RegionId", |it| text(&it.provider_member)),
@@ -40,9 +43,9 @@ pub(super) const FIELDS: &[Field] = &[
     ("ResourceId", |it| of_run(it, |run| run.receipt.clone())),
     ("ResourceName", |it| of_run(it, |run| run.task.clone())),
     ("ResourceType", |it| of_run(it, |run| text(&run.kind))),
-    ("ServiceCategory", |_| "Compute".to_owned()),
+    ("ServiceCategory", |it| service(it).0.to_owned()),
     ("ServiceName", |_| "Causeway".to_owned()),
-    ("ServiceSubcategory", |_| "Other (Compute)".to_owned()),
+    ("ServiceSubcategory", |it| service(it).1.to_owned()),
     ("SubAccountId", project),
     ("SubAccountName", project),
     ("x_Pool", |it| optional(&it.pool)),
@@ -59,12 +62,47 @@ pub(super) const FIELDS: &[Field] = &[
     ("x_ChipModel", |it| optional(&it.chip_model)),
     ("x_ChipHours", |it| millionths(it.chip_hours_micro)),
     ("x_DiscountPercent", discount),
+    ("x_Product", product),
+    ("x_UnitPrice", unit_price),
+    ("x_Credit", credit),
 ];
+
+fn product_of(charge: &DetailedCharge) -> Product {
+    charge.pricing.map(|pricing| pricing.product).unwrap_or_default()
+}
+
+/// The pricing of a charge that is not for the time of servers.
+fn untimed(charge: &DetailedCharge) -> Option<Pricing> {
+    charge.pricing.filter(|it| matches!(it.product, Product::Storage | Product::Egress | Product::CancellationFee))
+}
+
+/// The service's category and subcategory.
+fn service(charge: &DetailedCharge) -> (&'static str, &'static str) {
+    match product_of(charge) {
+        Product::Storage => ("Storage", "Other (Storage)"),
+        Product::Egress => ("Networking", "Other (Networking)"),
+        _ => ("Compute", "Other (Compute)"),
+    }
+}
+
+fn description(product: Product) -> &'static str {
+    match product {
+        Product::Compute | Product::Machine | Product::Reservation => "Running time",
+        Product::Spot => "Running time on spot capacity",
+        Product::Service => "Running time of a service",
+        Product::Workspace => "Running time of a workspace",
+        Product::Booking => "Booked servers in service",
+        Product::BookedRun => "Run on a booking",
+        Product::CancellationFee => "Fee for cancelling a booking",
+        Product::Storage => "Stored data",
+        Product::Egress => "Data sent out of the region",
+    }
+}
 
 /// The category, frequency and description.
 fn category(charge: &DetailedCharge) -> (&'static str, &'static str, &'static str) {
     match charge.kind {
-        ChargeKind::Usage => ("Usage", "Usage-Based", "Running time"),
+        ChargeKind::Usage => ("Usage", "Usage-Based", description(product_of(charge))),
         ChargeKind::Correction => ("Usage", "Usage-Based", "Correction of a run in a closed month"),
         ChargeKind::Adjustment => ("Adjustment", "One-Time", "Difference between the statement and the receipts"),
         ChargeKind::Rebate => ("Credit", "One-Time", "Volume rebate"),
@@ -82,8 +120,18 @@ fn hours(run: &ChargedRun) -> String {
     format!("{:.9}", run.billed_ms as f64 / 3.6e6)
 }
 
-fn unit(charge: &DetailedCharge) -> String {
-    of_run(charge, |_| "Hours".to_owned())
+/// Without `pricing`, as from an older node, a run's quantity is its time.
+fn unit(charge: &DetailedCharge, pricing: Option<Pricing>) -> String {
+    let Some(pricing) = pricing else { return of_run(charge, |_| "Hours".to_owned()) };
+    let name = match pricing.unit {
+        InvoiceUnit::ChipHour => "Chip-Hours",
+        InvoiceUnit::CoreHour => "Core-Hours",
+        InvoiceUnit::Hour => "Hours",
+        InvoiceUnit::GibHour => "GiB-Hours",
+        InvoiceUnit::Gib => "GiB",
+        InvoiceUnit::Fee => "Units",
+    };
+    name.to_owned()
 }
 
 fn provider(charge: &DetailedCharge) -> String {

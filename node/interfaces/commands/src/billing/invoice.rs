@@ -29,6 +29,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 const ITEMS: &[Column] = &[
+    column("PRODUCT", "product", Kind::Text),
     column("POOL", "pool", Kind::Text),
     column("CLASS", "class", Kind::Text),
     column("CHIP", "chip_name", Kind::Text),
@@ -36,6 +37,7 @@ const ITEMS: &[Column] = &[
     column("QUANTITY", "quantity", Kind::Text),
     column("UNIT PRICE", "unit_price", Kind::Text),
     column("DISCOUNT", "discount", Kind::Text),
+    column("CREDIT", "credit", Kind::Text),
     column("AMOUNT", "amount", Kind::Text),
     column("NOTE", "note", Kind::Text),
 ];
@@ -169,6 +171,14 @@ pub async fn run(command: InvoiceCommand, context: &Context) -> Result<Exit, Cli
     Ok(Exit::Ok)
 }
 
+fn unit_text(unit: &str) -> String {
+    match unit {
+        "gib" => "GiB".to_owned(),
+        "gib_hour" => "GiB-hours".to_owned(),
+        _ => format!("{}s", unit.replace('_', "-")),
+    }
+}
+
 fn show(output: &Output, invoice: Value) -> Result<(), CliError> {
     let (detail, mut shown) = (&invoice["detail"], with_rounded(output, summarised(output, invoice.clone())));
     let currency = Currency::new(invoice["currency"].as_str().unwrap_or_default());
@@ -192,10 +202,12 @@ fn show(output: &Output, invoice: Value) -> Result<(), CliError> {
         let quantity = given("quantity_micro").zip(item["unit"].as_str());
         let note = item["kind"].as_str().filter(|kind| *kind != "usage");
         json!({
+            "product": item["product"].as_str().map(|product| product.replace('_', " ")),
             "pool": item["pool"], "class": item["class"], "chip_name": item["chip_name"], "runs": item["runs"],
-            "quantity": quantity.map(|(quantity, unit)| format!("{quantity} {}s", unit.replace('_', "-"))),
+            "quantity": quantity.map(|(quantity, unit)| format!("{quantity} {}", unit_text(unit))),
             "unit_price": exact("unit_price_micro", currency.places()),
             "discount": given("discount_percent_micro").map(|percent| format!("{percent} %")),
+            "credit": money(&item["credit_micro"]).filter(|_| item["credit_micro"] != 0),
             "amount": money(&item["amount_micro"]),
             "note": note.or((item["is_average"] == true).then_some("average price")),
         })

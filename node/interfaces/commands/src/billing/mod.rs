@@ -3,6 +3,7 @@
 pub mod agreement;
 pub mod balance;
 pub mod booking;
+pub(crate) mod booking_terms;
 pub mod budget;
 mod charges;
 mod charging;

@@ -4,6 +4,7 @@ use super::{measure, print_page, with_decimals};
 use crate::output::{Column, Kind, column, wide};
 use crate::{CliError, Client, Context, Exit, Format, ListArgs, Output, Reply, encode, read_text};
 use clap::Subcommand;
+use consensus_billing::internal::is_cancellation_fee;
 use consensus_billing::money::{decimal, parse_micro};
 use cpi::ids::TaskId;
 use data_encoding::HEXLOWER;
@@ -23,7 +24,7 @@ const COLUMNS: &[Column] = &[
     column("PROVIDER", "provider", Kind::Text),
     wide("POOL", "pool", Kind::Text),
     wide("PRICE/H", "price_hour", Kind::Text),
-    column("BILLED", "billed_ms", Kind::Millis),
+    column("BILLED", "billed|billed_ms", Kind::Text),
     wide("MEASURE", "measured", Kind::Text),
     column("AMOUNT", "amount", Kind::Text),
     wide("AGREED", "agreed", Kind::Text),
@@ -96,9 +97,9 @@ pub enum ReceiptCommand {
         /// The receipt's id; or a task's id or name, or the id of a machine or reservation, for its last receipt.
         id: String,
     },
-    /// Checks the signatures and figures of a saved receipt or agreement. Needs no node.
+    /// Checks the signatures and figures of a saved receipt, agreement or booking. Needs no node.
     Verify {
-        /// The output of `receipt show -o json` or `receipt agreement -o json`; - reads standard input.
+        /// The output of `receipt show`, `receipt agreement` or `booking get`, with `-o json`; - reads standard input.
         file: String,
         /// Require that the provider signed with this key, as `member list -o json` shows it. May be repeated.
         #[arg(long, value_name = "HEX", value_parser = key)]
@@ -146,7 +147,10 @@ pub async fn run(command: ReceiptCommand, context: &Context) -> Result<Exit, Cli
             let mut query = list.query();
             query.extend([("task", task), ("side", side), ("state", state), ("project", context.project())]);
             let mut page = context.client()?.list("/v1/receipts", query, list.all).await?;
-            page["items"].as_array_mut().into_iter().flatten().for_each(|item| measure::describe(output, item));
+            for item in page["items"].as_array_mut().into_iter().flatten() {
+                measure::describe(output, item);
+                describe_time(output, item);
+            }
             print_page(output, page, COLUMNS, "id")?;
         }
         ReceiptCommand::Show { id } => show(output, &find(&context.client()?, &id).await?)?,
@@ -195,8 +199,23 @@ async fn decide(
     Ok(receipt)
 }
 
+/// For tables, adds the time that is charged as `billed`: `0.4s`, `67.1s`, `3m20s`, `336h0m0s`.
+fn describe_time(output: &Output, item: &mut Value) {
+    let Some(ms) = item["billed_ms"].as_u64().filter(|_| super::is_table(output)) else { return };
+    let is_fee = item["id"].as_str().and_then(parse_receipt_id).is_some_and(is_cancellation_fee);
+
+    let seconds = ms.saturating_add(500) / 1000;
+    item["billed"] = json!(match seconds {
+        _ if is_fee => "cancellation fee".to_owned(),
+        ..120 => format!("{:.1}s", ms as f64 / 1000.0),
+        120..3600 => format!("{}m{}s", seconds / 60, seconds % 60),
+        _ => format!("{}h{}m{}s", seconds / 3600, seconds / 60 % 60, seconds % 60),
+    });
+}
+
 fn show(output: &Output, receipt: &Reply<ReceiptView>) -> Result<(), CliError> {
     let mut item = with_decimals(output, receipt.json.clone());
+    describe_time(output, &mut item);
     measure::describe(output, &mut item);
     if matches!(output.format, Format::Table | Format::Wide) {
         if let Ok(details) = serde_json::from_value(receipt.json.clone()) {
@@ -223,6 +242,10 @@ fn show(output: &Output, receipt: &Reply<ReceiptView>) -> Result<(), CliError> {
 /// `trusted` has the keys required of the provider and of the buyer; an empty list requires none.
 fn verify(output: &Output, file: &str, trusted: [&[String]; 2]) -> Result<(), CliError> {
     let text = read_text(file, FILE_BYTES_MAX)?;
+    let document: Value = serde_json::from_str(&text).unwrap_or_default();
+    if let Some(signed_sale) = document["signed_sale"].as_str() {
+        return super::booking_terms::verify(output, file, signed_sale, trusted);
+    }
     if let Ok(agreement) = serde_json::from_str(&text) {
         return super::agreement::verify(output, file, &agreement, trusted);
     }
@@ -247,7 +270,7 @@ fn verify(output: &Output, file: &str, trusted: [&[String]; 2]) -> Result<(), Cl
     measure::check_figures(output, &signed);
     output.say(verdict);
     output.say("the names of regions and projects in the file are not signed");
-    if serde_json::from_str::<Value>(&text).is_ok_and(|file| file.get("charging").is_some()) {
+    if document.get("charging").is_some() {
         output.say("nor is `charging`; `causeway receipt agreement` has the signed terms");
     }
     Ok(())

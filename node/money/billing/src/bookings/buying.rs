@@ -2,7 +2,7 @@
 
 use super::delivery::Delivery;
 use super::deposit::Deposit;
-use super::selling::{CHANGE, Request, Response};
+use super::selling::{Request, Response};
 use super::{Bookings, Rows};
 use crate::inbox::now;
 use crate::rows::{quoted, unstored};
@@ -55,6 +55,12 @@ pub(super) struct Bought {
     /// Whether it was ended by someone else, and its project has yet to be alerted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_alert_due: bool,
+    /// When this region cancelled it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancelled_at: Option<Timestamp>,
+    /// The user who did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancelled_by: Option<String>,
 }
 
 impl Bought {
@@ -74,6 +80,8 @@ impl Bought {
             read_at: Timestamp::default(),
             delivery: None,
             is_alert_due: false,
+            cancelled_at: None,
+            cancelled_by: None,
         }
     }
 
@@ -100,6 +108,16 @@ impl Bought {
         (sold.id, sold.provider, sold.servers.len()) == (order.id, self.provider, order.servers as usize)
             && (known.len()..=known.len() + 1).contains(&sold.periods.len())
             && sold.periods.iter().enumerate().all(is_agreed)
+            && self.accepts_terms_of(sold)
+    }
+
+    /// Whether `sold` has the terms that it was confirmed with or, before that, terms which the order allows.
+    fn accepts_terms_of(&self, sold: &Booking) -> bool {
+        // A provider that was rolled back to an earlier release has none.
+        sold.terms.is_none_or(|terms| match &self.booking {
+            Some(known) => known.terms == Some(terms),
+            None => self.order.terms_max.is_some_and(|limit| terms.is_within(&limit)),
+        })
     }
 
     /// Applies the provider's response to `request`.
@@ -125,7 +143,7 @@ impl Bought {
                     self.is_alert_due = true;
                 }
 
-                self.booking = Some(sold);
+                self.booking = Some(self.within_terms(sold));
                 self.copy = copy;
                 self.delivery = delivery;
             }
@@ -180,7 +198,7 @@ impl Bookings {
         let record =
             Bought { pending: None, copy: None, delivery: None, problem: None, is_billed: false, ..row.clone() };
         let change = (request.clone(), SignedPurchase::new(&self.identity, &Deposit::encrypt(&self.identity, &record)));
-        let response = self.mesh.call(CHANGE, row.provider, &change).await;
+        let response = self.send(&row, change).await;
         let mut rows = self.bought.lock().await;
         row = rows.get(&id).cloned().unwrap_or(row);
         row.apply(&request, response);
@@ -265,15 +283,22 @@ impl Bookings {
         }
     }
 
-    /// Ends a booking. It is charged until the provider has the request.
-    pub(super) async fn cancel(&self, project: &str, name: &str) -> Result<Bought, ApiError> {
+    /// Ends a booking. That counts from now, however late the provider gets the request.
+    pub(super) async fn cancel(&self, project: &str, name: &str, user: Option<&str>) -> Result<Bought, ApiError> {
         let mut rows = self.bought.lock().await;
         let mut row = find(&rows, project, name).cloned().ok_or_else(|| absent(project, name))?;
         if !row.is_open() {
             return Ok(row);
         }
         let id = row.order.id;
-        (row.pending, row.is_cancelled) = (Some(Request::Cancel(id)), true);
+        if !row.is_cancelled {
+            row.cancelled_at = Some(now());
+            row.cancelled_by = user.map(str::to_owned);
+            row.is_alert_due = user.is_some_and(|user| user != row.user);
+        }
+
+        row.pending = Some(Request::Cancel(id));
+        row.is_cancelled = true;
         self.store_purchase(&mut rows, row).await?;
         drop(rows);
         self.exchange(id).await
@@ -300,8 +325,13 @@ impl Bookings {
         let due: Vec<(String, Booking)> =
             open.into_iter().filter(|(_, it)| it.is_cancelled || it.from() <= at).collect();
         let ids: Vec<TaskId> = due.iter().map(|(_, booking)| booking.id).collect();
+        let cancellations: Vec<_> =
+            ids.iter().map(|id| rows.get(id).and_then(Bought::unconfirmed_cancellation)).collect();
         let expect = move |billing: &mut consensus_billing::Billing<crate::store::NodeStore>| {
-            due.iter().try_for_each(|(project, booking)| billing.expect_booking(at, booking, project))
+            for ((project, booking), cancelled_at) in due.iter().zip(cancellations) {
+                billing.expect_booking_until(at, booking, project, cancelled_at)?;
+            }
+            Ok(())
         };
         if !ids.is_empty() && self.bill(expect).await {
             for id in ids {

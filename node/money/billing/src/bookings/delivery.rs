@@ -2,12 +2,16 @@
 
 use super::Bookings;
 use super::buying::Bought;
-use super::selling::{Request, current};
+use super::selling::{Request, SOLD, current};
 use crate::inbox::now;
+use crate::rows::unstored;
+use consensus_billing::money::Currency;
 use consensus_core::negotiation::Booking;
+use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use node_alerts::{Alerts, Fault, NewAlert};
 use node_api::problem::ApiError;
+use node_api::time::rfc3339;
 use node_mesh::Endpoint;
 use node_supply::plugins::Plugins;
 use node_telemetry::background::{self, Ticks};
@@ -22,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 const CHANGED: Endpoint<TaskId, ()> = Endpoint::new("bookings.changed").timeout(Duration::from_secs(2));
 const PERIOD: Duration = Duration::from_secs(2);
 /// Missing servers matter from this many ms before a booking begins.
-const NOTICE_MS: u64 = 86_400_000;
+pub(super) const NOTICE_MS: u64 = 86_400_000;
 /// A booking ends once its pool has been out of the configuration for this long, which leaves time to undo a mistake.
 const POOL_GONE_MAX: Duration = Duration::from_secs(600);
 
@@ -47,6 +51,21 @@ impl Bought {
     pub fn shortage(&self) -> Option<String> {
         self.delivery.as_ref()?.shortage(self.booking.as_ref()?)
     }
+}
+
+fn announcement(sale: &Booking, buyer: &str) -> NewAlert {
+    let amount = |micro: u64| format!("{} {}", Currency::new(&sale.currency).rounded(micro.into()), sale.currency);
+    let servers = format!("{} servers of pool {} from {}", sale.servers.len(), sale.pool, rfc3339(sale.from()));
+
+    let (kind, summary) = if sale.is_cancelled {
+        let fee = amount(sale.cancellation.map_or(0, |cancellation| cancellation.fee_micro));
+        ("booking_withdrawn", format!("{buyer} has cancelled its booking of {servers}, for a fee of {fee}"))
+    } else {
+        let price = amount(sale.price_after(Timestamp::default()));
+        ("booking_sold", format!("{buyer} has booked {servers} until {}, for {price}", rfc3339(sale.until())))
+    };
+    let next_step = "`causeway booking list` shows the sales, and `causeway booking terms` their terms.".to_owned();
+    NewAlert { kind, subject: sale.id.to_string(), summary, next_step, ..NewAlert::default() }
 }
 
 struct DeliveryWatch {
@@ -101,7 +120,7 @@ impl Bookings {
 
     /// Ends a sale as its provider.
     pub(super) async fn end_sale(&self, id: TaskId) -> Result<Option<Booking>, ApiError> {
-        let sale = self.respond(None, Request::Cancel(id)).await?.booking;
+        let sale = self.respond(None, Request::Cancel(id), None).await?.booking;
         if let Some(sale) = &sale {
             tracing::info!(booking = %id, buyer = %sale.buyer, "ended a sold booking");
             self.notify_buyer(sale.buyer, id).await;
@@ -124,6 +143,7 @@ impl DeliveryWatch {
     async fn round(&mut self, delay: Duration) -> Result<(), ApiError> {
         let sales = current(&*self.bookings.sold.lock().await);
         self.end_without_pool(&sales).await?;
+        self.announce_sales().await?;
 
         let mut faults = self.check_sales(sales).await?;
         faults.extend(self.check_purchases().await?);
@@ -150,6 +170,19 @@ impl DeliveryWatch {
                 tracing::warn!(booking = %sale.id, pool = sale.pool, "ending a booking whose pool no longer exists");
                 self.bookings.end_sale(sale.id).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Alerts the operators of what other regions have bought or cancelled.
+    async fn announce_sales(&self) -> Result<(), ApiError> {
+        let mut rows = self.bookings.sold.lock().await;
+        for (id, row) in rows.iter_mut().filter(|(_, row)| row.is_alert_due) {
+            if let Some(sale) = &row.booking {
+                self.alerts.raise(announcement(sale, &self.bookings.accounts.members.region(sale.buyer)));
+            }
+            row.is_alert_due = false;
+            SOLD.store(self.bookings.records(), id, row).await.map_err(unstored)?;
         }
         Ok(())
     }
@@ -185,10 +218,11 @@ impl DeliveryWatch {
 
         let ended: Vec<Bought> = rows.values().filter(|row| row.is_alert_due).cloned().collect();
         for row in ended {
+            let by_user = row.cancelled_by.as_ref().map(|user| format!("{user} cancelled it"));
             let alert = NewAlert {
                 kind: "booking_cancelled",
                 subject: row.order.id.to_string(),
-                summary: summary(&row, row.problem.as_deref().unwrap_or("it has ended")),
+                summary: summary(&row, by_user.as_deref().or(row.problem.as_deref()).unwrap_or("it has ended")),
                 next_step: "Its tasks wait, and continue on a new booking of the same name.".to_owned(),
                 user: Some(row.user.clone()),
                 ..NewAlert::default()
@@ -204,7 +238,7 @@ impl DeliveryWatch {
             let why = if is_cut_off { Some("its provider is unreachable".to_owned()) } else { row.shortage() };
             let Some(why) = why else { continue };
 
-            let next_step = "It gets the next free servers. Ask its provider for a credit note, or cancel it.";
+            let next_step = "It gets the next free servers. Those that are out of service are not charged, nor is a fee for them if you cancel.";
             let fault = Fault::new(&format!("{}/{}", row.project, row.name), summary(row, &why), next_step, Vec::new());
             faults.push(fault.owned_by(&row.project, Some(&row.user)));
         }

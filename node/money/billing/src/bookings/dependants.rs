@@ -65,7 +65,7 @@ impl Source for Bookings {
         let this = self.clone();
         detached(async move {
             match project {
-                Some(project) => this.cancel(&project, &name).await.map(drop),
+                Some(project) => this.cancel(&project, &name, None).await.map(drop),
                 None => this.end_sale(name.parse().map_err(unreadable)?).await.map(drop),
             }
         })
@@ -84,7 +84,7 @@ impl Source for Bookings {
             rows.values().filter(|row| row.is_open() && gone.contains(&row.provider)).cloned().collect();
         for mut row in open {
             match &mut row.booking {
-                Some(booking) => booking.cancel(now()),
+                Some(booking) => booking.cancel(row.cancelled_at.unwrap_or_else(now)),
                 None => row.is_billed = true,
             }
             row.pending = None;

@@ -9,6 +9,7 @@
 //! request states its result, so a crash or a partition can neither sell a server twice nor lose a sale.
 
 mod buying;
+mod cancelling;
 pub(crate) mod committed;
 mod delivery;
 mod dependants;
@@ -26,7 +27,7 @@ use buying::{BOUGHT, Bought};
 use consensus_billing::store::ReadError;
 use consensus_billing::{Billing, Identity, SettleError};
 use consensus_core::negotiation::Negotiator;
-use consensus_core::time::Now;
+use consensus_core::time::{Now, Timestamp};
 use consensus_store::{Records, StoreError};
 use cpi::ids::TaskId;
 use node_api::problem::ApiError;
@@ -36,6 +37,7 @@ use node_telemetry::background;
 use selling::{SOLD, Sold};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -47,6 +49,11 @@ type Rows<T> = BTreeMap<TaskId, T>;
 
 fn load(records: &Records) -> Result<(Rows<Sold>, Rows<Bought>), StoreError> {
     Ok((SOLD.rows(records).collect::<Result<_, _>>()?, BOUGHT.rows(records).collect::<Result<_, _>>()?))
+}
+
+/// Whether this region has sold or bought a booking with this id. Blocking.
+pub(crate) fn is_booking(records: &Records, id: TaskId) -> Result<bool, StoreError> {
+    Ok(SOLD.contains(records, &id)? || BOUGHT.contains(records, &id)?)
 }
 
 /// Reads the stored bookings. Apply the result to the negotiator before it handles any ask.
@@ -71,6 +78,9 @@ pub struct Bookings {
     /// Copies of the tables. A lock is held from a change until it is on disk, and never during a call to a peer.
     sold: Arc<Mutex<Rows<Sold>>>,
     bought: Arc<Mutex<Rows<Bought>>>,
+    started_at: Timestamp,
+    /// When the sales were last metered, in ms.
+    metered_at: Arc<AtomicU64>,
 }
 
 impl Bookings {
@@ -87,7 +97,16 @@ impl Bookings {
     ) -> Result<Self, StoreError> {
         let (sold, bought) = load(&accounts.store.records)?;
         let (sold, bought) = (Arc::new(Mutex::new(sold)), Arc::new(Mutex::new(bought)));
-        let bookings = Self { accounts, identity: Arc::new(identity), mesh, negotiation, sold, bought };
+        let bookings = Self {
+            accounts,
+            identity: Arc::new(identity),
+            mesh,
+            negotiation,
+            sold,
+            bought,
+            started_at: now(),
+            metered_at: Arc::new(AtomicU64::new(now().0)),
+        };
         bookings.serve();
         bookings.serve_copies();
         let warn = |result: Result<(), ApiError>| {

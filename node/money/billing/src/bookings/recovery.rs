@@ -108,13 +108,15 @@ impl Bookings {
         let Some(mut row) = signed.filter(|row| row.provider == provider) else { return Ok(()) };
         let (id, mut rows) = (row.order.id, self.bought.lock().await);
         if let Some(known) = rows.get(&id) {
-            let is_current = |booking: &Booking| booking.is_cancelled || booking.until() >= row.order.until;
+            let is_current =
+                |booking: &Booking| booking.is_cancelled || (!row.is_cancelled && booking.until() >= row.order.until);
             if known.booking.as_ref().is_some_and(is_current) {
                 return Ok(());
             }
-            // It was confirmed or extended since the backup. A cancellation that is still pending stays.
+            // It was confirmed, extended or cancelled since the backup. A cancellation that is still pending stays.
             row.pending = known.pending.clone().filter(|_| known.is_cancelled);
             row.is_cancelled |= known.is_cancelled;
+            row.cancelled_at = row.cancelled_at.or(known.cancelled_at);
         }
         row.apply(&Request::Read(id), Ok(response));
         crate::labels::note_booking(self.records(), id, row.user.clone(), &row.name).await?;

@@ -6,6 +6,7 @@ use super::selling::OFFERS;
 use crate::inbox::now;
 use crate::rows::{detached, quoted};
 use axum::extract::State;
+use consensus_core::internal::CancellationTerms;
 use consensus_core::negotiation::{Booking, BookingOrder, BookingQuery};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
@@ -210,7 +211,9 @@ async fn get(
     let project = creator.owner(&state, Permission::View)?.project;
     let rows = bookings.bought.lock().await;
     let row = buying::find(&rows, project, &name).ok_or_else(|| buying::absent(project, &name))?;
-    Ok(Json(bookings.purchase_view(row)))
+    let mut view = bookings.purchase_view(row);
+    view.signed_sale = bookings.signed_sale(row);
+    Ok(Json(view))
 }
 
 /// Buys servers. If the provider does not respond, the state is `requested` and the order is repeated until it does.
@@ -231,7 +234,8 @@ async fn create(
     let mut id: [u8; 16] = rand::random();
     id[..6].copy_from_slice(&now().0.to_be_bytes()[2..]);
     let place = (new.pool, new.class, new.servers);
-    let order = BookingOrder::new(TaskId(id), place, span, (new.price_hour_micro_max, new.currency));
+    let mut order = BookingOrder::new(TaskId(id), place, span, (new.price_hour_micro_max, new.currency));
+    order.terms_max = Some(new.cancellation.map_or(CancellationTerms::MAX, CancellationTerms::from));
     let (row, user) = (Bought::new((owner.project, owner.user), &new.name, provider, order), owner.user.to_owned());
     let create = async move {
         let row = bookings.create(row, has_start).await?;
@@ -265,8 +269,8 @@ async fn extend(
     detached(extend).await.map(Json)
 }
 
-/// Ends a booking now: its runs are stopped, and only the time so far is charged. With the permission `pools`, the
-/// provider can end one that it has sold.
+/// Ends a booking now: its runs are stopped, and the time so far is charged with the fee in its terms. With the
+/// permission `pools`, the provider can end one that it has sold.
 #[utoipa::path(post, path = "/v1/bookings/{booking}/cancel", tag = "bookings",
     params(("booking" = String, Path, description = "The booking's name or id")),
     responses((status = 200, description = "The booking", body = BookingView)))]
@@ -283,6 +287,10 @@ async fn cancel(
         };
         return detached(cancel).await.map(Json);
     }
-    let project = creator.owner(&state, Permission::Machines)?.project.to_owned();
-    detached(async move { Ok(bookings.purchase_view(&bookings.cancel(&project, &name).await?)) }).await.map(Json)
+    let owner = creator.owner(&state, Permission::Machines)?;
+    let project = owner.project.to_owned();
+    let user = owner.user.to_owned();
+
+    let cancel = async move { Ok(bookings.purchase_view(&bookings.cancel(&project, &name, Some(&user)).await?)) };
+    detached(cancel).await.map(Json)
 }

@@ -1,16 +1,20 @@
 //! The provider's side. A sale is on disk before its buyer learns of it.
 
+use super::cancelling::DATED_CHANGE;
 use super::delivery::Delivery;
 use super::{Bookings, Rows};
 use crate::inbox::now;
 use crate::rows::{detached, unstored};
 use consensus_billing::{SignedBooking, SignedPurchase};
+use consensus_core::internal::Cancellation;
 use consensus_core::negotiation::{Booking, BookingOrder, BookingQuery};
+use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use node_api::problem::ApiError;
 use node_mesh::Endpoint;
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
+use std::sync::atomic::Ordering;
 
 pub(super) const SOLD: Table<TaskId, Sold> = Table::versioned::<1>(tables::SOLD_BOOKINGS);
 pub(super) const OFFERS: Endpoint<BookingQuery, Vec<Booking>> =
@@ -19,6 +23,8 @@ pub(super) const CHANGE: Endpoint<(Request, SignedPurchase), Response> =
     Endpoint::new("bookings.change").bytes_max(64 << 10, 1 << 20);
 /// Maximum number of offers in one response.
 const OFFERS_MAX: usize = 100;
+/// The longest time, in ms, for which one check of a booking's servers stands.
+const CHECK_COVERS_MS: u64 = 20_000;
 
 /// What a provider has stored under a booking's id.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -30,6 +36,9 @@ pub(super) struct Sold {
     /// The buyer's record at its latest order.
     #[serde(default)]
     pub purchase: Option<SignedPurchase>,
+    /// Whether another region has bought or cancelled it, and the operators have yet to be alerted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_alert_due: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -56,7 +65,8 @@ pub(super) struct Response {
 /// The row for a later state of a booking.
 pub(super) fn replacing(rows: &Rows<Sold>, booking: Booking) -> Sold {
     let purchase = rows.get(&booking.id).and_then(|row| row.purchase.clone());
-    Sold { booking: Some(booking), is_billed: false, purchase }
+    let is_alert_due = rows.get(&booking.id).is_some_and(|row| row.is_alert_due);
+    Sold { booking: Some(booking), is_billed: false, purchase, is_alert_due }
 }
 
 /// The bookings that are not over.
@@ -70,18 +80,27 @@ impl Bookings {
             let offers = this.negotiate(move |machine, now| machine.booking_offers(now, buyer, &query)).await;
             offers.map(|offers| offers.into_iter().take(OFFERS_MAX).collect()).map_err(|error| error.detail)
         });
-        self.mesh.serve(
-            CHANGE,
-            self.clone(),
-            |this, buyer, (request, purchase): (Request, SignedPurchase)| async move {
-                let respond = async move {
-                    let mut response = this.respond(Some((buyer, purchase)), request).await?;
-                    response.delivery = this.deliveries(Vec::from_iter(response.booking.clone())).await?.pop();
-                    Ok(response)
-                };
-                detached(respond).await.map_err(|error| error.detail)
-            },
-        );
+        self.mesh.serve(CHANGE, self.clone(), |this, buyer, (request, purchase): (Request, SignedPurchase)| {
+            this.handle_change((buyer, purchase), request, None)
+        });
+        self.mesh.serve(DATED_CHANGE, self.clone(), |this, buyer, change: (Request, SignedPurchase, Timestamp)| {
+            let (request, purchase, made_at) = change;
+            this.handle_change((buyer, purchase), request, Some(made_at))
+        });
+    }
+
+    async fn handle_change(
+        self,
+        buyer: (MemberId, SignedPurchase),
+        request: Request,
+        made_at: Option<Timestamp>,
+    ) -> Result<Response, String> {
+        let respond = async move {
+            let mut response = self.respond(Some(buyer), request, made_at).await?;
+            response.delivery = self.deliveries(Vec::from_iter(response.booking.clone())).await?.pop();
+            Ok(response)
+        };
+        detached(respond).await.map_err(|error| error.detail)
     }
 
     /// Handles the request of a buyer or, without one, of this region's operator.
@@ -89,6 +108,7 @@ impl Bookings {
         &self,
         buyer: Option<(MemberId, SignedPurchase)>,
         request: Request,
+        made_at: Option<Timestamp>,
     ) -> Result<Response, ApiError> {
         let (buyer, mut purchase) = buyer.unzip();
         let mut rows = self.sold.lock().await;
@@ -108,7 +128,15 @@ impl Bookings {
             // A restored provider lacks the buyer's record.
             Request::Read(_) if booking.is_some() && before.as_ref().is_some_and(|row| row.purchase.is_none()) => {}
             Request::Read(_) => return Ok(self.response(booking, refusal)),
-            Request::Cancel(_) => booking.iter_mut().for_each(|booking| booking.cancel(now())),
+            Request::Cancel(_) => {
+                if let Some(sale) = &mut booking {
+                    let cancellation = match buyer {
+                        Some(_) => self.buyers_cancellation(sale, made_at).await?,
+                        None => Cancellation { at: now(), by_provider: true, fee_micro: 0 },
+                    };
+                    sale.end_early(cancellation);
+                }
+            }
             Request::Order(_) if before.is_some() && booking.as_ref().is_none_or(|it| it.is_over(now())) => {
                 return Ok(self.response(booking, Some("the booking is over".to_owned())));
             }
@@ -133,8 +161,13 @@ impl Bookings {
         // A refused order is stored too, because a copy of it that is still in flight must not succeed.
         let brings_record = |row: &Sold| booking.is_some() && row.purchase.is_none() && purchase.is_some();
         if before.as_ref().is_none_or(|row| row.booking != booking || brings_record(row)) {
+            let is_cancelled = |booking: &Option<Booking>| booking.as_ref().map(|booking| booking.is_cancelled);
+            let is_news = before.as_ref().and_then(|row| is_cancelled(&row.booking)) != is_cancelled(&booking);
+            let is_by_partner = buyer.is_some_and(|buyer| buyer != self.accounts.me);
+            let is_alert_due = (is_news && is_by_partner) || before.as_ref().is_some_and(|row| row.is_alert_due);
+
             purchase = purchase.or(before.and_then(|row| row.purchase)).filter(|_| booking.is_some());
-            let row = Sold { is_billed: booking.is_none(), booking: booking.clone(), purchase };
+            let row = Sold { is_billed: booking.is_none(), booking: booking.clone(), purchase, is_alert_due };
             let stored = SOLD.store(self.records(), &id, &row).await;
             if stored.is_ok() {
                 rows.insert(id, row);
@@ -155,6 +188,30 @@ impl Bookings {
         self.negotiate(move |machine, now| machine.set_sold(now.wall, bookings)).await
     }
 
+    /// Meters sales up to `at`, without their servers that are out of service. Returns whether that is on disk.
+    async fn meter(&self, at: Timestamp, sales: Vec<Booking>) -> Result<bool, ApiError> {
+        let last = self.metered_at.swap(at.0, Ordering::Relaxed);
+        let check = self.negotiate(move |machine, now| {
+            let with_free_time = |sale: Booking| {
+                let elapsed_ms = at.0.saturating_sub(last.max(sale.from().0)).min(CHECK_COVERS_MS);
+                let unserved = machine.provider().unserved_servers(now, &sale) as u64;
+                let free_ms = elapsed_ms * unserved / sale.servers.len().max(1) as u64;
+                (sale, free_ms)
+            };
+            sales.into_iter().map(with_free_time).collect::<Vec<_>>()
+        });
+        let sales = check.await?;
+
+        let metered = self.bill(move |billing| {
+            for (sale, free_ms) in &sales {
+                billing.meter_booking(at, sale)?;
+                billing.waive_booked_time(at, sale, *free_ms);
+            }
+            Ok(())
+        });
+        Ok(metered.await)
+    }
+
     /// Moves bookings to servers that suit them better, and meters the bookings that have begun.
     pub(super) async fn update_sales(&self) -> Result<(), ApiError> {
         let mut rows = self.sold.lock().await;
@@ -171,9 +228,7 @@ impl Bookings {
         let (at, open) = (now(), rows.values().filter(|row| !row.is_billed).filter_map(|row| row.booking.as_ref()));
         let due: Vec<Booking> = open.filter(|booking| booking.is_cancelled || booking.from() <= at).cloned().collect();
         let over: Vec<TaskId> = due.iter().filter(|booking| booking.is_over(at)).map(|booking| booking.id).collect();
-        if due.is_empty()
-            || !self.bill(move |billing| due.iter().try_for_each(|it| billing.meter_booking(at, it))).await
-        {
+        if due.is_empty() || !self.meter(at, due).await? {
             return Ok(());
         }
         for id in over {

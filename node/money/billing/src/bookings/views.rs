@@ -3,8 +3,11 @@
 use super::Bookings;
 use super::buying::Bought;
 use crate::inbox::now;
+use consensus_core::internal::Cancellation;
 use consensus_core::negotiation::{Booking, price_of};
 use consensus_core::time::Timestamp;
+use data_encoding::BASE64;
+use node_api::booking_terms::{BookingParty, CancellationView};
 use node_api::bookings::{BookingOfferView, BookingState, BookingView};
 use node_api::time::rfc3339;
 
@@ -17,7 +20,18 @@ fn state_of(booking: &Booking) -> BookingState {
     }
 }
 
+fn cancellation_view(cancellation: Cancellation) -> CancellationView {
+    let by = if cancellation.by_provider { BookingParty::Provider } else { BookingParty::Buyer };
+    CancellationView { by, user: None, at: rfc3339(cancellation.at), fee_micro: cancellation.fee_micro }
+}
+
 impl Bookings {
+    /// The federation and the provider's signed copy of a purchase.
+    pub(super) fn signed_sale(&self, row: &Bought) -> Option<String> {
+        let json = serde_json::to_vec(&(self.accounts.federation, row.copy.as_ref()?)).ok()?;
+        Some(BASE64.encode(&json))
+    }
+
     pub(super) fn terms(&self, booking: &Booking) -> BookingOfferView {
         let (mut view, size) = (BookingOfferView::default(), booking.size());
         view.region = self.accounts.members.region(booking.provider);
@@ -29,6 +43,9 @@ impl Bookings {
         (view.from, view.until) = (rfc3339(booking.from()), rfc3339(last.map_or(booking.from(), |it| it.until)));
         view.price_hour_micro = last.map_or(0, |period| period.price_hour_micro);
         (view.total_micro, view.currency) = (booking.price_after(Timestamp::default()), booking.currency.clone());
+
+        view.total_micro = view.total_micro.saturating_add(booking.cancellation.map_or(0, |it| it.fee_micro));
+        view.cancellation = booking.terms.map(Into::into);
         view
     }
 
@@ -36,6 +53,8 @@ impl Bookings {
         let mut view = BookingView::default();
         (view.id, view.buyer) = (booking.id.to_string(), self.accounts.members.region(booking.buyer));
         (view.state, view.terms) = (state_of(booking), self.terms(booking));
+        view.cancellation_fee_micro = (!booking.is_over(now())).then(|| booking.cancellation_fee(now()));
+        view.cancelled = booking.cancellation.map(cancellation_view);
         view
     }
 
@@ -66,6 +85,15 @@ impl Bookings {
             }
             (_, problem) => problem.clone().or_else(|| row.shortage()),
         };
+
+        if let Some(at) = row.cancelled_at {
+            let fee_micro = row.booking.as_ref().map_or(0, |booking| booking.cancellation_fee(at));
+            let requested = || cancellation_view(Cancellation { at, by_provider: false, fee_micro });
+            let cancelled = view.cancelled.get_or_insert_with(requested);
+            cancelled.user = row.cancelled_by.clone().filter(|_| cancelled.by == BookingParty::Buyer);
+            view.cancellation_fee_micro = None;
+        }
+
         view.workers = row.delivery.as_ref().map(|delivery| delivery.workers.clone()).unwrap_or_default();
         view
     }

@@ -1,14 +1,14 @@
-//! Lists a month's charges in pages: first a row for each run, and then the rows that its statements add.
+//! Lists a month's charges in pages: first a row for each part of each run's charge, and then the rows that its statements add.
 
 use super::detail::chip_model;
+use super::parts::{ChargeFacts, Part};
 use super::{Selection, Settlements};
-use crate::discounts::History;
 use crate::labels;
 use crate::service::{SCAN_ROWS, bad_token, internal};
 use consensus_billing::money::Currency;
 use consensus_billing::month::{Month, MonthKey};
-use consensus_billing::period::Period;
-use consensus_billing::receipt::Kind;
+use consensus_billing::period::{Charge, Period};
+use consensus_billing::receipt::{Kind, Receipt};
 use consensus_billing::rounding::divide;
 use consensus_billing::run::{Run, Side};
 use consensus_billing::statement::Item;
@@ -19,6 +19,7 @@ use node_api::billing::receipt_id;
 use node_api::billing::statement::{free_time, saturate};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::ApiError;
+use node_api::products::{Pricing, Product};
 use node_api::time::rfc3339;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -64,7 +65,7 @@ impl Settlements {
         let rows = selected
             .flat_map(|(key, month)| self.statement_rows(*key, month).into_iter().map(|row| self.in_zone(month, row)));
         let mut rows = rows.skip(skipped);
-        let room = page.limit - items.len();
+        let room = page.limit.saturating_sub(items.len());
         items.extend(rows.by_ref().take(room));
         let next_page_token = rows.next().map(|_| page.token(&((skipped + room) as u32).to_be_bytes()));
         Ok(Page { items, next_page_token, total: None })
@@ -89,28 +90,41 @@ impl Settlements {
                 None => store::charged_runs(records, period, start, SCAN_ROWS.0),
             };
             let rows = rows.map_err(internal)?;
-            for (key, run) in rows.iter().filter(|(key, _)| Some(*key) != start) {
-                if items.len() == page.limit {
+            for (run_key, run) in rows.iter().filter(|(key, _)| Some(*key) != start) {
+                if items.len() >= page.limit {
                     return Ok(after);
                 }
-                after = Some(*key);
+                let previous = after.replace(*run_key);
+
                 let Some(receipt) = run.receipts().agreed() else { continue };
-                let partner = if key.1 == Side::Buyer { receipt.provider } else { receipt.buyer };
-                let key = MonthKey { side: key.1, partner, period };
-                if self.selects(selection, key) {
-                    let (month, discounts) = match months.entry(key) {
-                        Entry::Occupied(known) => known.into_mut(),
-                        Entry::Vacant(new) => {
-                            let month = store::month(records, key).map_err(internal)?.unwrap_or_default();
-                            new.insert((month, self.accounts.discounts(key.side, partner).map_err(internal)?))
-                        }
-                    };
-                    let Some(mut row) = self.run_row(key, (month, discounts), run) else { continue };
-                    if key.side == Side::Buyer
-                        && let Some(labels) = labels::of_purchase(records, receipt).map_err(internal)?
-                    {
-                        (row.user, row.task_name) = (Some(labels.user), labels.name);
+                let partner = if run_key.1 == Side::Buyer { receipt.provider } else { receipt.buyer };
+                let key = MonthKey { side: run_key.1, partner, period };
+                let charge = receipt.charges().find(|charge| charge.period == period);
+                let Some(charge) = charge.filter(|_| self.selects(selection, key)) else { continue };
+
+                let (month, discounts) = match months.entry(key) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(new) => {
+                        let month = store::month(records, key).map_err(internal)?.unwrap_or_default();
+                        new.insert((month, self.accounts.discounts(key.side, partner).map_err(internal)?))
                     }
+                };
+                let parts =
+                    ChargeFacts::read(records, *run_key, run, receipt, &charge)?.parts(receipt, &charge, discounts);
+
+                // A run's rows stay on one page.
+                if !items.is_empty() && items.len() + parts.len() > page.limit {
+                    return Ok(previous);
+                }
+
+                let labels = match key.side {
+                    Side::Buyer => labels::of_purchase(records, receipt).map_err(internal)?,
+                    Side::Provider => None,
+                };
+                for part in &parts {
+                    let mut row = self.run_row((key, month), run, receipt, &charge, part);
+                    row.user = labels.as_ref().map(|labels| labels.user.clone());
+                    row.task_name = labels.as_ref().and_then(|labels| labels.name.clone());
                     items.push(row);
                 }
             }
@@ -155,11 +169,27 @@ impl Settlements {
         row
     }
 
-    fn run_row(&self, key: MonthKey, (month, discounts): (&Month, &History), run: &Run) -> Option<DetailedCharge> {
-        let receipt = run.receipts().agreed()?;
-        let charge = receipt.charges().find(|charge| charge.period == key.period)?;
-        let kind = if charge.is_revision { ChargeKind::Correction } else { ChargeKind::Usage };
-        let billed_ms = saturate(charge.sums.billed_ms);
+    fn run_row(
+        &self,
+        (key, month): (MonthKey, &Month),
+        run: &Run,
+        receipt: &Receipt,
+        charge: &Charge,
+        part: &Part,
+    ) -> DetailedCharge {
+        let kind = if part.is_revision { ChargeKind::Correction } else { ChargeKind::Usage };
+
+        // Each hour is in one row only.
+        let (billed_ms, free_ms) = match part.product {
+            Product::Egress | Product::CancellationFee => (0, BTreeMap::new()),
+            Product::BookedRun => {
+                let mut free_ms = free_time(&charge.sums);
+                free_ms.insert("booked".to_owned(), saturate(charge.sums.billed_ms));
+                (0, free_ms)
+            }
+            _ => (saturate(charge.sums.billed_ms), free_time(&charge.sums)),
+        };
+
         let measure = receipt.basis.as_ref().map(|basis| basis.measure(&receipt.quantity, billed_ms.unsigned_abs()));
         let run = ChargedRun {
             kind: consensus_billing::rental::kind_of(receipt.run).to_owned(),
@@ -169,7 +199,7 @@ impl Settlements {
             task: receipt.run.task.to_string(),
             project: if let Run::Purchase(purchase) = run { Some(purchase.project.to_string()) } else { None },
             billed_ms,
-            free_ms: free_time(&charge.sums),
+            free_ms,
             cpu_milli: receipt.quantity.cpu_milli,
             memory_bytes: receipt.quantity.memory_bytes,
             chip_milli: receipt.quantity.chip_milli,
@@ -179,21 +209,29 @@ impl Settlements {
             },
         };
         let view = ChargeView {
-            from: rfc3339(charge.from),
+            from: rfc3339(if part.product == Product::CancellationFee { charge.until } else { charge.from }),
             until: rfc3339(charge.until),
             pool: Some(receipt.terms.pool.to_string()),
             class: Some(receipt.terms.class.to_string()),
             run: Some(run),
-            ..self.row(key, month, kind, charge.sums.amount_micro, receipt.amount.currency())
+            ..self.row(key, month, kind, part.amount_micro, receipt.amount.currency())
         };
-        let (mut row, discount) = (self.in_zone(month, view), discounts.of(receipt, &charge));
+
+        let mut row = self.in_zone(month, view);
         // Thousandths times milliseconds are 3600 times the millionths of an hour.
         let chip_milli_ms = i128::from(receipt.quantity.chip_milli) * i128::from(billed_ms);
         row.chip_hours_micro = Some(saturate(divide(chip_milli_ms, 3_600)));
         row.chip_model = chip_model(receipt);
-        row.discount_percent_micro = Some(discount.0);
-        row.list_amount_micro = discount.undo(charge.sums.amount_micro).map(saturate);
-        Some(row)
+        row.discount_percent_micro = Some(part.discount.0);
+        row.list_amount_micro = part.discount.undo(part.amount_micro + part.credit_micro).map(saturate);
+        row.pricing = Some(Pricing {
+            product: part.product,
+            unit: part.unit,
+            quantity_nano: saturate(part.quantity_nano),
+            unit_price_micro: part.price().map(saturate),
+            credit_micro: saturate(part.credit_micro),
+        });
+        row
     }
 
     /// The rows that take the sum of the month's runs to the totals of its invoices.

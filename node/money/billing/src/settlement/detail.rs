@@ -3,21 +3,21 @@
 //! An item is classified only by a run's figures in the month, which no later receipt changes. Each item is rounded by
 //! itself, so that it can be checked against its quantity and price. The total is the rounded signed total.
 
-use crate::discounts::{Discount, History};
+use super::parts::{Part, average_price};
+use crate::discounts::Discount;
 use consensus_billing::money::Currency;
-use consensus_billing::period::Charge;
 use consensus_billing::receipt::Receipt;
 use consensus_billing::rounding::divide;
 use cpi::dictionary::Dictionary;
 use node_api::billing::invoice::InvoiceView;
 use node_api::billing::statement::{StatementTotal, saturate};
+use node_api::products::{InvoiceUnit, Product};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// Beyond this many unit prices, the runs of one server class share an item with their average price.
 const PRICES_MAX: usize = 10;
-const HOUR_MS: i128 = 3_600_000;
 
 /// An invoice with its items.
 #[derive(Debug, Serialize, ToSchema)]
@@ -63,28 +63,16 @@ pub(super) enum InvoiceItemKind {
     Adjustment,
 }
 
-/// The unit of an item's quantity.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
-pub(super) enum InvoiceUnit {
-    /// A chip for an hour, with the cores and memory that were leased with it.
-    #[serde(rename = "chip_hour")]
-    Chip,
-    /// A core for an hour, with its memory.
-    #[serde(rename = "core_hour")]
-    Core,
-    /// An hour of a lease that has neither, such as a stopped machine.
-    #[serde(rename = "hour")]
-    Lease,
-}
-
-/// The runs of one server class at one price and discount.
+/// The charges for one product in one server class, at one price and discount.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub(super) struct InvoiceItem {
     /// What it is for.
     pub kind: InvoiceItemKind,
+    /// What was sold; null for an adjustment.
+    pub product: Option<Product>,
     /// The provider's pool; empty for an adjustment.
     pub pool: String,
-    /// The server class.
+    /// The server class; empty for egress.
     pub class: String,
     /// The dictionary code of the chips, if the runs had any.
     pub chip_model: Option<String>,
@@ -98,11 +86,13 @@ pub(super) struct InvoiceItem {
     pub quantity_micro: i64,
     /// The price of a unit before the discount. Null for corrections and adjustments, and if the discount is 100 %.
     pub unit_price_micro: Option<i64>,
-    /// Whether that price is an average, because of several rates, further charges or a corrected amount.
+    /// Whether that price is an average, because of several rates or a corrected amount.
     pub is_average: bool,
     /// The discount, in millionths of a percent.
     pub discount_percent_micro: u64,
-    /// The quantity times the unit price, less the discount.
+    /// What corrections and credit notes have taken off.
+    pub credit_micro: i64,
+    /// The quantity times the unit price, less the discount and the credit.
     pub amount_micro: i64,
 }
 
@@ -116,6 +106,7 @@ pub(super) fn chip_model(receipt: &Receipt) -> Option<String> {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     kind: InvoiceItemKind,
+    product: Product,
     pool: String,
     class: String,
     unit: InvoiceUnit,
@@ -126,15 +117,16 @@ struct Group {
 #[derive(Default)]
 struct Sum {
     runs: i64,
-    /// Thousandths of the unit's resource times milliseconds.
-    milli_ms: i128,
+    quantity_nano: i128,
+    credit_micro: i128,
     amount_micro: i128,
 }
 
 impl Sum {
     fn add(&mut self, other: &Self) {
         self.runs += other.runs;
-        self.milli_ms = self.milli_ms.saturating_add(other.milli_ms);
+        self.quantity_nano = self.quantity_nano.saturating_add(other.quantity_nano);
+        self.credit_micro += other.credit_micro;
         self.amount_micro += other.amount_micro;
     }
 }
@@ -144,28 +136,30 @@ impl Sum {
 pub(super) struct Itemiser(BTreeMap<Group, BTreeMap<Option<i128>, Sum>>);
 
 impl Itemiser {
-    pub fn add(&mut self, receipt: &Receipt, charge: &Charge, discounts: &History) {
-        let (billed_ms, amount_micro) = (charge.sums.billed_ms, charge.sums.amount_micro);
-        if (billed_ms, amount_micro) == (0, 0) {
+    pub fn add(&mut self, receipt: &Receipt, part: &Part) {
+        if (part.quantity_nano, part.amount_micro, part.credit_micro) == (0, 0, 0) {
             return;
         }
-        let (unit, milli) = match receipt.quantity {
-            held if held.chip_milli > 0 => (InvoiceUnit::Chip, i128::from(held.chip_milli)),
-            held if held.cpu_milli > 0 => (InvoiceUnit::Core, i128::from(held.cpu_milli)),
-            _ => (InvoiceUnit::Lease, 1000),
-        };
-        let (kind, discount) = match charge.is_revision {
+
+        let (kind, discount) = match part.is_revision {
             true => (InvoiceItemKind::Correction, Discount::default()),
-            false => (InvoiceItemKind::Usage, discounts.of(receipt, charge)),
+            false => (InvoiceItemKind::Usage, part.discount),
         };
-        let hourly = i128::from(receipt.terms.price_hour_micro);
-        // The totals at both ends of the month are rounded up to a millionth.
-        let is_flat = !charge.is_revision && (hourly.saturating_mul(billed_ms) / HOUR_MS - amount_micro).abs() <= 1;
-        let price = discount.undo(hourly * 1000).filter(|_| is_flat).map(|listed| divide(listed, milli));
-        let (pool, class) = (receipt.terms.pool.to_string(), receipt.terms.class.to_string());
-        let group = Group { kind, pool, class, unit, chip_model: chip_model(receipt), discount };
-        let sum = Sum { runs: 1, milli_ms: milli.saturating_mul(billed_ms), amount_micro };
-        self.0.entry(group).or_default().entry(price).or_default().add(&sum);
+        // Egress has one price for the whole pool.
+        let is_egress = part.product == Product::Egress;
+        let group = Group {
+            kind,
+            product: part.product,
+            pool: receipt.terms.pool.to_string(),
+            class: if is_egress { String::new() } else { receipt.terms.class.to_string() },
+            unit: part.unit,
+            chip_model: chip_model(receipt).filter(|_| !is_egress),
+            discount,
+        };
+
+        let Part { quantity_nano, credit_micro, amount_micro, .. } = *part;
+        let sum = Sum { runs: 1, quantity_nano, credit_micro, amount_micro };
+        self.0.entry(group).or_default().entry(part.unit_price_micro).or_default().add(&sum);
     }
 
     /// Completes the items so that they explain the `signed` total.
@@ -181,7 +175,11 @@ impl Itemiser {
             }
             for (price, sum) in prices {
                 unexplained -= sum.amount_micro;
-                items.push(InvoiceItem { amount_micro: round(sum.amount_micro), ..item(&group, price, &sum) });
+                items.push(InvoiceItem {
+                    credit_micro: round(sum.credit_micro),
+                    amount_micro: round(sum.amount_micro),
+                    ..item(&group, price, &sum)
+                });
             }
         }
         if unexplained != 0 {
@@ -205,31 +203,34 @@ impl Itemiser {
     }
 }
 
-/// An item without its amount.
+/// An item without its amount and its credit.
 fn item(group: &Group, price: Option<i128>, sum: &Sum) -> InvoiceItem {
-    let has_average = price.is_none() && group.kind == InvoiceItemKind::Usage && sum.milli_ms > 0;
-    let listed = group.discount.undo(sum.amount_micro).filter(|_| has_average);
-    let average = listed.map(|micro| divide(micro.saturating_mul(1000 * HOUR_MS), sum.milli_ms));
+    let has_average = price.is_none() && group.kind == InvoiceItemKind::Usage;
+    let average =
+        average_price(sum.amount_micro + sum.credit_micro, sum.quantity_nano, group.discount).filter(|_| has_average);
     // The built-in dictionary, because the active one can change between two prints.
     let name = |model: &String| Dictionary::latest().chips.get(model).map_or(model, |chip| &chip.code.name).clone();
     InvoiceItem {
         kind: group.kind,
+        product: Some(group.product),
         pool: group.pool.clone(),
         class: group.class.clone(),
         chip_name: group.chip_model.as_ref().map(name),
         chip_model: group.chip_model.clone(),
         runs: sum.runs,
         unit: Some(group.unit),
-        quantity_micro: saturate(divide(sum.milli_ms, HOUR_MS / 1000)),
+        quantity_micro: saturate(divide(sum.quantity_nano, 1000)),
         unit_price_micro: price.or(average).map(saturate),
         is_average: average.is_some(),
         discount_percent_micro: group.discount.0,
+        credit_micro: 0,
         amount_micro: 0,
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
+    use super::super::parts::ChargeFacts;
     use super::*;
     use consensus_billing::measure::{Basis, Figures, METHOD};
     use consensus_billing::money::Money;
@@ -241,7 +242,7 @@ pub(super) mod tests {
     use cpi::run::RunId;
     use serde_json::json;
 
-    const HOUR: u64 = 3_600_000;
+    pub const HOUR: u64 = 3_600_000;
 
     /// A run in `pool` that starts at the hour `start`.
     pub fn receipt(pool: &str, chip_milli: u64, price_hour_micro: u64, (start, ms): (u64, u64)) -> Receipt {
@@ -277,7 +278,7 @@ pub(super) mod tests {
         let (mut itemiser, mut usage_micro) = (Itemiser::default(), excess_micro);
         for receipt in receipts {
             let charge = receipt.charges().last().unwrap();
-            itemiser.add(receipt, &charge, &history);
+            itemiser.add(receipt, &ChargeFacts::default().parts(receipt, &charge, &history)[0]);
             usage_micro += saturate(charge.sums.amount_micro);
         }
         let (currency, tax_micro) = ("CNY".to_owned(), usage_micro * 6 / 100);
@@ -285,7 +286,7 @@ pub(super) mod tests {
         itemiser.finish(&StatementTotal { currency, usage_micro, rebate_micro: 0, tax_micro, total_micro }, true)
     }
 
-    fn cny(micro: i128) -> Money {
+    pub fn cny(micro: i128) -> Money {
         Money::new(micro, Currency::new("CNY")).unwrap()
     }
 
@@ -314,7 +315,7 @@ pub(super) mod tests {
         ];
         assert_eq!(items.iter().map(row).collect::<Vec<_>>(), expected);
         assert!(items[0].chip_name.as_ref().unwrap().contains("H800"));
-        assert_eq!((items[3].unit, &items[3].chip_model), (Some(InvoiceUnit::Core), &None));
+        assert_eq!((items[3].unit, &items[3].chip_model), (Some(InvoiceUnit::CoreHour), &None));
         assert_eq!([items[4].kind, items[5].kind], [InvoiceItemKind::Correction, InvoiceItemKind::Adjustment]);
     }
 

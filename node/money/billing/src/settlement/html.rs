@@ -41,6 +41,7 @@ fn item(item: &InvoiceItem, currency: &Currency) -> Value {
     let has_quantity = item.unit.is_some() && item.quantity_micro != 0;
     context! {
         kind => word(&item.kind),
+        product => word(&item.product),
         pool => item.pool.as_str(),
         class => item.class.as_str(),
         chip => item.chip_name.as_deref(),
@@ -50,6 +51,7 @@ fn item(item: &InvoiceItem, currency: &Currency) -> Value {
         price => item.unit_price_micro.map(|micro| shortest(micro.into(), currency.places())),
         is_average => item.is_average,
         discount => (item.discount_percent_micro != 0).then(|| shortest(item.discount_percent_micro.into(), 0)),
+        credit => (item.credit_micro != 0).then(|| currency.rounded(item.credit_micro.into())),
         amount => currency.rounded(item.amount_micro.into()),
     }
 }
@@ -102,6 +104,7 @@ pub(super) fn render(detailed: &DetailedInvoice, language: InvoiceLanguage) -> R
 #[cfg(test)]
 mod tests {
     use super::super::detail::{Itemiser, tests::receipt};
+    use super::super::parts::ChargeFacts;
     use super::*;
     use consensus_billing::rating::FreeReason;
     use serde_json::json;
@@ -127,7 +130,8 @@ mod tests {
         });
         let invoice: InvoiceView = serde_json::from_value(invoice).unwrap();
         let (mut itemiser, run) = (Itemiser::default(), receipt(text, 8000, 26_000_000, (0, 1_800_000)));
-        itemiser.add(&run, &run.charges().next().unwrap(), &Default::default());
+        let parts = ChargeFacts::default().parts(&run, &run.charges().next().unwrap(), &Default::default());
+        itemiser.add(&run, &parts[0]);
         DetailedInvoice { detail: itemiser.finish(&invoice.total, true), invoice }
     }
 

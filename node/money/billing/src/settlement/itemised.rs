@@ -2,6 +2,7 @@
 
 use super::Settlements;
 use super::detail::{DetailedInvoice, Itemiser};
+use super::parts::ChargeFacts;
 use crate::Accounts;
 use crate::service::{SCAN_ROWS, internal};
 use consensus_billing::money::Currency;
@@ -55,12 +56,16 @@ impl Settlements {
             while let page @ [.., (last, _)] =
                 &store::charged_runs(records, key.period, after, SCAN_ROWS.0).map_err(internal)?[..]
             {
-                let receipts =
-                    page.iter().filter(|(run, _)| run.1 == key.side).filter_map(|(_, run)| run.receipts().agreed());
-                for receipt in receipts.filter(|it| (it.provider, it.buyer) == (id.provider, id.buyer)) {
+                for (run_key, run) in page.iter().filter(|(run_key, _)| run_key.1 == key.side) {
+                    let Some(receipt) = run.receipts().agreed() else { continue };
+                    let is_invoiced = (receipt.provider, receipt.buyer) == (id.provider, id.buyer)
+                        && receipt.amount.currency().as_str() == currency;
                     let charge = receipt.charges().find(|charge| charge.period == key.period);
-                    if let Some(charge) = charge.filter(|_| receipt.amount.currency().as_str() == currency) {
-                        itemiser.add(receipt, &charge, &discounts);
+                    let Some(charge) = charge.filter(|_| is_invoiced) else { continue };
+
+                    let facts = ChargeFacts::read(records, *run_key, run, receipt, &charge)?;
+                    for part in facts.parts(receipt, &charge, &discounts) {
+                        itemiser.add(receipt, &part);
                     }
                 }
                 after = Some(*last);

@@ -9,6 +9,7 @@ mod evidence;
 mod html;
 mod itemised;
 mod netting;
+mod parts;
 mod payments;
 pub(crate) mod routes;
 mod statements;

@@ -1,19 +1,69 @@
-//! Runs that deliver their work as they go, such as the replicas of a service, and so have no checkpoint.
+//! Runs that deliver their work as they go, and so have no checkpoint: the replicas of a service, and runs that keep
+//! their work in a lasting volume, as workspaces do.
 //!
 //! An interrupted run is charged up to its last checkpoint. The origin of such a run therefore acknowledges its work from
 //! time to time, and both sides record that like a saved checkpoint. If a response is lost, the buyer's record counts.
 
 use super::TaskCheckpoints;
+use crate::negotiation::TaskEntry;
 use crate::service::now_ms;
-use consensus_core::negotiation::{Attempt, CheckpointMark};
+use consensus_core::negotiation::{Attempt, CheckpointMark, TaskState, read_document};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
+use futures::StreamExt as _;
 use node_mesh::Endpoint;
+use node_telemetry::background;
+use node_telemetry::internal::spawn_blocking;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// From a task's holder to the provider of its run. The response is the present, by the provider's clock.
 const DELIVERED: Endpoint<Attempt, CheckpointMark> = Endpoint::new("runs.delivered");
+/// An interrupted run is not charged for at most this much of the work in its volumes.
+const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(20);
+const CALLS_MAX: usize = 32;
+
+/// Whether a task's work is kept in its volumes. One with a checkpoint continues from that, and repeats the rest.
+fn keeps_work_in_volumes(document: &[u8]) -> bool {
+    let has_volumes = str::from_utf8(document).is_ok_and(|text| text.contains("\"site\""));
+    has_volumes
+        && read_document(document).is_ok_and(|it| !it.job.lasting_volumes.is_empty() && it.job.checkpoint.is_none())
+}
 
 impl TaskCheckpoints {
+    /// Acknowledges the work that running tasks keep in lasting volumes, until `stop`.
+    #[doc(hidden)]
+    pub fn acknowledge_kept_work(&self, stop: &CancellationToken) {
+        background::every("kept_work", ACKNOWLEDGE_EVERY, stop, self.clone(), Self::acknowledge_volumes);
+    }
+
+    async fn acknowledge_volumes(self) {
+        let this = self.clone();
+        let tasks = spawn_blocking(move || this.running_with_volumes()).await.unwrap_or_default();
+
+        let acknowledge = |id: TaskId| {
+            let this = self.clone();
+            async move {
+                if let Err(error) = this.acknowledge_work(id).await {
+                    tracing::debug!(task_id = %id, error, "failed to acknowledge a run's work");
+                }
+            }
+        };
+        futures::stream::iter(tasks).for_each_concurrent(CALLS_MAX, acknowledge).await;
+    }
+
+    /// Those that this node holds. Blocking.
+    fn running_with_volumes(&self) -> Vec<TaskId> {
+        let read_model = self.peers.negotiation.read_model();
+        let me = self.peers.mesh.me();
+        let is_wanted =
+            |task: TaskEntry| task.custody.written.member == me && keeps_work_in_volumes(&task.record.document);
+
+        let mut tasks = read_model.ids_before(|state| state == TaskState::Running, None, usize::MAX);
+        tasks.retain(|id| read_model.task(*id).ok().flatten().is_some_and(is_wanted));
+        tasks
+    }
+
     /// Lets origins acknowledge the work of their runs in this region, and serves the other calls about checkpoints
     /// that are not on the released endpoint.
     pub fn serve_acknowledgements(&self) {
