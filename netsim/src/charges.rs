@@ -114,6 +114,8 @@ struct History {
     has_provider_outage: bool,
     /// It was stopped while its origin, which held it, was down.
     is_ended_in_buyer_outage: bool,
+    /// The time from its task's cancellation until it was stopped, which may be free.
+    stop_delay_ms: u64,
 }
 
 impl History {
@@ -296,8 +298,16 @@ impl World {
         let lease = self.nodes[index].disk.leases().find(|lease| lease.attempt == run);
         let is_local = |custodians: &[MemberId]| custodians.len() < 2;
         let is_down = lease.is_some_and(|lease| is_local(&lease.custodians) && !self.is_up(self.index(lease.origin)));
+
+        let holder = lease.map(|lease| &self.nodes[self.index(lease.origin)]);
+        let delay_ms = holder.and_then(|holder| {
+            let cancelled_at = holder.disk.custody(run.task)?.cancel.as_ref()?.at;
+            Some(holder.clock.now(self.now_ms * 1000).wall.0.saturating_sub(cancelled_at.0))
+        });
+
         if let Some(history) = self.billing.as_mut().and_then(|billing| billing.histories.runs.get_mut(&(index, run))) {
             history.is_ended_in_buyer_outage |= is_down;
+            history.stop_delay_ms = delay_ms.unwrap_or(0);
         }
     }
 
@@ -327,7 +337,8 @@ impl World {
         let jumped_ms = history.clock.map_or(0, |(_, jumped_ms)| jumped_ms);
         let error_ms = (history.starts + 1 + history.work.ms() / DAY_MS / 2) * TICK_MS + jumped_ms;
         // A crash also loses what the meter had not stored.
-        let lost_ms = least.unwatched_ms + if history.has_provider_outage { 2 * TICK_MS } else { 0 };
+        let lost_ms =
+            least.unwatched_ms + history.stop_delay_ms + if history.has_provider_outage { 2 * TICK_MS } else { 0 };
         let price = u128::from(receipt.terms.price_hour_micro.max(1));
         let paid_ms =
             u64::try_from(u128::from(receipt.amount.micro() - credit_micro) * HOUR_MS / price).unwrap_or(u64::MAX);

@@ -1,5 +1,6 @@
 //! The providers' calendars with jobs of hours and days: backfill, promises, priorities, shares, predictions, bookings.
 
+use consensus_core::internal::{BookingTerms, CancellationTerms};
 use consensus_core::negotiation::{
     Booking, BookingOrder, BookingQuery, HostInput, Input, NegotiationConfig, QueuePolicy, Quota, Restrictions,
 };
@@ -290,6 +291,26 @@ fn a_server_is_for_sale_only_after_the_limits_of_its_runs_and_between_its_bookin
     let now = cluster.0.nodes[0].clock.now(cluster.0.now_ms * 1000);
     let offers = cluster.0.machine(0).booking_offers(now, MemberId(2), &query);
     assert_eq!(offers.iter().map(|it| (it.servers.len(), it.from())).collect::<Vec<_>>(), [(2, sold.until())]);
+}
+
+#[test]
+fn other_regions_book_no_more_than_their_share_at_one_time() {
+    let mut cluster = Cluster::new(&[5, 0]);
+    let cancellation = CancellationTerms { fee_percent: 10, ..CancellationTerms::default() };
+    let terms = BookingTerms { share_percent: 50, allow_unpriced: false, cancellation };
+    cluster.0.nodes[0].machine.as_mut().unwrap().set_default_booking_terms(terms);
+
+    assert!(cluster.book(1, 3, DAY, 2 * DAY).unwrap_err().contains("can book 2 of the 5"));
+    let sold = cluster.book(2, 2, DAY, 2 * DAY).unwrap();
+    assert_eq!(sold.terms, None, "an order of a release without terms");
+    assert!(cluster.book(3, 1, HOUR, DAY + 1).unwrap_err().contains("have booked 2"));
+
+    let mut query = BookingQuery::default();
+    query.duration_ms = 3 * DAY * 1000;
+    let now = cluster.0.nodes[0].clock.now(cluster.0.now_ms * 1000);
+    let offer = |buyer| cluster.0.machine(0).booking_offers(now, MemberId(buyer), &query).remove(0);
+    assert_eq!((offer(2).from(), offer(2).terms), (sold.until(), Some(cancellation)));
+    assert_eq!((offer(1).from(), offer(1).terms), (now.wall, Some(CancellationTerms::default())), "its own region");
 }
 
 #[test]

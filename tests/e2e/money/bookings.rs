@@ -85,7 +85,12 @@ async fn only_its_tasks_run_on_a_booking_and_only_the_booking_is_charged() {
     let is_billed = |page: &Value| {
         let receipts = items(page);
         let sum: i64 = receipts.iter().filter_map(|receipt| receipt["amount_micro"].as_i64()).sum();
-        sum > 0 && (sum - total).abs() <= 1 && receipts.iter().all(|receipt| receipt["state"] == "confirmed")
+
+        // The time in which the seller restarted is free.
+        let free = receipts.iter().flat_map(|receipt| receipt["free"].as_array().into_iter().flatten());
+        let free_micro = free.filter_map(|time| time["duration_ms"].as_i64()).sum::<i64>() * 8_832_000 / 3_600_000;
+        let is_confirmed = receipts.iter().all(|receipt| receipt["state"] == "confirmed");
+        sum > 0 && (sum + free_micro - total).abs() <= 2 && is_confirmed
     };
     wait_for(&buyer, &format!("/v1/receipts?task={booking}"), is_billed).await;
 
@@ -112,6 +117,17 @@ async fn a_booking_ends_with_its_pool_its_project_or_its_buyers_membership() {
     wait_for(&buyer, "/v1/alerts", |page| page.to_string().contains("booking_cancelled")).await;
     prints(&ring, 1, "alert list --project p", 0, "booking first of project p");
     assert!(!cli(&ring, 1, "alert list --project default").1.contains("booking"));
+
+    // A cancellation costs the fee that was signed, and the seller learns of it.
+    prints(&ring, 0, "booking terms", 0, "pay nothing");
+    prints(&ring, 0, "booking terms main --fee 50", 0, "50% of the rest");
+    let from = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(30 * 24);
+    prints(&ring, 1, &format!("booking create later --provider r0 --from {from:.0} --for 1d -y"), 0, "confirmed");
+    prints(&ring, 0, "booking terms main --reset", 0, "free");
+    prints(&ring, 1, "booking cancel later -y", 0, "the fee is 105.98 CNY");
+    let is_paid = |receipt: &Value| receipt["agreed_micro"] == 105_984_000;
+    wait_for(&buyer, "/v1/receipts", |page| items(page).iter().any(is_paid)).await;
+    wait_for(&ring.client(0).unwrap(), "/v1/alerts", |page| page.to_string().contains("booking_withdrawn")).await;
 
     prints(&ring, 1, "booking create second --provider r0 --for 14d --project p -y", 0, "active");
     prints(&ring, 1, "project remove p -y", 5, "booking second (ends)");
