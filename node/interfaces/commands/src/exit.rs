@@ -2,6 +2,7 @@
 
 use cpi::units::DurationText;
 use node_api::problem::Problem;
+#[cfg(target_os = "linux")]
 use node_config::ConfigError;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -75,6 +76,7 @@ pub enum CliError {
     #[error("{0}")]
     TaskFailed(String),
     /// The configuration was refused.
+    #[cfg(target_os = "linux")]
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A command-specific error with its own exit code.
@@ -140,7 +142,9 @@ impl CliError {
                 _ => Exit::Failed,
             },
             Self::Connect { .. } | Self::NoNode(_) | Self::TimedOut { .. } => Exit::Unavailable,
-            Self::Usage { .. } | Self::Config(_) => Exit::Usage,
+            Self::Usage { .. } => Exit::Usage,
+            #[cfg(target_os = "linux")]
+            Self::Config(_) => Exit::Usage,
             Self::NotFound(_) => Exit::NotFound,
             Self::TaskFailed(_) => Exit::TaskFailed,
             Self::Failed { exit, .. } => *exit,
@@ -183,6 +187,7 @@ impl CliError {
                 Some("any work already started continues; use --timeout to wait longer".to_owned())
             }
             Self::Usage { hint, .. } => hint.clone(),
+            #[cfg(target_os = "linux")]
             Self::Config(_) => Some("`causeway config print` lists all keys".to_owned()),
             _ => None,
         }

@@ -1,11 +1,16 @@
 //! Where `causeway setup` puts a node's files, and how the CLI finds that node if another user runs it.
 
+#[cfg(target_os = "linux")]
+mod service;
+
+#[cfg(target_os = "linux")]
+pub(crate) use service::service_url;
+
+use adapter_contract::platform::is_root;
 use node_api::node_file::NodeFile;
-use node_config::DataConfig;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
-use std::os::unix::fs::MetadataExt as _;
+#[cfg(target_os = "linux")]
+use service::configured_node;
 use std::path::PathBuf;
-use std::time::Duration;
 
 /// The configuration of the packaged service. Every user can read it.
 const SERVICE_CONFIG: &str = "/etc/causeway/node.toml";
@@ -14,15 +19,16 @@ fn variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
-/// An XDG base directory of this user.
+/// An XDG base directory of this user. On Windows, the home folder is the user's profile.
 pub(crate) fn user_folder(name: &str, in_home: &str) -> Option<PathBuf> {
-    variable(name).or_else(|| Some(variable("HOME")?.join(in_home)))
+    let home = || variable(if cfg!(windows) { "USERPROFILE" } else { "HOME" });
+    variable(name).or_else(|| Some(home()?.join(in_home)))
 }
 
 /// The default configuration file: `CAUSEWAY_CONFIG`, else the packaged one for root, else one in the user's
 /// configuration folder. `None` if the user has no home.
 pub fn config_file() -> Option<PathBuf> {
-    variable("CAUSEWAY_CONFIG").or_else(|| match nix::unistd::geteuid().is_root() {
+    variable("CAUSEWAY_CONFIG").or_else(|| match is_root() {
         true => Some(PathBuf::from(SERVICE_CONFIG)),
         false => Some(user_folder("XDG_CONFIG_HOME", ".config")?.join("causeway/node.toml")),
     })
@@ -34,9 +40,10 @@ pub(crate) fn contexts_file() -> Option<PathBuf> {
 }
 
 /// The default data folder of a new node. `None` if the user has no home.
+#[cfg(target_os = "linux")]
 pub fn data_dir() -> Option<PathBuf> {
-    match nix::unistd::geteuid().is_root() {
-        true => Some(DataConfig::default().dir),
+    match is_root() {
+        true => Some(node_config::DataConfig::default().dir),
         false => Some(user_folder("XDG_DATA_HOME", ".local/share")?.join("causeway")),
     }
 }
@@ -47,34 +54,13 @@ pub(crate) fn running_nodes() -> Vec<NodeFile> {
     if own.is_empty() { configured_node().into_iter().collect() } else { own }
 }
 
-/// A folder of node files that was chosen explicitly must not be widened to the machine's service.
-fn is_confined() -> bool {
-    variable("CAUSEWAY_NODES_DIR").is_some() && variable("CAUSEWAY_CONFIG").is_none()
-}
-
-/// The URL of the machine's service, if its port is open and its data folder is closed to this user.
+/// A node runs only on Linux.
+#[cfg(not(target_os = "linux"))]
 pub(crate) fn service_url() -> Option<String> {
-    if is_confined() {
-        return None;
-    }
-    let file = variable("CAUSEWAY_CONFIG").unwrap_or_else(|| SERVICE_CONFIG.into());
-    let config = node_config::internal::load(Some(&file), &[]).ok()?.config;
-    NodeFile::read(&config.node_file()).err().filter(|error| error.kind() == std::io::ErrorKind::PermissionDenied)?;
-    let mut address: SocketAddr = config.http.listen.parse().ok()?;
-    if address.ip().is_unspecified() {
-        address.set_ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    }
-    TcpStream::connect_timeout(&address, Duration::from_secs(1)).ok()?;
-    Some(format!("{}://{address}", if config.http.tls() { "https" } else { "http" }))
+    None
 }
 
+#[cfg(not(target_os = "linux"))]
 fn configured_node() -> Option<NodeFile> {
-    if is_confined() {
-        return None;
-    }
-    let path = node_config::internal::load(Some(&config_file()?), &[]).ok()?.config.node_file();
-    let node = NodeFile::read(&path).ok().filter(NodeFile::is_alive)?;
-    // Otherwise the node's user could make root send it the key of another node.
-    let owner = |path| std::fs::metadata(path).ok().map(|metadata| metadata.uid());
-    (owner(&path)? == owner(&node.api_key_file)?).then_some(node)
+    None
 }

@@ -6,11 +6,13 @@ pub use crate::removal::{Removal, WithRemovals};
 use serde::Serialize;
 
 /// Parts of `causeway adapter`.
+#[cfg(target_os = "linux")]
 pub mod adapter {
     pub use crate::adapter::{CASES, COLUMNS, SERVERS, VOLUMES, add, show};
 }
 
 /// Parts of `causeway worker`.
+#[cfg(target_os = "linux")]
 pub mod worker {
     pub use crate::worker::network::change;
     pub use crate::worker::{ManageCommand, hardware, manage, systemd};

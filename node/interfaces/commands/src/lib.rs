@@ -3,21 +3,27 @@
 //! Data goes to standard output and messages to standard error; exit codes are stable ([`Exit`]). Commands use the
 //! request and response types of `node_api`. `-o json` prints the response unchanged, and tables select columns from it
 //! by path.
+//!
+//! For other systems than Linux, the commands that operate a node are left out. `system` has what else differs.
 
 #![allow(missing_docs, reason = "clap takes the help of a flattened field from its type, so those fields have none")]
 
 pub mod access;
+#[cfg(target_os = "linux")]
 mod adapter;
 pub mod alert;
 pub mod audit;
 pub mod billing;
 pub mod client;
+#[cfg(target_os = "linux")]
 pub mod config;
 mod cost;
 pub mod credit;
 pub mod data;
+#[cfg(target_os = "linux")]
 pub mod debug;
 pub mod dict;
+#[cfg(target_os = "linux")]
 pub mod doctor;
 mod drain;
 pub mod enter;
@@ -30,6 +36,7 @@ pub mod id;
 pub mod installed;
 #[doc(hidden)]
 pub mod internal;
+#[cfg(target_os = "linux")]
 pub mod machine;
 pub mod mail;
 pub mod member;
@@ -63,14 +70,18 @@ pub mod signin;
 pub mod spot;
 mod spreadsheet;
 pub mod standby;
+mod system;
 pub mod task;
 pub mod terminal;
 #[cfg(test)]
 mod tests;
+#[cfg(target_os = "linux")]
 mod tls_files;
+#[cfg(target_os = "linux")]
 pub mod vault;
 pub mod volume;
 pub mod webhook;
+#[cfg(target_os = "linux")]
 mod worker;
 pub mod workspace;
 
@@ -309,7 +320,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// It cannot be read, is not Unicode text, or is too long.
 pub fn read_text(path: &str, bytes_max: u64) -> Result<String, CliError> {
-    node_config::decode_text(&read_bytes(path, bytes_max)?).map_err(|error| CliError::usage(format!("{path}: {error}")))
+    cpi::text::decode(&read_bytes(path, bytes_max)?).map_err(|error| CliError::usage(format!("{path}: {error}")))
 }
 
 /// The last component of a path, or `None` for standard input.

@@ -6,7 +6,7 @@ use crate::{Context, Reply, duration};
 use clap::Args;
 use node_api::access::{LoginLink, NewLoginLink};
 use std::io::IsTerminal as _;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 /// Arguments of `portal`.
@@ -45,10 +45,10 @@ pub async fn run(arguments: PortalArgs, context: &Context) -> Result<Exit, CliEr
 }
 
 pub(crate) fn has_desktop() -> bool {
-    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    std::io::stdout().is_terminal() && (is_set("DISPLAY") || is_set("WAYLAND_DISPLAY"))
+    std::io::stdout().is_terminal() && crate::system::browser().is_some()
 }
 
 pub(crate) fn open(url: &str) -> std::io::Result<()> {
-    Command::new("xdg-open").arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(drop)
+    let mut browser = crate::system::browser().ok_or_else(|| std::io::Error::other("this machine has no desktop"))?;
+    browser.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(drop)
 }

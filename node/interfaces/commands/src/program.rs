@@ -150,6 +150,7 @@ impl UserVerb {
 
 /// Parses the process's arguments. After printing help or a usage error, returns the exit code instead.
 pub fn parse<P: Parser>() -> Result<P, ExitCode> {
+    crate::system::prepare_terminal();
     let parsed = help::for_stdout(P::command()).try_get_matches().and_then(|matches| P::from_arg_matches(&matches));
     parsed.map_err(|error| {
         let _ = error.print();

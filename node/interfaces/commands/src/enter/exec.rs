@@ -4,6 +4,7 @@ use super::escape::Escape;
 use super::socket::{Socket, Until, lost, standard};
 use crate::Context;
 use crate::exit::{CliError, Exit};
+use crate::system;
 use adapter_stream::exec::{Frame, FrameCodec, Start};
 use bytes::BytesMut;
 use clap::Args;
@@ -11,7 +12,6 @@ use crossterm::terminal;
 use futures::{SinkExt as _, StreamExt as _};
 use std::io::{self, IsTerminal as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::codec::{Encoder as _, FramedRead, FramedWrite};
 
 const READ_BYTES: usize = 64 << 10;
@@ -47,18 +47,23 @@ struct RawMode;
 
 impl RawMode {
     fn enter() -> io::Result<Self> {
-        terminal::enable_raw_mode().map(|()| Self)
+        terminal::enable_raw_mode()?;
+        system::report_keys(true);
+        Ok(Self)
     }
 }
 
 impl Drop for RawMode {
     fn drop(&mut self) {
+        system::report_keys(false);
         let _ = terminal::disable_raw_mode();
     }
 }
 
 fn size() -> (u16, u16) {
-    terminal::window_size().ok().map(|size| (size.columns, size.rows)).filter(|size| size.0 > 0).unwrap_or((80, 24))
+    let window = || terminal::window_size().map(|size| (size.columns, size.rows));
+    let size = if cfg!(windows) { terminal::size() } else { window() };
+    size.ok().filter(|size| size.0 > 0).unwrap_or((80, 24))
 }
 
 pub(super) async fn run(arguments: ExecArgs, context: &Context) -> Result<Exit, CliError> {
@@ -111,8 +116,8 @@ async fn print_output(from_run: ReadHalf<DuplexStream>) -> Result<u8, CliError> 
 /// Sends the command, then this program's input and signals. Completes only if the user gives up.
 async fn send_input(start: Start, to_run: WriteHalf<DuplexStream>, mut escape: Option<Escape>) -> Result<u8, CliError> {
     let mut frames = FramedWrite::new(to_run, FrameCodec::default());
-    let (mut resized, mut interrupted) = (signal(SignalKind::window_change())?, signal(SignalKind::interrupt())?);
-    let mut terminated = signal(SignalKind::terminate())?;
+    let (mut resized, mut interrupted) = (system::resizes()?, system::interrupts()?);
+    let mut terminated = system::terminations()?;
     let (mut stdin, mut has_input, mut was_interrupted) = (standard(io::stdin())?, true, false);
     let mut frame = Frame::Start(start);
     loop {

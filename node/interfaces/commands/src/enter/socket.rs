@@ -1,5 +1,7 @@
 //! The WebSocket of a stream into a run.
 
+pub(super) use crate::system::standard;
+
 use crate::Context;
 use crate::client::{Client, encode};
 use crate::exit::{CliError, Exit};
@@ -29,11 +31,6 @@ pub(crate) enum Until {
 
 pub(super) fn lost(why: impl std::fmt::Display) -> CliError {
     CliError::Failed { message: format!("the stream was closed: {why}"), exit: Exit::Unavailable }
-}
-
-/// A standard stream of this program, unbuffered and asynchronous.
-pub(super) fn standard(stream: impl std::os::fd::AsFd) -> std::io::Result<tokio::fs::File> {
-    Ok(tokio::fs::File::from_std(stream.as_fd().try_clone_to_owned()?.into()))
 }
 
 /// The error for `name`, if that is a workspace which has stopped.

@@ -3,16 +3,16 @@
 use super::socket::{Socket, Until, standard};
 use crate::Context;
 use crate::exit::{CliError, Exit};
+use crate::system;
 use clap::Args;
 use std::io::Write as _;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
 const DOMAIN: &str = ".causeway";
 /// The node has authenticated both sides, and each run has a throwaway host key.
 const OPTIONS: [(&str, &str); 5] = [
     ("StrictHostKeyChecking", "no"),
-    ("UserKnownHostsFile", "/dev/null"),
+    ("UserKnownHostsFile", system::NULL_DEVICE),
     ("LogLevel", "ERROR"),
     // A run's provider must not get the user's keys or display.
     ("ForwardAgent", "no"),
@@ -59,7 +59,7 @@ fn proxy_command(context: &Context, words: &[&str]) -> Result<String, CliError> 
     let mut all = vec![std::env::current_exe()?.display().to_string()];
     all.extend(flags.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten());
     all.extend(["ssh", "--stdio"].iter().chain(words).map(|word| (*word).to_owned()));
-    let line = shlex::try_join(all.iter().map(String::as_str)).map_err(|error| CliError::usage(error.to_string()))?;
+    let line = system::command_line(&all).map_err(|error| CliError::usage(error.to_string()))?;
     Ok(line.replace('%', "%%"))
 }
 
@@ -77,7 +77,7 @@ pub(super) async fn run(arguments: SshArgs, context: &Context) -> Result<Exit, C
     for (name, value) in OPTIONS.into_iter().chain([("ControlPath", "none"), ("ProxyCommand", proxy.as_str())]) {
         ssh.arg("-o").arg(format!("{name}={value}"));
     }
-    let error = ssh.arg(format!("task{DOMAIN}")).args(&arguments.arguments).exec();
+    let error = system::become_command(ssh.arg(format!("task{DOMAIN}")).args(&arguments.arguments));
     Err(CliError::Usage {
         message: format!("cannot run ssh: {error}"),
         hint: Some("install OpenSSH's client, or use `causeway exec`".to_owned()),

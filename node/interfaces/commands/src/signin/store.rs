@@ -1,11 +1,11 @@
 //! The file of saved contexts. It holds tokens, so only its owner may read it.
 
 use crate::exit::CliError;
+use adapter_contract::platform::{create_mode, create_private_folder, shared_mode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io::Read as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 const BYTES_MAX: u64 = 1 << 20;
@@ -65,7 +65,7 @@ impl Contexts {
         if !metadata.is_file() || metadata.len() > BYTES_MAX {
             return Err(unusable(path, format!("expected a file of at most {BYTES_MAX} bytes")));
         }
-        if metadata.permissions().mode() & 0o077 != 0 {
+        if shared_mode(&metadata).is_some() {
             return Err(CliError::Usage {
                 message: format!("{} holds tokens, and other users have access to it", path.display()),
                 hint: Some(format!("run `chmod 600 {}`", path.display())),
@@ -73,7 +73,8 @@ impl Contexts {
         }
         let mut bytes = Vec::new();
         let read = File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
-        let text = read.and_then(|_| node_config::decode_text(&bytes)).map_err(|error| unusable(path, error))?;
+        read.map_err(|error| unusable(path, error))?;
+        let text = cpi::text::decode(&bytes).map_err(|error| unusable(path, error))?;
         let contexts: Self = toml::from_str(&text).map_err(|error| {
             // The error's own text quotes the line, which may hold a token.
             let before = text.as_bytes().iter().take(error.span().map_or(0, |span| span.start));
@@ -99,8 +100,8 @@ impl Contexts {
         let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let folder = path.parent().unwrap_or(Path::new("."));
         let failed = |error| CliError::Other(anyhow::Error::new(error).context(format!("writing {}", path.display())));
-        DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
-        let lock = File::options().create(true).append(true).mode(0o600).open(path.with_extension("lock"));
+        create_private_folder(folder).map_err(failed)?;
+        let lock = create_mode(0o600).create(true).read(true).append(true).open(path.with_extension("lock"));
         let lock = lock.map_err(failed)?;
         lock.lock().map_err(failed)?;
         let mut contexts = Self::read(path)?;
@@ -125,6 +126,7 @@ fn is_absent(error: &std::io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt as _;
 
     fn add(path: &Path, name: &str) {
         let token = Some("cwk_1.secret".to_owned());

@@ -8,6 +8,7 @@ mod dataset;
 mod download;
 mod environment;
 mod inputs;
+mod names;
 mod partial;
 mod planned;
 mod reuse;

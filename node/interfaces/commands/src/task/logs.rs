@@ -11,7 +11,6 @@ use crate::terminal::LogFilter;
 use futures::StreamExt as _;
 use node_api::tasks::{LogEntry, LogEvent, LogRun};
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
-use std::os::unix::fs::FileTypeExt as _;
 use std::time::Duration;
 
 /// The placeholder for a timestamp that the region did not record, padded to a timestamp's width.
@@ -228,7 +227,7 @@ impl<'a> Printer<'a> {
     fn new(options: LogOptions, is_waiting: bool, line: &'a StatusLine) -> Self {
         let sinks = [std::io::stdout().is_terminal(), std::io::stderr().is_terminal()]
             .map(|is_terminal| Sink { filter: is_terminal.then(LogFilter::default), at_line_start: true });
-        let is_piped = std::fs::metadata("/dev/stdout").is_ok_and(|meta| meta.file_type().is_fifo());
+        let is_piped = crate::system::stdout_metadata().is_ok_and(|meta| crate::system::is_pipe(&meta));
         let shares_terminal = is_piped && sinks[1].filter.is_some();
         Self { line, shares_terminal, options, is_waiting, sinks, has_printed: false }
     }

@@ -6,7 +6,6 @@ use cpi::ids::TaskId;
 use node_api::tasks::ticket::TicketView;
 use std::io::Write as _;
 use std::net::IpAddr;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -47,7 +46,7 @@ impl TicketFolder {
         let folder = self.0.as_ref().context("neither XDG_STATE_HOME nor HOME is set")?;
         let path = folder.join(format!("{}.json", ticket.task.parse::<TaskId>()?));
         let write = || -> std::io::Result<()> {
-            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+            adapter_contract::platform::create_private_folder(folder)?;
             // A temporary file has mode 0600.
             let mut file = tempfile::NamedTempFile::new_in(folder)?;
             file.write_all(&serde_json::to_vec_pretty(ticket)?)?;

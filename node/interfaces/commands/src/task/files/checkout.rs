@@ -3,13 +3,14 @@
 //! `$XDG_STATE_HOME/causeway/datasets` remembers what the last download of a dataset wrote into a folder. The next one
 //! removes those entries that its version lacks, unless they have changed since.
 
+use super::names::Names;
 use super::partial::FOLDER;
 use crate::installed::user_folder;
+use adapter_files::portable::{local_path, modified};
 use cpi::ids::ContentDigest;
 use std::collections::{BTreeSet, HashSet};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Seek as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 /// A hash of an entry's path and, unless it is a folder, its size and modification time.
@@ -18,6 +19,7 @@ type Stamp = [u8; 32];
 /// One download into a folder. All calls block.
 pub(crate) struct Checkout {
     pub(super) folder: PathBuf,
+    pub(super) names: Names,
     record: Option<PathBuf>,
     earlier: HashSet<Stamp>,
     /// The version's entries so far, with the folders above them.
@@ -47,7 +49,15 @@ impl Checkout {
     fn with_record(folder: PathBuf, record: Option<PathBuf>, deletes_all: bool) -> Self {
         let stored = record.as_ref().and_then(|record| fs::read(record).ok()).unwrap_or_default();
         let earlier = stored.as_chunks::<32>().0.iter().copied().collect();
-        Self { folder, record, earlier, wanted: BTreeSet::new(), deletes_all, removed: Vec::new() }
+        Self {
+            names: Names::of_folder(&folder),
+            folder,
+            record,
+            earlier,
+            wanted: BTreeSet::new(),
+            deletes_all,
+            removed: Vec::new(),
+        }
     }
 
     /// Notes an entry of the version before it is written, and makes way if a file becomes a folder or the reverse.
@@ -77,7 +87,8 @@ impl Checkout {
         archive.rewind()?;
         for entry in tar::Archive::new(archive).entries_with_seek()? {
             let entry = entry?;
-            self.expect(&entry.path()?, entry.header().entry_type().is_dir())?;
+            self.names.add_entry(b"", &entry)?;
+            self.expect(&local_path(&entry.path_bytes()), entry.header().entry_type().is_dir())?;
         }
         archive.rewind()
     }
@@ -140,7 +151,8 @@ impl Checkout {
 fn stamp_of(path: &Path, metadata: &Metadata) -> Stamp {
     let mut bytes = path.as_os_str().as_encoded_bytes().to_vec();
     if !metadata.is_dir() {
-        bytes.extend(format!("\0{} {} {}", metadata.len(), metadata.mtime(), metadata.mtime_nsec()).bytes());
+        let (seconds, nanos) = modified(metadata);
+        bytes.extend(format!("\0{} {seconds} {nanos}", metadata.len()).bytes());
     }
     ContentDigest::of(&bytes).0
 }

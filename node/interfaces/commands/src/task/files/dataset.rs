@@ -14,12 +14,12 @@ use adapter_files::folder::{
     ArchivePart, Entry, EntryKind, FilePart, IGNORE_FILE, MANIFEST_BYTES_MAX, Manifest, Selection, SourceFile,
     digest_of, list_dataset, split,
 };
+use adapter_files::portable::{local_path, mode_of};
 use anyhow::anyhow;
 use cpi::ids::ContentDigest;
 use indicatif::ProgressBar;
 use node_api::datasets::NewDataset;
 use std::io::{self, Read as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ fn entries_of(source: &Path, follows_links: bool, output: &Output) -> Result<Vec
     let meta = source.metadata().map_err(|error| CliError::usage(format!("{}: {error}", source.display())))?;
     if meta.is_file() {
         let (path, kind) = (source.file_name().unwrap_or_default(), SourceFile::new(source.to_owned(), &meta));
-        return Ok(vec![Entry { path: path.into(), mode: meta.mode() & 0o777, kind: EntryKind::File(kind) }]);
+        return Ok(vec![Entry { path: path.into(), mode: mode_of(source, &meta), kind: EntryKind::File(kind) }]);
     }
     if !meta.is_dir() {
         return Err(CliError::usage(format!("{}: not a folder or a file", source.display())));
@@ -119,7 +119,8 @@ pub(crate) async fn download_folder(
     let failed = |error: ArchiveError| CliError::from(anyhow!("failed to save the dataset: {error}"));
     for file in manifest.files {
         let (digest, size_bytes, is_executable) = (file.digest, file.size_bytes, file.executable);
-        checkout.expect(Path::new(&file.path), false)?;
+        checkout.names.add_file(file.path.as_bytes())?;
+        checkout.expect(&local_path(file.path.as_bytes()), false)?;
         if local.has_file(&file) || is_there(target, &file) {
             bar.inc(size_bytes);
             reused_bytes += size_bytes;
@@ -167,6 +168,7 @@ pub(crate) async fn download_folder(
     bar.finish_and_clear();
     report_reuse(output, reused_bytes, total);
 
+    checkout.names.report(output);
     let Leftovers { removed, kept } = checkout.finish()?;
     if !removed.is_empty() {
         output.say(format!("removed what this version does not have: {}", some_of(&removed)));
@@ -178,7 +180,7 @@ pub(crate) async fn download_folder(
 }
 
 fn is_there(folder: &Path, file: &FilePart) -> bool {
-    let path = folder.join(&file.path);
+    let path = folder.join(local_path(file.path.as_bytes()));
     path.symlink_metadata().is_ok_and(|meta| meta.is_file() && meta.len() == file.size_bytes)
         && std::fs::File::open(path).and_then(digest_of).is_ok_and(|(digest, _)| digest == file.digest)
 }

@@ -1,6 +1,7 @@
 //! Downloads the outputs of a task into a folder, or one of them to standard output.
 
 use super::baseline::merge_into;
+use super::names::Names;
 use super::partial::{self, Download, Downloaded};
 use super::reuse::LocalFiles;
 use super::{NAMES_SHOWN, progress};
@@ -8,8 +9,10 @@ use crate::client::{Client, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Output, bytes, ignore_closed_pipe};
 use crate::reply::Reply;
+use adapter_contract::sync::lock;
 use adapter_files::archive::{ArchiveError, Merge, UnpackOptions, move_file, place_file, unpack_only};
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
+use adapter_files::portable::local_path;
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
 use cpi::ids::ContentDigest;
@@ -22,7 +25,7 @@ use node_api::tasks::{ArtifactView, TaskView};
 use sha2::{Digest as _, Sha256};
 use std::io::{self, Read, Seek as _, Write as _};
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::mpsc;
 
@@ -134,7 +137,7 @@ async fn fetch_selected(
         return Err(absent());
     }
     if let Some(inside) = inside.filter(|_| scratch.is_some()) {
-        let path = folder.join(inside);
+        let path = folder.join(local_path(inside.as_bytes()));
         if !path.is_file() {
             return Err(CliError::usage(format!("{inside:?} is a folder or a link; use `--output DIR`")));
         }
@@ -212,13 +215,18 @@ async fn save_all(
 ) -> Result<usize, CliError> {
     let bar =
         progress(output, Some(items.iter().map(|item| item.size_bytes).fold(0, u64::saturating_add)), "downloading");
+    // Saving reports a folder that cannot be created.
+    let _ = std::fs::create_dir_all(folder);
+    let names = Arc::new(Mutex::new(Names::of_folder(folder)));
+
     let (mut saved, mut failure) = (0, None);
     for item in items {
         let job = Save {
             item: (*item).clone(),
-            only: only.unwrap_or_default().into(),
+            only: local_path(only.unwrap_or_default().as_bytes()),
             folder: folder.to_owned(),
             merge: merge.cloned(),
+            names: Arc::clone(&names),
         };
         let received = match download_whole(client, output, item, folder, &bar).await {
             Ok(Some(whole)) => tokio::task::spawn_blocking(move || job.run(Received::Whole(&whole)))
@@ -242,6 +250,7 @@ async fn save_all(
             }
         }
     }
+    bar.suspend(|| lock(&names).report(output));
     if failure.is_some() && saved > 0 {
         bar.suspend(|| output.say(format!("{saved} of {} outputs were saved", items.len())));
     }
@@ -259,7 +268,7 @@ async fn download_whole(
     let size_bytes = item.size_bytes;
     let digest = item.digest.parse::<ContentDigest>().ok().filter(|_| size_bytes >= CHUNKED_BYTES_MIN && !item.expired);
     let Some(digest) = digest else { return Ok(None) };
-    let replaced = Path::new(item.unpack_into.as_deref().unwrap_or(&item.path));
+    let replaced = local_path(item.unpack_into.as_deref().unwrap_or(&item.path).as_bytes());
     let is_inside = replaced.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
     let replaced = is_inside.then(|| folder.join(replaced));
     bar.set_message("comparing");
@@ -294,12 +303,13 @@ struct Save {
     folder: PathBuf,
     /// Without it, existing files are replaced.
     merge: Option<Arc<Merge>>,
+    names: Arc<Mutex<Names>>,
 }
 
 impl Save {
     /// Returns a line for the user, or `None` if the archive has no entry at `only`.
     fn run(self, content: Received<'_>) -> Result<Option<String>, CliError> {
-        let Self { item, only, folder, merge } = self;
+        let Self { item, only, folder, merge, names } = self;
         let failed = |why: String| anyhow!("failed to save {:?} in {}: {why}", shown_name(&item), folder.display());
         let disk = |error: io::Error| failed(error.to_string());
         let refused = |error: ArchiveError| match error {
@@ -310,6 +320,7 @@ impl Save {
         std::fs::create_dir_all(&folder).map_err(disk)?;
         let options = UnpackOptions { apply_umask: true, ..UnpackOptions::default() };
         let Some(into) = &item.unpack_into else {
+            lock(&names).add_file(item.path.as_bytes()).map_err(disk)?;
             let mode = if item.executable { 0o777 } else { 0o666 };
             let placed = match (content, merge) {
                 (Received::Whole(whole), merge) => {
@@ -320,7 +331,11 @@ impl Save {
                 (Received::Stream(content), None) => place_file(content, &folder, &item.path, mode, &options),
             };
             let size_bytes = placed.map_err(refused)?;
-            return Ok(Some(format!("{} {}", folder.join(&item.path).display(), bytes(size_bytes))));
+            return Ok(Some(format!(
+                "{} {}",
+                folder.join(local_path(item.path.as_bytes())).display(),
+                bytes(size_bytes)
+            )));
         };
         // Nothing is unpacked before the whole archive is verified.
         let (mut archive, size_bytes) = match content {
@@ -332,6 +347,10 @@ impl Save {
             }
         };
         archive.rewind().map_err(disk)?;
+        // One file can still be taken out of an archive whose names collide.
+        if only.as_os_str().is_empty() {
+            lock(&names).add_archive(into, &archive).map_err(disk)?;
+        }
         let options = UnpackOptions { limits: adapter_files::archive::Limits::bytes(size_bytes), ..options };
         let unpacked = match merge {
             Some(merge) => merge.unpack(archive, into, &only, &options),

@@ -7,9 +7,10 @@ use crate::exit::CliError;
 use crate::output::Output;
 use adapter_files::archive::ArchiveError;
 use adapter_files::folder::{
-    Content, FileIndex, IGNORE_FILE, Part, Selection, SourceFile, is_pattern, list, split_pattern,
+    Content, Entry, EntryKind, FileIndex, IGNORE_FILE, Part, Selection, SourceFile, is_pattern, list, split_pattern,
 };
 use adapter_files::outputs::archive_folder;
+use adapter_files::portable::mode_of;
 use cpi::ids::ContentDigest;
 use cpi::task::job::{FolderInput, TaskDocument};
 use cpi::task::{FILES_MAX, InputFile};
@@ -17,7 +18,6 @@ use indicatif::ProgressBar;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 /// Names that are commonly ignored, and so are left out of the warning about ignored files.
@@ -207,7 +207,7 @@ impl Reader<'_> {
         }
         (input.digest, input.size_bytes) = (Some(part.digest), Some(part.size_bytes));
         input.executable |= is_executable;
-        if input.executable && has_windows_interpreter_line(&path) {
+        if input.executable && has_windows_line_ends(&path) {
             self.say(format!(
                 "warning: {label}: {} has Windows line ends (CRLF), so Linux will not find the interpreter in its #! \
                  line; save it with LF line ends",
@@ -236,9 +236,9 @@ impl Reader<'_> {
             let meta = path.metadata()?;
             // Files in /proc report a length of 0.
             if meta.is_file() && meta.len() > 0 {
-                return Ok((SourceFile::new(path.to_owned(), &meta), meta.mode() & 0o100 != 0));
+                return Ok((SourceFile::new(path.to_owned(), &meta), mode_of(path, &meta) & 0o100 != 0));
             }
-            if !(meta.is_file() || meta.file_type().is_fifo() || path == Path::new("/dev/null")) {
+            if !(meta.is_file() || crate::system::is_pipe(&meta) || path == Path::new("/dev/null")) {
                 return Err(io::Error::other("not a file, a folder or a pipe"));
             }
             Box::new(File::open(path)?)
@@ -269,7 +269,15 @@ impl Reader<'_> {
                     && path.extension().is_none_or(|end| end != "pyc")
             });
         }
+        let is_script = |entry: &&Entry| {
+            let may_run = entry.mode & 0o100 != 0 || entry.path.extension().is_some_and(|end| end == "sh");
+            may_run && matches!(entry.kind, EntryKind::File(_)) && has_windows_line_ends(&source.join(&entry.path))
+        };
+        let scripts: Vec<PathBuf> =
+            listing.scan.entries.iter().filter(is_script).map(|entry| entry.path.clone()).collect();
+
         let notes = [
+            ("warning: scripts with Windows line ends (CRLF) will fail on Linux; save them with LF", &scripts),
             ("ignored by Git or .causewayignore, and not sent", &listing.scan.ignored),
             ("sent, although Git ignores them", &listing.ignored_by_git),
             ("links are sent with their targets' contents", &listing.followed),
@@ -291,9 +299,11 @@ impl Reader<'_> {
     }
 }
 
-fn has_windows_interpreter_line(path: &Path) -> bool {
+/// Whether the first line of a shell script, or a `#!` line, ends in CRLF.
+fn has_windows_line_ends(path: &Path) -> bool {
     let mut head = Vec::new();
     let is_read = path.is_file() && File::open(path).and_then(|file| file.take(256).read_to_end(&mut head)).is_ok();
     let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    is_read && line.starts_with(b"#!") && line.ends_with(b"\r")
+    let is_script = line.starts_with(b"#!") || path.extension().is_some_and(|end| end == "sh");
+    is_read && is_script && line.ends_with(b"\r")
 }

@@ -13,7 +13,6 @@ use indicatif::ProgressBar;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -49,7 +48,7 @@ fn open(path: &Path, is_executable: bool) -> Option<File> {
         return None;
     }
     let mode = if is_executable { 0o777 } else { 0o666 };
-    let file = File::options().read(true).append(true).create(true).mode(mode).open(path).ok()?;
+    let file = adapter_contract::platform::create_mode(mode).read(true).append(true).create(true).open(path).ok()?;
     file.try_lock().ok().map(|()| file)
 }
 
@@ -84,10 +83,10 @@ pub(super) async fn download(
     });
     let (mut file, mut hash, offset) = kept.await.map_err(anyhow::Error::new)?.with_context(failed)?;
     bar.reset_eta();
-    let free_bytes = nix::sys::statvfs::statvfs(&path).map(|disk| disk.blocks_available() * disk.fragment_size());
+    let free_bytes = crate::system::free_bytes(&path);
     // An archive is unpacked before it is deleted.
     let needed = size_bytes.saturating_sub(offset).saturating_add(if item.is_archive { size_bytes } else { 0 });
-    if let Some(free_bytes) = free_bytes.ok().filter(|free| *free < needed) {
+    if let Some(free_bytes) = free_bytes.filter(|free| *free < needed) {
         let (needed, free) = (crate::output::bytes(needed), crate::output::bytes(free_bytes));
         return Err(anyhow!("{:?} needs {needed} in {}, where {free} are free", item.name, folder.display()).into());
     }
@@ -105,6 +104,10 @@ pub(super) async fn download(
     let (forwarded, written) = tokio::join!(forward, writer);
     let (file, hash) = written.map_err(anyhow::Error::new)?.with_context(failed)?;
     let reused_bytes = forwarded?;
+    if cfg!(windows) {
+        // There, the lock would also keep the merge from reading the file.
+        file.unlock()?;
+    }
     let downloaded = Downloaded { path, file, reused_bytes };
     if ContentDigest(hash.finalize().into()) != digest {
         return Err(anyhow!("the download of {:?} does not match {digest}; repeat the command", item.name).into());

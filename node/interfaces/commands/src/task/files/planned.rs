@@ -4,7 +4,6 @@
 use crate::installed::user_folder;
 use cpi::ids::PlanId;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ pub(super) fn load(plan: &str) -> Option<Vec<u8>> {
 /// Saves a plan's index atomically, and removes old ones.
 pub(super) fn save(plan: &str, index: &[u8]) -> io::Result<()> {
     let (folder, name) = place(plan).ok_or_else(|| io::Error::other("neither XDG_STATE_HOME nor HOME is set"))?;
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+    adapter_contract::platform::create_private_folder(&folder)?;
     for entry in std::fs::read_dir(&folder)?.flatten() {
         let age = entry.metadata().ok().and_then(|meta| meta.modified().ok()?.elapsed().ok());
         if age.is_some_and(|age| age > KEEP_FOR) {
