@@ -1,6 +1,7 @@
 //! The readers of requests and responses, without the network, for the fuzz targets.
 
 use crate::connection::Connection;
+use crate::engine_api::Kind;
 use crate::meter::Meter;
 use crate::request::ModelRequest;
 use adapter_contract::attach::RunStream;
@@ -10,9 +11,9 @@ use std::future::poll_fn;
 
 /// The model that a request names, and its body for a replica that knows that model as `model`.
 pub fn rewrite(body: &[u8], model: &str) -> Result<(String, Bytes), String> {
-    let request = ModelRequest::parse(body).map_err(|rejection| rejection.message)?;
+    let request = ModelRequest::parse(Kind::Chat, body).map_err(|rejection| rejection.message)?;
     let rewritten = request.rewrite(Bytes::copy_from_slice(body), model);
-    Ok((request.model, rewritten))
+    Ok((request.model.unwrap_or_default(), rewritten))
 }
 
 /// Reads one response to its end, and returns it with the rest of the stream.

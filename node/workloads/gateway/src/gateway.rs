@@ -1,5 +1,7 @@
 //! The gateway's shared state, and its interface to the controller of services.
 
+use crate::check;
+use crate::internal::{ProbeError, ReplicaAddress, ServiceRoute, Verdict};
 use crate::keys::Keys;
 use crate::link::Link;
 use crate::service::Service;
@@ -7,13 +9,12 @@ use crate::service_id;
 use crate::traffic::GatewayMetrics;
 use crate::usage::Accounts;
 use adapter_contract::sync::lock;
-use bytes::Bytes;
 use consensus_core::internal::Shared;
 use consensus_store::{Records, StoreError};
 use cpi::ids::TaskId;
 use futures::future::join_all;
-use http::{HeaderMap, HeaderValue, Method, Uri, header};
 use node_api::problem::ApiError;
+use node_api::services::{ServiceProbe, ServiceSpec};
 use node_config::ServiceGatewaySection;
 use node_mesh::MeshHandle;
 use node_streams::Streams;
@@ -141,16 +142,34 @@ impl Gateway {
         lock(&self.0.services).values().cloned().collect()
     }
 
-    fn link(&self, task: TaskId, port: u16) -> Link {
-        Link::new(task, port, self.0.streams.clone(), self.0.mesh.clone())
+    fn link(&self, address: &ReplicaAddress) -> Link {
+        Link::new(address, self.0.streams.clone(), self.0.mesh.clone())
     }
 
     /// Adds or updates a service. A replica that is left out gets no new request, and its open ones continue.
     pub fn set(&self, route: Route) {
+        self.set_route(route.into());
+    }
+
+    /// Like [`Self::set`].
+    #[doc(hidden)]
+    pub fn set_route(&self, route: ServiceRoute) {
         let mut services = lock(&self.0.services);
         let entry = services.entry(service_id(&route.project, &route.name));
         let service = entry.or_insert_with(|| Arc::new(Service::new(&route.project, &route.name)));
-        service.set(route, |task, port| self.link(task, port));
+        service.set(route, |address| self.link(address));
+    }
+
+    /// What real traffic shows of a service's replicas.
+    #[doc(hidden)]
+    pub fn verdicts(&self, project: &str, name: &str) -> BTreeMap<TaskId, Verdict> {
+        self.service(&service_id(project, name)).map(|service| service.verdicts()).unwrap_or_default()
+    }
+
+    /// The names under which a service is called.
+    #[doc(hidden)]
+    pub fn models(&self, project: &str, name: &str) -> Vec<String> {
+        self.service(&service_id(project, name)).map(|service| service.models()).unwrap_or_default()
     }
 
     /// Refuses a service's queued requests and revokes its keys. Its usage is kept.
@@ -180,23 +199,16 @@ impl Gateway {
 
     /// Sends `GET path` to a replica, and succeeds on a status of 200 to 399. The error is the cause, for the user.
     pub async fn probe(&self, task: TaskId, port: u16, path: &str, timeout: Duration) -> Result<(), String> {
-        let uri = path.parse::<Uri>().map_err(|error| format!("{path:?} is not a path: {error}"))?;
-        let mut headers = HeaderMap::new();
-        headers.extend(HeaderValue::try_from(format!("localhost:{port}")).ok().map(|host| (header::HOST, host)));
-        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
-        let link = self.link(task, port);
-        let probing = async {
-            let mut connection = link.accepted_connection().await?;
-            connection.send(&Method::GET, &uri, &headers, &Bytes::new());
-            let response =
-                connection.response(&Method::GET).await.map_err(|cause| format!("GET {path} failed: {cause}"))?;
-            match response.status().as_u16() {
-                200..400 => Ok(()),
-                status => Err(format!("GET {path} returned {status}")),
-            }
-        };
-        let timed_out = |_| format!("GET {path} got no response within {} ms", timeout.as_millis());
-        tokio::time::timeout(timeout, probing).await.map_err(timed_out)?
+        let link = self.link(&ReplicaAddress { task, port, authorization: None });
+        check::probe(&link, path, &ServiceProbe::default(), timeout).await.map_err(|error| error.cause)
+    }
+
+    /// Sends the probe of `spec` to a replica.
+    #[doc(hidden)]
+    pub async fn probe_as(&self, mut address: ReplicaAddress, spec: &ServiceSpec) -> Result<(), ProbeError> {
+        address.port = spec.probe.port.unwrap_or(address.port);
+        let link = self.link(&address);
+        check::probe(&link, &spec.ready, &spec.probe, Duration::from_secs(spec.probe.timeout_s)).await
     }
 
     /// Records the base URL of the listener of `gateway.listen`, unless `gateway.url` overrides it.

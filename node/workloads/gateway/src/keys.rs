@@ -5,18 +5,21 @@ use crate::storage_failed;
 use adapter_contract::sync::lock;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::ContentDigest;
-use node_api::gateway::{KEY_PREFIX, KeyLimits, ServiceKeyView};
+use http::StatusCode;
+use jiff::Timestamp;
+use node_api::gateway::{KEY_PREFIX, ServiceKeyView};
 use node_api::problem::{ApiError, Code};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// By service and name.
 const KEYS: Table<(String, String), Row> = Table::versioned::<1>(tables::SERVICE_KEYS);
 const KEYS_PER_SERVICE_MAX: usize = 10_000;
+const EXPIRED_KEPT_S: i64 = 7 * 86_400;
 
 #[derive(Serialize, Deserialize)]
 struct Row {
@@ -60,16 +63,35 @@ pub(crate) struct Key {
     pub service: String,
     pub name: String,
     pub revoked: CancellationToken,
+    expires_at: Option<Timestamp>,
     tokens_per_day: Option<u64>,
     allowance: Mutex<Allowance>,
 }
 
 impl Key {
-    fn new(service: String, name: String, limits: &KeyLimits, now: Instant) -> Self {
+    fn new(service: String, view: &ServiceKeyView, now: Instant) -> Self {
+        let limits = &view.limits;
         let bucket = |limit: Option<u64>| limit.map(|per_minute| Bucket::new(per_minute, now));
         let (requests, tokens) = (bucket(limits.requests_per_minute), bucket(limits.tokens_per_minute));
         let allowance = Mutex::new(Allowance { requests, tokens, reserved: 0 });
-        Self { service, name, revoked: CancellationToken::new(), tokens_per_day: limits.tokens_per_day, allowance }
+        Self {
+            service,
+            name: view.name.clone(),
+            revoked: CancellationToken::new(),
+            expires_at: view.expires_at.as_ref().map(|at| at.parse().unwrap_or_default()),
+            tokens_per_day: limits.tokens_per_day,
+            allowance,
+        }
+    }
+
+    /// `None` if it does not expire.
+    pub fn time_left(&self) -> Option<Duration> {
+        self.expires_at.map(|at| Duration::try_from(at.duration_since(Timestamp::now())).unwrap_or_default())
+    }
+
+    pub fn check_expiry(&self) -> Result<(), Rejection> {
+        let Some(at) = self.expires_at.filter(|at| *at <= Timestamp::now()) else { return Ok(()) };
+        Err(Rejection::new(StatusCode::UNAUTHORIZED, "invalid_api_key", format!("key {} expired at {at}", self.name)))
     }
 
     /// Takes a request and the estimate of its prompt from the allowance. Call [`Self::settle`] at its end.
@@ -118,8 +140,8 @@ impl Keys {
     pub fn open(records: Records) -> Result<Self, StoreError> {
         let mut by_digest = BTreeMap::new();
         for row in KEYS.rows(&records) {
-            let ((service, name), row) = row?;
-            by_digest.insert(row.sha256, Arc::new(Key::new(service, name, &row.view.limits, Instant::now())));
+            let ((service, _), row) = row?;
+            by_digest.insert(row.sha256, Arc::new(Key::new(service, &row.view, Instant::now())));
         }
         Ok(Self { records, by_digest: Mutex::new(by_digest), writing: tokio::sync::Mutex::default() })
     }
@@ -149,6 +171,8 @@ impl Keys {
     ) -> Result<String, ApiError> {
         let _writing = self.writing.lock().await;
         check_service()?;
+        self.remove_expired(service, &view.name).await?;
+
         let id = (service.to_owned(), view.name.clone());
         if KEYS.contains(&self.records, &id).map_err(storage_failed)? {
             let error = ApiError::new(Code::Conflict, format!("the service already has a key {}", view.name));
@@ -160,8 +184,26 @@ impl Keys {
         let secret = format!("{KEY_PREFIX}{}", data_encoding::BASE64URL_NOPAD.encode(&rand::random::<[u8; 32]>()));
         let row = Row { sha256: ContentDigest::of(secret.as_bytes()).hex(), view: view.clone() };
         KEYS.store(&self.records, &id, &row).await.map_err(storage_failed)?;
-        lock(&self.by_digest).insert(row.sha256, Arc::new(Key::new(id.0, id.1, &view.limits, Instant::now())));
+        lock(&self.by_digest).insert(row.sha256, Arc::new(Key::new(id.0, view, Instant::now())));
         Ok(secret)
+    }
+
+    /// Removes the key `name` if it has expired, and any other a while after that. Until then, callers learn why it fails.
+    async fn remove_expired(&self, service: &str, name: &str) -> Result<(), ApiError> {
+        let now = Timestamp::now();
+        let is_due = |key: &Key| {
+            let kept_s = if key.name == name { 0 } else { EXPIRED_KEPT_S };
+            key.service == service
+                && key.expires_at.is_some_and(|at| at <= now && now.as_second() - at.as_second() >= kept_s)
+        };
+        let due: Vec<String> =
+            lock(&self.by_digest).values().filter(|key| is_due(key)).map(|key| key.name.clone()).collect();
+
+        for name in due {
+            self.forget(service, Some(&name));
+            KEYS.remove(&self.records, &(service.to_owned(), name)).await.map_err(storage_failed)?;
+        }
+        Ok(())
     }
 
     pub async fn revoke(&self, service: &str, name: &str) -> Result<(), ApiError> {
@@ -199,10 +241,11 @@ golden::tables!(json: KEYS);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     fn key(limits: &str, now: Instant) -> Key {
-        Key::new("default/qwen".to_owned(), "app".to_owned(), &serde_json::from_str(limits).unwrap(), now)
+        let mut view = ServiceKeyView::default();
+        view.limits = serde_json::from_str(limits).unwrap();
+        Key::new("default/qwen".to_owned(), &view, now)
     }
 
     #[test]

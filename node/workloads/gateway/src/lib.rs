@@ -5,20 +5,27 @@
 //!                                ^------ retry, before the first byte ------'      response -> meter -> usage
 //! ```
 //!
-//! `node-services` keeps the replicas alive, and names them with [`Gateway::set`]. `node-streams` carries the bytes. Only
+//! `health` takes out the replicas whose requests fail or stall. `node-services` reads those verdicts, keeps the replicas
+//! alive, and names them to the [`Gateway`]. `node-streams` carries the bytes. Only
 //! keys and counts are stored, and no part of a request or response is logged.
 
 mod call;
+mod check;
 mod connection;
 mod dependants;
+mod engine_api;
 mod forward;
 #[doc(hidden)] // for the fuzz targets
 pub mod fuzzing;
 mod gateway;
+mod health;
+#[doc(hidden)]
+pub mod internal;
 mod keys;
 mod link;
 mod meter;
 mod rejection;
+mod relay;
 mod request;
 mod router;
 pub mod routes;

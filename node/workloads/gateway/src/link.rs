@@ -1,6 +1,7 @@
 //! The connections to one replica, and whether it can be reached.
 
 use crate::connection::Connection;
+use crate::internal::ReplicaAddress;
 use adapter_contract::sync::lock;
 use cpi::ids::{MemberId, TaskId};
 use http::HeaderValue;
@@ -25,6 +26,8 @@ pub(crate) struct Link {
     /// The task's id, for responses.
     pub name: Option<HeaderValue>,
     pub port: u16,
+    /// The engine's own key.
+    pub authorization: Option<HeaderValue>,
     streams: Streams,
     mesh: MeshHandle,
     /// The most recently used is last.
@@ -32,15 +35,40 @@ pub(crate) struct Link {
     /// Unset if the replica closes its connections: an unused one might block such a server.
     warm_until: Mutex<Option<Instant>>,
     is_down: AtomicBool,
+    /// Set by every piece of a response.
+    has_progressed: AtomicBool,
     /// When the last check ended. Locked during a check, so that waiting requests share one.
     checked: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl Link {
-    pub fn new(task: TaskId, port: u16, streams: Streams, mesh: MeshHandle) -> Self {
-        let (idle, checked) = (Mutex::default(), tokio::sync::Mutex::default());
-        let (name, warm_until) = (HeaderValue::try_from(task.to_string()).ok(), Mutex::default());
-        Self { task, name, port, streams, mesh, idle, warm_until, is_down: AtomicBool::new(false), checked }
+    pub fn new(address: &ReplicaAddress, streams: Streams, mesh: MeshHandle) -> Self {
+        Self {
+            task: address.task,
+            name: HeaderValue::try_from(address.task.to_string()).ok(),
+            port: address.port,
+            authorization: address.authorization.as_deref().and_then(|key| HeaderValue::from_str(key).ok()),
+            streams,
+            mesh,
+            idle: Mutex::default(),
+            warm_until: Mutex::default(),
+            is_down: AtomicBool::new(false),
+            has_progressed: AtomicBool::new(false),
+            checked: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub fn note_progress(&self) {
+        self.has_progressed.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it has sent anything since the last call.
+    pub fn take_progress(&self) -> bool {
+        self.has_progressed.swap(false, Ordering::Relaxed)
+    }
+
+    pub fn is_region_connected(&self) -> bool {
+        self.region().is_none_or(|member| member == self.mesh.me() || self.mesh.is_connected(member))
     }
 
     pub fn region(&self) -> Option<MemberId> {

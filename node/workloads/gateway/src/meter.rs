@@ -1,20 +1,52 @@
 //! Reads the token counts of a response as it passes, in bounded memory.
 //!
 //! A quoted name such as `"prompt_tokens"` cannot occur inside a JSON string, where its last quote would be escaped. So a
-//! search finds the counts without parsing, and no generated text can forge them.
+//! search finds the counts without parsing, and no generated text can forge them. Such a name can be a key of a tool's
+//! arguments or schema. The highest count wins, so that cannot lower the usage.
 
+use crate::engine_api::{RESPONSE_ID_BYTES_MAX, is_response_id};
 use bytes::Bytes;
 use memchr::memmem::Finder;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::sync::LazyLock;
 
+/// Part of every name in [`NAMES`].
+static TOKENS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"tokens"));
 static PROMPT: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"prompt_tokens\""));
-static COMPLETION: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"completion_tokens\""));
-/// Longer than a name and its count.
-const OVERLAP_BYTES: usize = 64;
+static ID: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"id\""));
+/// What stands before and after `tokens` in the names of OpenAI, Anthropic and llama.cpp.
+const NAMES: [(&str, &str, Count); 9] = [
+    ("\"prompt_", "\"", Count::Prompt),
+    ("\"input_", "\"", Count::Prompt),
+    ("\"", "_evaluated\"", Count::Prompt),
+    ("\"completion_", "\"", Count::Completion),
+    ("\"output_", "\"", Count::Completion),
+    ("\"", "_predicted\"", Count::Completion),
+    ("\"total_", "\"", Count::Total),
+    ("\"cache_read_input_", "\"", Count::CacheRead),
+    ("\"cache_creation_input_", "\"", Count::CacheWritten),
+];
+/// The lines that end a stream.
+const LAST_LINES: [&[u8]; 5] =
+    [b"[DONE]", b"message_stop", b"response.completed", b"response.incomplete", b"response.failed"];
+/// A count ends within this many bytes of its name.
+const VALUE_BYTES_MAX: usize = 32;
+/// Longer than a name and its value.
+const OVERLAP_BYTES: usize = 64 + RESPONSE_ID_BYTES_MAX;
 /// A longer line is passed on in pieces.
 const LINE_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Clone, Copy)]
+enum Count {
+    Prompt,
+    Completion,
+    /// All that rerankers report.
+    Total,
+    /// Anthropic's prompt leaves out these two.
+    CacheRead,
+    CacheWritten,
+}
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Tokens {
@@ -29,22 +61,33 @@ pub(crate) struct Meter {
     pub is_events: bool,
     /// Whether to remove the event that has only the counts, because the client did not ask for it.
     pub hides_usage: bool,
-    /// Of events, the incomplete line that is held back. Otherwise a copy of the last bytes.
+    /// Whether to look for the id of a response that its replica may keep.
+    pub finds_id: bool,
+    /// The incomplete line that is held back.
     rest: Vec<u8>,
+    /// A copy of the last bytes.
+    tail: Vec<u8>,
     events: u64,
-    prompt: Option<u64>,
-    completion: Option<u64>,
+    /// By [`Count`].
+    counts: [Option<u64>; 5],
+    id: Option<String>,
+    is_id_taken: bool,
+    names_events: bool,
     is_complete: bool,
 }
 
-/// The last complete number that follows a name. The name may also occur as a string value, with no number after it.
-fn count_after(name: &Finder<'_>, text: &[u8]) -> Option<u64> {
-    let count_at = |start: usize| {
-        let value = text[start + name.needle().len()..].trim_ascii_start().strip_prefix(b":")?.trim_ascii_start();
-        let digits = &value[..value.iter().position(|byte| !byte.is_ascii_digit())?];
-        str::from_utf8(digits).ok()?.parse::<u32>().ok().map(u64::from)
-    };
-    name.find_iter(text).filter_map(count_at).last()
+/// The complete number after a name. The name may also occur as a string value, with no number after it.
+fn count_in(after_name: &[u8]) -> Option<u64> {
+    let value = after_name[..after_name.len().min(VALUE_BYTES_MAX)].trim_ascii_start();
+    let value = value.strip_prefix(b":")?.trim_ascii_start();
+    let digits = &value[..value.iter().position(|byte| !byte.is_ascii_digit())?];
+    str::from_utf8(digits).ok()?.parse::<u32>().ok().map(u64::from)
+}
+
+fn id_in(after_name: &[u8]) -> Option<&str> {
+    let value = after_name.trim_ascii_start().strip_prefix(b":")?.trim_ascii_start().strip_prefix(b"\"")?;
+    let id = &value[..memchr::memchr(b'"', value)?];
+    str::from_utf8(id).ok().filter(|_| is_response_id(id))
 }
 
 fn has_no_choices(event: &[u8]) -> bool {
@@ -56,31 +99,64 @@ fn has_no_choices(event: &[u8]) -> bool {
 }
 
 impl Meter {
-    /// Returns whether `text` has counts.
-    fn read_counts(&mut self, text: &[u8]) -> bool {
-        let (prompt, completion) = (count_after(&PROMPT, text), count_after(&COMPLETION, text));
-        (self.prompt, self.completion) = (prompt.or(self.prompt), completion.or(self.completion));
-        prompt.is_some()
+    fn count(&self, count: Count) -> Option<u64> {
+        self.counts[count as usize]
+    }
+
+    fn read_counts(&mut self, text: &[u8]) {
+        for start in TOKENS.find_iter(text) {
+            let after = &text[start + TOKENS.needle().len()..];
+            for (head, end, count) in NAMES {
+                let after_name =
+                    after.strip_prefix(end.as_bytes()).filter(|_| text[..start].ends_with(head.as_bytes()));
+                let found = after_name.and_then(count_in);
+                if found > self.count(count) {
+                    self.counts[count as usize] = found;
+                    self.is_id_taken = false;
+                }
+            }
+        }
+    }
+
+    /// The items of a response have ids too. Its own begins with `resp`, or else is the first.
+    fn read_id(&mut self, text: &[u8]) {
+        for start in ID.find_iter(text) {
+            let Some(found) = id_in(&text[start + ID.needle().len()..]) else { continue };
+            if self.id.as_ref().is_none_or(|id| !id.starts_with("resp") && found.starts_with("resp")) {
+                self.id = Some(found.to_owned());
+                self.is_id_taken = false;
+            }
+        }
     }
 
     /// Returns whether the client gets the line.
     fn read_line(&mut self, line: &[u8]) -> bool {
+        if let Some(name) = line.strip_prefix(b"event:") {
+            self.names_events = true;
+            self.is_complete |= LAST_LINES.contains(&name.trim_ascii());
+        }
+
         let Some(event) = line.strip_prefix(b"data:") else { return true };
-        if event.trim_ascii() == b"[DONE]" {
+        if LAST_LINES.contains(&event.trim_ascii()) {
             self.is_complete = true;
             return true;
         }
+
         self.events += 1;
-        !(self.read_counts(event) && self.hides_usage && has_no_choices(event))
+        !(self.hides_usage && PROMPT.find(event).is_some() && has_no_choices(event))
     }
 
     /// Takes the next piece of the body, and returns what to send to the client.
     pub fn pass(&mut self, piece: Bytes) -> Bytes {
+        let mut text = std::mem::take(&mut self.tail);
+        text.extend_from_slice(&piece);
+        self.read_counts(&text);
+        if self.finds_id {
+            self.read_id(&text);
+        }
+        self.tail = text[text.len().saturating_sub(OVERLAP_BYTES)..].to_vec();
+
         if !self.is_events {
-            let mut text = std::mem::take(&mut self.rest);
-            text.extend_from_slice(&piece);
-            self.read_counts(&text);
-            self.rest = text[text.len().saturating_sub(OVERLAP_BYTES)..].to_vec();
             return piece;
         }
         let Some(last) = memchr::memrchr(b'\n', &piece) else {
@@ -104,7 +180,19 @@ impl Meter {
 
     /// What is still held back.
     pub fn take_rest(&mut self) -> Bytes {
-        if self.is_events { std::mem::take(&mut self.rest).into() } else { Bytes::new() }
+        std::mem::take(&mut self.rest).into()
+    }
+
+    /// The id of the response, once it is found and again whenever a count changes.
+    pub fn take_response_id(&mut self) -> Option<String> {
+        let id = self.id.as_ref().filter(|_| !self.is_id_taken)?.clone();
+        self.is_id_taken = true;
+        Some(id)
+    }
+
+    /// Records that the body has arrived whole.
+    pub fn note_end(&mut self) {
+        self.is_complete = true;
     }
 
     /// Whether the last event has passed.
@@ -112,12 +200,29 @@ impl Meter {
         self.is_complete
     }
 
-    /// The engine's counts. Without them, each event counts as one token.
+    pub fn names_events(&self) -> bool {
+        self.names_events
+    }
+
+    pub fn has_completion(&self) -> bool {
+        self.count(Count::Completion) > Some(0)
+    }
+
+    /// The engine's counts. Without them, and in a stream that was cut short, each event counts as one token.
     pub fn tokens(&self, prompt_estimate: u64) -> Tokens {
+        let reported = self.count(Count::Completion);
+        let rest_of_total = || Some(self.count(Count::Total)?.saturating_sub(reported.unwrap_or(0)));
+        let cached = self.count(Count::CacheRead).unwrap_or(0) + self.count(Count::CacheWritten).unwrap_or(0);
+
+        // Some engines begin a stream with counts of 0.
+        let prompt = self.count(Count::Prompt).or_else(rest_of_total).map(|prompt| prompt + cached);
+        let prompt = prompt.filter(|prompt| *prompt > 0 || self.is_complete);
+
+        let events = if self.is_complete && reported.is_some() { 0 } else { self.events };
         Tokens {
-            prompt: self.prompt.unwrap_or(prompt_estimate),
-            completion: self.completion.unwrap_or(self.events),
-            is_estimate: self.prompt.is_none(),
+            prompt: prompt.unwrap_or(prompt_estimate),
+            completion: reported.unwrap_or(0).max(events),
+            is_estimate: prompt.is_none(),
         }
     }
 }
@@ -148,6 +253,35 @@ mod tests {
             assert_eq!(pass(events(true), &stream, size), (stream.replace(USAGE, ""), COUNTED));
             assert_eq!(pass(Meter::default(), &USAGE[6..], size), (USAGE[6..].to_owned(), COUNTED));
         }
+    }
+
+    #[test]
+    fn the_counts_of_every_api_are_found_and_a_tool_cannot_lower_them() {
+        for (body, prompt, completion) in [
+            (
+                r#"{"usage":{"input_tokens":12,"output_tokens":3,"total_tokens":15},"tools":[{"input_tokens":0}]}"#,
+                12,
+                3,
+            ),
+            (r#"{"usage":{"cache_read_input_tokens":10,"input_tokens":2,"output_tokens":3}}"#, 12, 3),
+            (r#"{"tokens_predicted":3,"tokens_evaluated":12}"#, 12, 3),
+            (r#"{"usage":{"total_tokens":12}}"#, 12, 0),
+        ] {
+            for size in 1..=body.len() {
+                assert_eq!(pass(Meter::default(), body, size).1, Tokens { prompt, completion, is_estimate: false });
+            }
+        }
+    }
+
+    #[test]
+    fn a_response_is_known_by_its_own_id() {
+        let mut meter = Meter { finds_id: true, ..Meter::default() };
+        let mut ids = Vec::new();
+        for piece in br#"{"output":[{"id":"msg_1"}],"id": "resp_2","tools":[{"id":"resp_3"}]}"#.chunks(3) {
+            meter.pass(Bytes::copy_from_slice(piece));
+            ids.extend(meter.take_response_id());
+        }
+        assert_eq!(ids, ["msg_1", "resp_2"]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The gateway's own errors, in OpenAI's shape.
+//! The gateway's own errors, in a shape that the clients of OpenAI and Anthropic both read.
 
 use http::StatusCode;
 use serde_json::json;
@@ -29,6 +29,11 @@ impl Rejection {
         Self::new(StatusCode::BAD_GATEWAY, "replica_failed", message)
     }
 
+    pub fn kills_replicas() -> Self {
+        let message = "two replicas died while they had this request, so it is refused for ten minutes";
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, "request_kills_replicas", message)
+    }
+
     pub fn json(&self) -> String {
         let kind = match self.status.as_u16() {
             401 => "authentication_error",
@@ -37,6 +42,7 @@ impl Rejection {
             500.. => "server_error",
             _ => "invalid_request_error",
         };
-        json!({ "error": { "message": self.message, "type": kind, "param": null, "code": self.code } }).to_string()
+        let error = json!({ "message": self.message, "type": kind, "param": null, "code": self.code });
+        json!({ "type": "error", "error": error }).to_string()
     }
 }

@@ -45,6 +45,7 @@ pub(crate) struct Connection {
     is_busy: bool,
     next: Next,
     keeps_alive: bool,
+    is_closed: bool,
 }
 
 fn invalid(cause: impl std::fmt::Display) -> String {
@@ -80,7 +81,7 @@ fn framing(method: &Method, status: StatusCode, headers: &mut HeaderMap) -> Resu
 impl Connection {
     pub fn new(stream: RunStream) -> Self {
         let (unsent, unread) = (VecDeque::new(), BytesMut::new());
-        Self { stream, unsent, unread, is_busy: false, next: Next::End, keeps_alive: true }
+        Self { stream, unsent, unread, is_busy: false, next: Next::End, keeps_alive: true, is_closed: false }
     }
 
     /// Begins a request. `headers` has none that describes a connection's framing, other than `Content-Length`.
@@ -161,6 +162,7 @@ impl Connection {
         let read = pin!(self.stream.read_buf(&mut self.unread)).poll(context);
         let count = ready!(read).map_err(|error| error.to_string())?;
         self.is_busy = count >= READ_BYTES.0;
+        self.is_closed = count == 0;
         Poll::Ready(Ok(count > 0))
     }
 
@@ -227,6 +229,11 @@ impl Connection {
     /// Whether the whole body has been returned.
     pub fn is_ended(&self) -> bool {
         self.next == Next::End
+    }
+
+    /// Whether the replica has closed it, as opposed to a failure on the way.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
     }
 
     /// Whether the replica will take another request on it.

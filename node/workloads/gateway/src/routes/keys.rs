@@ -9,6 +9,7 @@ use node_api::access::Permission;
 use node_api::gateway::{CreatedServiceKey, NewServiceKey, ServiceKeyView, ServiceUsage, Traffic};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, FieldError};
+use node_api::time::{now, rfc3339};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
@@ -18,6 +19,7 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 
 const NAME_BYTES_MAX: usize = 64;
+const EXPIRY_S_MAX: u64 = 3650 * 86_400;
 const DAYS: u32 = 31;
 const DAYS_MAX: u32 = 366;
 
@@ -60,6 +62,13 @@ fn check(new: &NewServiceKey) -> Result<(), ApiError> {
         let message = "expected 1 to 64 letters, digits and -_., beginning with a letter or digit";
         return Err(ApiError::field(FieldError::new("name", message)));
     }
+    if new.expires_in_s.is_some_and(|seconds| !(1..=EXPIRY_S_MAX).contains(&seconds)) {
+        return Err(ApiError::field(FieldError::new(
+            "expires_in_s",
+            format!("expected 1 to {EXPIRY_S_MAX} (ten years)"),
+        )));
+    }
+
     let limits = [
         ("limits.requests_per_minute", new.limits.requests_per_minute),
         ("limits.tokens_per_minute", new.limits.tokens_per_minute),
@@ -87,7 +96,12 @@ async fn create_key(
     let Service(gateway) = gateway?;
     let mut view = ServiceKeyView::default();
     (view.name, view.limits, view.created_by) = (new.name, new.limits, owner.user.to_owned());
-    view.created_at = node_api::time::rfc3339(node_api::time::now());
+    view.created_at = rfc3339(now());
+    view.expires_at = new.expires_in_s.map(|seconds| {
+        let mut at = now();
+        at.0 += seconds * 1000;
+        rfc3339(at)
+    });
     let (id, exists) = (service_id(owner.project, &name), || find(&gateway, owner.project, &name).map(drop));
     let secret = gateway.0.keys.create(&id, &view, exists).await?;
     Ok((StatusCode::CREATED, Json(CreatedServiceKey::new(view, secret))))

@@ -1,21 +1,26 @@
 //! The gateway's routes. Those that carry requests to replicas are outside the API's middleware and its limits.
 
+mod client;
+mod cors;
 mod keys;
 mod listener;
 mod openai;
 
 pub use keys::router;
 pub use listener::listener;
-pub use openai::add_to;
 
-use crate::forward::Relayed;
 use crate::gateway::Gateway;
 use crate::rejection::Rejection;
+use crate::relay::Relayed;
+use axum::Router;
 use axum::body::{Body, HttpBody as _};
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::routing::any;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
+use node_http::state::AppState;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -25,6 +30,23 @@ const BUFFERED_BYTES_MAX: usize = 1 << 30;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 static REPLICA: HeaderName = HeaderName::from_static("x-causeway-replica");
+
+/// Adds `/openai/v1` and `/gateway` to the finished `api`, outside its middleware.
+pub fn add_to(api: Router, state: AppState) -> Router {
+    let handler = move |request: Request| async move {
+        let Some(gateway) = state.extension::<Gateway>() else {
+            let message = "the gateway has not started";
+            return Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message).into_response();
+        };
+
+        if request.uri().path().starts_with(listener::API_PREFIX) {
+            listener::serve(gateway, listener::Place::Api, request).await
+        } else {
+            openai::serve(&state, gateway, request).await
+        }
+    };
+    api.route("/openai/{*path}", any(handler.clone())).route("/gateway/{*path}", any(handler))
+}
 
 impl IntoResponse for Rejection {
     fn into_response(self) -> Response {

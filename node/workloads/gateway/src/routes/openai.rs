@@ -1,24 +1,21 @@
 //! `/openai/v1`. It shares the portal's web origin, so headers pass in either direction only if they are listed here.
 
+use super::client::Client;
+use super::cors::{self, Origin};
 use super::{name_replica, read_body};
-use crate::call::Call;
-use crate::forward::{Outgoing, Relayed, forward};
+use crate::engine_api::{EngineRoute, Kind};
+use crate::forward::{Outgoing, forward};
 use crate::gateway::Gateway;
-use crate::keys::Key;
 use crate::rejection::Rejection;
+use crate::relay::Relayed;
 use crate::request::ModelRequest;
 use crate::service::Service;
-use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::any;
+use bytes::Bytes;
 use http_body_util::BodyExt as _;
-use node_api::access::{PROJECT_HEADER, Permission};
-use node_api::auth::bearer;
-use node_api::problem::Code;
-use node_http::caller::Caller;
 use node_http::state::AppState;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -26,111 +23,172 @@ use std::sync::Arc;
 const ERROR_BYTES_MAX: usize = 64 << 10;
 const JSON: &str = "application/json";
 const EVENTS: &str = "text/event-stream";
+const FORM: &str = "multipart/form-data";
+/// The beginnings of the other content types that are passed on. No browser runs scripts in them.
+const INERT_TYPES: [&str; 9] = [
+    "audio/",
+    "image/png",
+    "image/jpeg",
+    "image/webp",
+    "text/plain",
+    "text/vtt",
+    "application/x-subrip",
+    "application/x-ndjson",
+    "application/octet-stream",
+];
 
-static PASSED: [HeaderName; 2] = [HeaderName::from_static("x-request-id"), HeaderName::from_static("traceparent")];
+static PASSED: [HeaderName; 6] = [
+    HeaderName::from_static("x-request-id"),
+    HeaderName::from_static("request-id"),
+    HeaderName::from_static("traceparent"),
+    HeaderName::from_static("anthropic-version"),
+    HeaderName::from_static("anthropic-beta"),
+    HeaderName::from_static("openai-beta"),
+];
 
-/// Adds `/openai/v1` to the finished `api`, outside its middleware.
-pub fn add_to(api: Router, state: AppState) -> Router {
-    let handler = move |request: Request| async move { respond(&state, request).await.into_response() };
-    api.route("/openai/{*path}", any(handler))
+pub(super) async fn serve(state: &AppState, gateway: &Gateway, request: Request) -> Response {
+    let origin = Origin::of(&request);
+    let mut called = None;
+    let mut response = match cors::preflight(&request) {
+        Some(response) => response,
+        None => respond(state, gateway, request, &mut called).await.into_response(),
+    };
+
+    // A preflight names no service, and neither does a wrong key, whose error the page should see.
+    let Some(origin) = origin else { return response };
+    let services = called.map_or_else(|| gateway.services(), |service| vec![service]);
+    if services.iter().any(|service| service.allows_origin(origin.name())) {
+        origin.allow(response.headers_mut());
+    }
+    response
 }
 
-enum Client {
-    Key(Arc<Key>),
-    /// With the project that it names, if any.
-    User(Caller, Option<String>),
-}
-
-impl Client {
-    fn identify(state: &AppState, gateway: &Gateway, request: &Request) -> Result<Self, Rejection> {
-        let headers = request.headers();
-        let token = headers.get(header::AUTHORIZATION).and_then(|value| bearer(value.as_bytes()));
-        if let Some(key) = token.and_then(|token| gateway.0.keys.find(token)) {
-            return Ok(Self::Key(key));
-        }
-        let caller = node_http::authenticate::identify(state, request).map_err(|error| {
-            let code = if error.code == Code::Unauthenticated { "invalid_api_key" } else { error.code.text() };
-            let status = StatusCode::from_u16(error.code.status()).unwrap_or(StatusCode::UNAUTHORIZED);
-            Rejection { retry_after_s: error.retry_after_s, ..Rejection::new(status, code, error.detail) }
-        })?;
-        let project = headers.get(PROJECT_HEADER).or_else(|| headers.get("openai-project"));
-        let project = project.and_then(|value| value.to_str().ok()).filter(|name| !name.is_empty());
-        Ok(Self::User(caller, project.map(str::to_owned)))
-    }
-
-    /// The services that it may call, each with its model.
-    fn models(&self, gateway: &Gateway) -> Vec<(String, Arc<Service>)> {
-        let services: Vec<Arc<Service>> = match self {
-            Self::Key(key) => gateway.service(&key.service).into_iter().collect(),
-            Self::User(caller, project) => {
-                let mut all = gateway.services();
-                all.retain(|service| project.as_ref().is_none_or(|project| *project == service.project));
-                all.retain(|service| caller.may(Permission::Submit, &service.project));
-                all
-            }
-        };
-        services.into_iter().filter_map(|service| Some((service.model()?, service))).collect()
-    }
-
-    /// Finds a service by its model, or by its name if no model or several have that name.
-    fn find(&self, gateway: &Gateway, name: &str) -> Result<(String, Arc<Service>), Rejection> {
-        let mut found = self.models(gateway);
-        found.retain(|(model, service)| model == name || service.name == name || service.id == name);
-        if found.len() > 1 && found.iter().any(|(model, _)| model == name) {
-            found.retain(|(model, _)| model == name);
-        }
-        if found.len() > 1 {
-            let ids: Vec<&str> = found.iter().map(|(_, service)| service.id.as_str()).collect();
-            let message = format!("several services have the model {name:?}; name one of them: {}", ids.join(", "));
-            return Err(Rejection::invalid(message));
-        }
-        found.pop().ok_or_else(|| {
-            let message = format!("the model {name:?} does not exist, or this key may not use it");
-            Rejection::new(StatusCode::NOT_FOUND, "model_not_found", message)
-        })
-    }
-}
-
-fn model_view((model, service): (String, Arc<Service>)) -> Value {
+fn model_view(service: &Service, model: &str) -> Value {
     json!({ "id": model, "object": "model", "created": service.created_s, "owned_by": service.project })
 }
 
-async fn respond(state: &AppState, request: Request) -> Result<Response, Rejection> {
-    let absent = || Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the gateway has not started");
-    let gateway = state.extension::<Gateway>().ok_or_else(absent)?;
-    let client = Client::identify(state, gateway, &request)?;
-    let (is_get, is_post) = (request.method() == Method::GET, request.method() == Method::POST);
-    let target = match request.uri().path() {
-        "/openai/v1/chat/completions" if is_post => "/v1/chat/completions",
-        "/openai/v1/completions" if is_post => "/v1/completions",
-        "/openai/v1/embeddings" if is_post => "/v1/embeddings",
-        "/openai/v1/models" if is_get => {
-            let models: Vec<Value> = client.models(gateway).into_iter().map(model_view).collect();
-            return Ok(axum::Json(json!({ "object": "list", "data": models })).into_response());
-        }
-        path => {
-            let Some(name) = path.strip_prefix("/openai/v1/models/").filter(|_| is_get) else {
-                let message = "expected GET /openai/v1/models, or POST to chat/completions, completions or embeddings";
-                return Err(Rejection::new(StatusCode::NOT_FOUND, "unknown_url", message));
-            };
-            let name = percent_encoding::percent_decode_str(name).decode_utf8_lossy();
-            return Ok(axum::Json(model_view(client.find(gateway, &name)?)).into_response());
-        }
+/// Serves `/v1/models`. `rest` is what follows that in the path.
+async fn models(gateway: &Gateway, client: &Client, rest: &str) -> Result<Value, Rejection> {
+    if let Some(name) = rest.strip_prefix('/') {
+        let found = client.find(gateway, &percent_encoding::percent_decode_str(name).decode_utf8_lossy()).await?;
+        return Ok(model_view(&found.service, &found.model));
+    }
+
+    client.list_models(gateway).await;
+    let mut models = Vec::new();
+    for service in client.services(gateway) {
+        models.extend(service.models().iter().map(|model| model_view(&service, model)));
+    }
+    Ok(json!({ "object": "list", "data": models }))
+}
+
+fn unknown_url() -> Rejection {
+    let message = "only an engine's inference routes are served here, such as POST /openai/v1/chat/completions, \
+        responses, messages, embeddings and rerank, and GET /openai/v1/models";
+    Rejection::new(StatusCode::NOT_FOUND, "unknown_url", message)
+}
+
+/// The target at the replica. Only a kept response has parameters in its query.
+fn target_of(route: &EngineRoute<'_>, query: Option<&str>) -> Result<Uri, Rejection> {
+    let query = query.filter(|_| route.kind == Kind::Kept);
+    let target = query.map_or_else(|| route.path.to_owned(), |query| format!("{}?{query}", route.path));
+    target.parse().map_err(|_| unknown_url())
+}
+
+/// Reads a request's body. Also returns the content type with which it is passed on.
+fn parse(route: &EngineRoute<'_>, headers: &HeaderMap, body: &[u8]) -> Result<(ModelRequest, HeaderValue), Rejection> {
+    let json = HeaderValue::from_static(JSON);
+    if let Some(response) = route.response {
+        let mut request = ModelRequest::default();
+        request.follows = Some(response.to_owned());
+        return Ok((request, json));
+    }
+
+    if let Some(content_type) = headers.get(header::CONTENT_TYPE).filter(|_| route.kind == Kind::Other)
+        && let Ok(text) = content_type.to_str()
+        && text.starts_with(FORM)
+    {
+        return Ok((ModelRequest::parse_form(text, body)?, content_type.clone()));
+    }
+    Ok((ModelRequest::parse(route.kind, body)?, json))
+}
+
+/// Sets `called` to the request's service, as soon as that is known.
+async fn respond(
+    state: &AppState,
+    gateway: &Gateway,
+    mut request: Request,
+    called: &mut Option<Arc<Service>>,
+) -> Result<Response, Rejection> {
+    let client = Client::identify(state, gateway, &mut request)?;
+    if let Client::Key(key) = &client {
+        *called = gateway.service(&key.service);
+    }
+
+    let (head, body) = request.into_parts();
+    let path = head.uri.path().strip_prefix("/openai").unwrap_or_default();
+    let below_models = path.strip_prefix("/v1/models").filter(|rest| rest.is_empty() || rest.starts_with('/'));
+    if let Some(rest) = below_models.filter(|_| head.method == Method::GET) {
+        return Ok(axum::Json(Box::pin(models(gateway, &client, rest)).await?).into_response());
+    }
+
+    let route = EngineRoute::find(&head.method, path).ok_or_else(unknown_url)?;
+    let uri = target_of(&route, head.uri.query())?;
+    let (body, _reserved) = read_body(gateway, body).await?;
+    let (parsed, content_type) = parse(&route, &head.headers, &body)?;
+
+    let (service, model) = match &parsed.model {
+        Some(name) => client.find(gateway, name).await.map(|found| (found.service, Some(found.model)))?,
+        None => (client.find_unnamed(gateway, parsed.follows.as_deref())?, None),
     };
-    let mut headers = passed_headers(request.headers());
+    *called = Some(Arc::clone(&service));
+
+    let is_unmetered = route.response.and_then(|id| service.home_of(id)).is_some_and(|home| home.is_unmetered);
+    let reading = Reading {
+        hides_usage: parsed.adds_usage(),
+        finds_id: matches!(route.kind, Kind::Responses | Kind::Kept),
+        is_background: parsed.is_background || is_unmetered,
+    };
+    let estimate = if route.kind.is_inference() { parsed.prompt.tokens() } else { 0 };
+    let call = client.begin_call(gateway, service, estimate)?;
+
+    let mut headers = passed_headers(&head.headers);
     headers.insert(header::HOST, HeaderValue::from_static("localhost"));
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
-    let (body, _reserved) = read_body(gateway, request.into_body()).await?;
-    let parsed = ModelRequest::parse(&body)?;
-    let (model, service) = client.find(gateway, &parsed.model)?;
-    let estimate = parsed.prompt.tokens();
-    let call = match &client {
-        Client::Key(key) => Call::begin(gateway, service, &key.name, Some(key), estimate)?,
-        Client::User(caller, _) => Call::begin(gateway, service, &format!("user:{}", caller.user()), None, estimate)?,
+    headers.insert(header::CONTENT_TYPE, content_type);
+    let body = if route.kind == Kind::Kept {
+        Bytes::new()
+    } else {
+        parsed.rewrite(body, model.as_deref().unwrap_or_default())
     };
-    let (hides_usage, body, uri) = (parsed.adds_usage(), parsed.rewrite(body, &model), Uri::from_static(target));
-    let outgoing = Outgoing { method: Method::POST, uri, headers, body, prompt: parsed.prompt, is_for_model: true };
-    Ok(relay(forward(call, outgoing).await?, hides_usage).await)
+
+    let outgoing = Outgoing {
+        method: head.method.clone(),
+        uri,
+        headers,
+        body,
+        prompt: parsed.prompt,
+        kind: Some(route.kind),
+        model,
+        is_streamed: parsed.is_streamed,
+        is_metered: route.kind.is_inference() || is_unmetered,
+        follows: parsed.follows,
+    };
+    Ok(relay(forward(call, outgoing).await?, reading).await)
+}
+
+/// How a response is read as it passes.
+struct Reading {
+    hides_usage: bool,
+    finds_id: bool,
+    is_background: bool,
+}
+
+fn passed_type(content_type: Option<&HeaderValue>) -> HeaderValue {
+    let is_inert = |value: &&HeaderValue| {
+        let text = value.to_str().unwrap_or_default();
+        INERT_TYPES.iter().any(|inert| text.starts_with(inert)) && !text.contains([',', '+'])
+    };
+    content_type.filter(is_inert).cloned().unwrap_or(HeaderValue::from_static(JSON))
 }
 
 fn passed_headers(from: &HeaderMap) -> HeaderMap {
@@ -143,19 +201,23 @@ fn passed_headers(from: &HeaderMap) -> HeaderMap {
     headers
 }
 
-async fn relay(response: Response<Relayed>, hides_usage: bool) -> Response {
+async fn relay(response: Response<Relayed>, reading: Reading) -> Response {
     let (head, mut body) = response.into_parts();
     let mut headers = passed_headers(&head.headers);
     name_replica(&mut headers, &body);
     let content_type = head.headers.get(header::CONTENT_TYPE);
     let is_events =
         head.status.is_success() && content_type.is_some_and(|kind| kind.as_bytes().starts_with(EVENTS.as_bytes()));
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(if is_events { EVENTS } else { JSON }));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     if !head.status.is_success() {
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
         headers.extend(head.headers.get(header::RETRY_AFTER).map(|wait| (header::RETRY_AFTER, wait.clone())));
         let status = if head.status.as_u16() >= 400 { head.status } else { StatusCode::BAD_GATEWAY };
         return (status, headers, error_of(head.status, body).await).into_response();
     }
+
+    let content_type = if is_events { HeaderValue::from_static(EVENTS) } else { passed_type(content_type) };
+    headers.insert(header::CONTENT_TYPE, content_type);
     if is_events {
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         // nginx would otherwise hold events back.
@@ -163,8 +225,12 @@ async fn relay(response: Response<Relayed>, hides_usage: bool) -> Response {
     } else if let Some(length) = head.headers.get(header::CONTENT_LENGTH) {
         headers.insert(header::CONTENT_LENGTH, length.clone());
     }
+
+    body.is_background = reading.is_background;
     if let Some(meter) = &mut body.call.meter {
-        (meter.is_events, meter.hides_usage) = (is_events, hides_usage);
+        meter.is_events = is_events;
+        meter.hides_usage = reading.hides_usage;
+        meter.finds_id = reading.finds_id;
     }
     body.finish_if_empty();
     let mut response = Response::new(Body::new(body));
