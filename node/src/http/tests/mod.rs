@@ -279,6 +279,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/services/{service}",
     "/v1/services/{service}/scale",
     "/v1/services/{service}/rollback",
+    "/v1/services/{service}/restart",
     "/v1/workspaces",
     "/v1/workspaces/{workspace}/spec",
     "/v1/workspaces/{workspace}/start",

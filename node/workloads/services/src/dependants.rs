@@ -1,8 +1,9 @@
 //! Declares the services, including those that are scaled to zero, and reports the ones that cannot serve.
 
 use crate::Services;
-use crate::controller::Controller;
-use crate::service::Entry;
+use crate::controller::{Controller, PLACING_MS};
+use crate::service::{Entry, Key};
+use crate::view::lack_of_room;
 use async_trait::async_trait;
 use node_alerts::Fault;
 use node_api::access::Owner;
@@ -24,7 +25,20 @@ fn is_cold_start(view: &ServiceView) -> bool {
 }
 
 impl Services {
-    /// The services that should have a ready replica, and have none.
+    /// The fault of a service that will lose a replica to a drain, because there is no room for another.
+    fn coming_loss(&self, key: &Key, entry: &Entry) -> Option<Fault> {
+        let mut notices = entry.controller.state().replicas.values().filter_map(|replica| replica.notice);
+        notices.find(|notice| now_ms() >= notice.since_ms + PLACING_MS)?;
+        let warning = lack_of_room(&self.view(key, entry), entry)?;
+
+        let (project, name) = key;
+        let summary = format!("service {name} of project {project}: {warning:.300}");
+        let next_step = "Free capacity for it, or let it use more regions or chips.";
+        let fault = Fault::new(&format!("{project}/{name}"), summary, next_step, Vec::new());
+        Some(fault.owned_by(project, Some(owner_of(entry).user)))
+    }
+
+    /// The services that should have a ready replica and have none, and those that are about to lose one.
     #[doc(hidden)]
     pub async fn faults(&self) -> Vec<Fault> {
         let mut faults = Vec::new();
@@ -39,6 +53,7 @@ impl Services {
                 continue;
             }
             if !matches!(entry.controller.service_state(now_ms()), ServiceState::Starting | ServiceState::Failed) {
+                faults.extend(self.coming_loss(key, entry));
                 continue;
             }
             let view = self.view(key, entry);

@@ -1,14 +1,13 @@
-//! Drives the controllers: reports tasks, load and probes to them, and performs their actions.
+//! Drives the controllers: reports tasks, load and the gateway's verdicts to them, and performs their actions.
 
 use crate::controller::{Action, Phase};
 use crate::service::{Entry, Key, Services};
 use crate::task;
 use consensus_store::StoreError;
 use cpi::ids::TaskId;
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
 use node_api::services::{ReplicaState, ServiceState};
 use node_api::time::now_ms;
+use node_gateway::internal::{ReplicaRoute, ServiceRoute};
 use node_tasks::service::TaskError;
 use node_telemetry::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;
@@ -16,7 +15,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use std::time::Duration;
 
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A round waits this long for a submission or a cancellation. The next round repeats it.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Who cancels replicas, in their tasks' histories.
@@ -80,6 +78,7 @@ impl Services {
     pub(crate) async fn reconcile(&self, key: &Key, entry: &mut Entry) -> Result<(), StoreError> {
         let (now, load) = (now_ms(), self.gateway.take_load(&key.0, &key.1));
         let (version, replicas) = (entry.controller.state().current, entry.controller.state().replicas.clone());
+        let mut verdicts = self.gateway.verdicts(&key.0, &key.1);
         for (number, replica) in replicas {
             let Some(id) = replica.task else { continue };
             if matches!(entry.controller.replica_state(now, number), ReplicaState::Ready) {
@@ -87,6 +86,9 @@ impl Services {
             }
             if let Some(phase) = self.phase(id, entry.templates[&replica.version].is_spot) {
                 entry.controller.observe(now, number, phase, load.replicas.get(&id).copied().unwrap_or(0));
+            }
+            if let Some(verdict) = verdicts.remove(&id) {
+                entry.controller.judged(now, number, verdict);
             }
         }
         entry.controller.note_regions(now, &self.tasks.connected_regions());
@@ -135,10 +137,13 @@ impl Services {
     async fn submit(&self, entry: &Entry, number: u32) -> Option<Result<TaskId, String>> {
         let replica = entry.controller.state().replicas.get(&number)?;
         let (template, key) = (&entry.templates[&replica.version], entry.idempotency_key(number));
-        let document = match template.pinned_document() {
-            Ok(document) => task::document(document, number, entry.port(number, replica), replica),
+        let spec = &entry.controller.state().versions[&replica.version].spec;
+        let mut document = match template.pinned_document() {
+            Ok(document) => task::document(document, spec, number, entry.port(number, replica), replica),
             Err(error) => return Some(Err(format!("this release cannot read its document: {error}"))),
         };
+        document.env.extend(spec.engine_key.clone().zip(template.engine_key.clone()));
+
         match self.tasks.submit_document(&template.principal, Some(key), document, None).await {
             Ok(submitted) => {
                 self.gauges.submitted.inc_by(u64::from(submitted.created));
@@ -152,54 +157,33 @@ impl Services {
 
     /// Gives the gateway the replicas that may get requests.
     pub(crate) fn publish(&self, key: &Key, entry: &Entry, now: u64) {
-        let (controller, mut replicas) = (&entry.controller, Vec::new());
-        for (number, replica) in &controller.state().replicas {
-            let state = controller.replica_state(now, *number);
-            if let (Some(task), ReplicaState::Ready | ReplicaState::Unready) = (replica.task, state) {
-                let (port, draining) = (entry.port(*number, replica), state == ReplicaState::Unready);
-                replicas.push(node_gateway::Replica { task, port, draining });
-            }
+        let controller = &entry.controller;
+        let state = controller.state();
+
+        let mut replicas = Vec::new();
+        for number in controller.numbers(now, &[ReplicaState::Ready, ReplicaState::Unready]) {
+            let Some(address) = entry.address(number) else { continue };
+            let version = state.replicas[&number].version;
+            let spec = &state.versions[&version].spec;
+            let is_unready = controller.replica_state(now, number) == ReplicaState::Unready;
+
+            replicas.push(ReplicaRoute {
+                address,
+                models: spec.model.iter().chain(&spec.other_models).cloned().collect(),
+                is_draining: is_unready || controller.is_near_deadline(now, number),
+                is_on_trial: controller.is_on_trial(version),
+            });
         }
-        let (project, name, spec) = (key.0.clone(), key.1.clone(), controller.spec());
-        let state = controller.service_state(now);
-        self.gateway.set(node_gateway::Route {
-            name,
-            project,
-            model: spec.model.clone(),
-            concurrency: spec.concurrency,
-            is_stopped: controller.state().max_replicas == 0
-                || matches!(state, ServiceState::Failed | ServiceState::Stopping),
+
+        let has_ended = matches!(controller.service_state(now), ServiceState::Failed | ServiceState::Stopping);
+        self.gateway.set_route(ServiceRoute {
+            project: key.0.clone(),
+            name: key.1.clone(),
+            spec: controller.spec().clone(),
+            wanted: state.wanted,
+            is_starting: !controller.numbers(now, &[ReplicaState::Starting]).is_empty(),
+            is_stopped: state.max_replicas == 0 || state.is_expired || has_ended,
             replicas,
         });
-    }
-
-    pub(crate) async fn probe_round(self) {
-        let mut probes = FuturesUnordered::new();
-        let all = self.all.lock().await;
-        for (key, entry) in all.iter() {
-            let state = entry.controller.state();
-            for number in entry.controller.due_probes(now_ms()) {
-                let replica = &state.replicas[&number];
-                let (port, path) = (entry.port(number, replica), state.versions[&replica.version].spec.ready.clone());
-                probes.extend(replica.task.map(|task| self.clone().probe(key.clone(), number, task, port, path)));
-            }
-        }
-        drop(all);
-        while probes.next().await.is_some() {}
-    }
-
-    async fn probe(self, key: Key, number: u32, task: TaskId, port: u16, path: String) {
-        let outcome = self.gateway.probe(task, port, &path, PROBE_TIMEOUT).await;
-        let mut all = self.all.lock().await;
-        let Some(Entry { controller, .. }) = all.get_mut(&key) else { return };
-        if controller.state().replicas.get(&number).is_none_or(|replica| replica.task != Some(task)) {
-            return;
-        }
-        controller.probed(now_ms(), number, outcome);
-        let acknowledges = controller.acknowledges(now_ms(), number);
-        drop(all);
-        if acknowledges {
-            self.tasks.acknowledge_work(task).await;
-        }
     }
 }

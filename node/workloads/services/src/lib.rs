@@ -13,9 +13,11 @@ mod controller;
 mod dependants;
 mod driver;
 mod orphans;
+mod polling;
 pub mod routes;
 mod service;
 mod task;
+mod versions;
 mod view;
 
 pub use service::Services;

@@ -14,7 +14,10 @@ use node_api::time::now_ms;
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
+use node_secrets::Secrets;
 use node_tasks::routes::{DocumentBody, check_inputs};
+use serde::Deserialize;
+use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 
 /// The routes of this feature.
@@ -26,6 +29,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         get => AnyProject(View),
         scale => AnyProject(Submit),
         rollback => AnyProject(Submit),
+        restart => AnyProject(Submit),
         down => AnyProject(Cancel),
     ]
 }
@@ -66,6 +70,7 @@ async fn parse(Json(DocumentText { text }): Json<DocumentText>) -> Result<Json<P
 async fn put(
     State(state): State<AppState>,
     services: Result<Service<Services>, ApiError>,
+    secrets: Result<Service<Secrets>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
     body: DocumentBody,
@@ -78,7 +83,9 @@ async fn put(
     }
     check_inputs(&state, &creator.caller, &task).await?;
     let (Service(services), key) = (services?, (owner.project.to_owned(), name));
-    Ok(Json(services.put(&owner, &key, task, spec).await?))
+    let Service(secrets) = secrets?;
+    let candidate = services.candidate(&secrets, &key.0, task, spec).await?;
+    Ok(Json(services.put(&owner, &key, candidate).await?))
 }
 
 /// Returns a service with its replicas and versions.
@@ -113,6 +120,11 @@ async fn scale(
     }
     let change = |controller: &mut Controller| -> Result<(), ApiError> {
         check_up(&key, controller)?;
+        if controller.state().is_expired && range.max_replicas > 0 {
+            let error = ApiError::new(Code::Conflict, format!("service {} has reached its `max_duration`", key.1));
+            return Err(error.hint("`causeway service restart` starts it again."));
+        }
+
         controller.scale(range.min_replicas, range.max_replicas);
         Ok(())
     };
@@ -147,6 +159,34 @@ async fn rollback(
     };
     let Service(services) = services?;
     Ok(Json(services.change(&key, change).await?))
+}
+
+/// The version to restart.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RestartService {
+    /// If another version is the current one, nothing changes. Default: the current one.
+    version: Option<u32>,
+}
+
+/// Replaces all replicas by a rolling update, with the current secrets and image. Name the version to make the request repeatable.
+#[utoipa::path(post, path = "/v1/services/{service}/restart", tag = "services", request_body = RestartService,
+    params(("service" = String, Path, description = "The service's name")),
+    responses((status = 200, description = "The service", body = ServiceView)))]
+async fn restart(
+    State(state): State<AppState>,
+    services: Result<Service<Services>, ApiError>,
+    secrets: Result<Service<Secrets>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(RestartService { version }): Json<RestartService>,
+) -> Result<Json<ServiceView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let key = (owner.project.to_owned(), name);
+
+    let Service(services) = services?;
+    let Service(secrets) = secrets?;
+    Ok(Json(services.restart(&secrets, &owner, &key, version).await?))
 }
 
 /// Takes a service down. Its replicas finish their requests and stop; then it is removed with its keys.

@@ -2,14 +2,14 @@
 
 use crate::controller::{Controller, Replica, State};
 use crate::driver::Gauges;
-use consensus_store::{RecordBatch, Records, StoreError};
-use cpi::ids::TaskId;
+use consensus_store::{Records, StoreError};
+use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
-use node_api::access::Owner;
-use node_api::problem::{ApiError, Code, FieldError};
-use node_api::services::{ServiceSpec, ServiceView};
+use node_api::problem::{ApiError, Code};
+use node_api::services::ServiceView;
 use node_api::time::now_ms;
 use node_gateway::Gateway;
+use node_gateway::internal::ReplicaAddress;
 use node_storage::internal::restore;
 use node_storage::{Table, tables};
 use node_tasks::service::TaskService;
@@ -26,7 +26,7 @@ const SERVICES: Table<Key, Row> = Table::versioned::<1>(tables::SERVICES);
 const ROUND_EVERY: Duration = Duration::from_millis(500);
 const PROBE_ROUND_EVERY: Duration = Duration::from_secs(1);
 const INPUT_ROUND_EVERY: Duration = Duration::from_secs(5);
-const SERVICES_PER_PROJECT_MAX: usize = 200;
+const DEPARTURE_ROUND_EVERY: Duration = Duration::from_secs(2);
 /// Begins the idempotency keys of replicas.
 pub(crate) const KEY_PREFIX: &str = node_tasks::table::SERVICE_KEY_PREFIX;
 
@@ -51,6 +51,18 @@ pub(crate) struct Template {
     /// The images of its first ready replicas, as `NAME@DIGEST` by their names in the document.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
+    /// The digests that their registries gave for those names at `service up`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
+    /// The revision of its secrets when it was made.
+    #[serde(default)]
+    pub secrets: Option<ContentDigest>,
+    /// The value of the variable that `service.engine_key` names.
+    #[serde(default)]
+    pub engine_key: Option<String>,
+    /// Unset in the versions that release 0.3.0 has made, whose replicas keep their ports.
+    #[serde(default)]
+    pub has_low_ports: bool,
     pub is_spot: bool,
     /// Who created the version, and submits its replicas.
     pub principal: String,
@@ -66,8 +78,10 @@ pub(crate) struct Entry {
     pub controller: Controller,
     /// The versions whose inputs a restore has lost, each with the error.
     pub without_inputs: BTreeMap<u32, String>,
+    /// The replicas whose probe is in flight.
+    pub probing: BTreeSet<TaskId>,
     /// The state that is on disk.
-    stored: Option<State>,
+    pub stored: Option<State>,
 }
 
 impl Template {
@@ -87,6 +101,22 @@ impl Template {
 }
 
 impl Entry {
+    pub fn new(incarnation: u64, created_at: String, controller: Controller) -> Self {
+        Self {
+            incarnation,
+            created_at,
+            templates: BTreeMap::new(),
+            controller,
+            without_inputs: BTreeMap::new(),
+            probing: BTreeSet::new(),
+            stored: None,
+        }
+    }
+
+    pub fn template(&self) -> &Template {
+        &self.templates[&self.controller.state().current]
+    }
+
     /// Keeps those of a ready replica's images that its version has not pinned yet.
     pub fn pin_images(&mut self, version: u32, mut images: BTreeMap<String, String>) {
         let Some(template) = self.templates.get_mut(&version) else { return };
@@ -104,14 +134,30 @@ impl Entry {
 
     pub fn port(&self, number: u32, replica: &Replica) -> u16 {
         let chosen = self.controller.state().versions[&replica.version].spec.port;
-        chosen.unwrap_or_else(|| crate::task::port(self.incarnation, number))
+        chosen.unwrap_or_else(|| {
+            crate::task::port(self.incarnation, number, self.templates[&replica.version].has_low_ports)
+        })
+    }
+
+    /// `None` until the replica has a task. An engine that wants a key with its probes also wants it with its requests.
+    pub fn address(&self, number: u32) -> Option<ReplicaAddress> {
+        let state = self.controller.state();
+        let replica = state.replicas.get(&number)?;
+
+        let bearer = self.templates[&replica.version].engine_key.as_ref().map(|key| format!("Bearer {key}"));
+        let of_probe = || state.versions[&replica.version].spec.probe.headers.get("authorization").cloned();
+        Some(ReplicaAddress {
+            task: replica.task?,
+            port: self.port(number, replica),
+            authorization: bearer.or_else(of_probe),
+        })
     }
 }
 
 /// The services of this region's projects. Clones share them.
 #[derive(Clone)]
 pub struct Services {
-    records: Records,
+    pub(crate) records: Records,
     pub(crate) tasks: Arc<TaskService>,
     pub(crate) gateway: Gateway,
     pub(crate) gauges: Gauges,
@@ -122,7 +168,7 @@ pub(crate) fn failed(error: impl std::fmt::Display) -> ApiError {
     ApiError::new(Code::Internal, format!("failed to access the stored services: {error}"))
 }
 
-fn absent(key: &Key) -> ApiError {
+pub(crate) fn absent(key: &Key) -> ApiError {
     ApiError::not_found(format!("service {:?} in project {}", key.1, key.0))
 }
 
@@ -148,9 +194,8 @@ impl Services {
         let mut all = this.all.lock().await;
         for (key, Row { incarnation, created_at, templates, state }) in rows {
             let controller = Controller::restore(now_ms(), state.clone());
-            let without_inputs = BTreeMap::new();
-            let mut entry =
-                Entry { incarnation, created_at, templates, controller, without_inputs, stored: Some(state) };
+            let mut entry = Entry { templates, stored: Some(state), ..Entry::new(incarnation, created_at, controller) };
+            this.note_secrets(&key.0, &mut entry);
             if let Err(error) = this.recover(&mut entry).await {
                 tracing::warn!(project = %key.0, service = %key.1, error = %error.detail, "failed to recover a service");
             }
@@ -161,6 +206,7 @@ impl Services {
         drop(all);
         background::every("services", ROUND_EVERY, stop, this.clone(), Self::round);
         background::every("service_probes", PROBE_ROUND_EVERY, stop, this.clone(), Self::probe_round);
+        background::every("service_departures", DEPARTURE_ROUND_EVERY, stop, this.clone(), Self::departure_round);
         background::every("service_inputs", INPUT_ROUND_EVERY, stop, this.clone(), Self::check_inputs);
 
         let services = this.clone();
@@ -224,69 +270,6 @@ impl Services {
         all.iter().filter(|(key, _)| key.0 == project).map(|(key, entry)| self.view(key, entry)).collect()
     }
 
-    /// Creates or updates a service. There is a new version only if the replicas must change.
-    pub(crate) async fn put(
-        &self,
-        owner: &Owner<'_>,
-        key: &Key,
-        mut task: TaskDocument,
-        spec: ServiceSpec,
-    ) -> Result<ServiceView, ApiError> {
-        self.tasks.resolve_names(&key.0, &mut task).await?;
-        self.tasks.check_template(&key.0, &mut task).await?;
-        if !self.tasks.is_inside_residency(&task) {
-            let message = "requests pass through this region, which lies outside the residency or classification; \
-                start the service at a region inside it";
-            return Err(ApiError::field(FieldError::new("placement.residency", message)));
-        }
-        let document = serde_json::to_string(&task).map_err(failed)?;
-        let mut all = self.all.lock().await;
-        let is_new = match all.get(key) {
-            Some(Entry { controller, templates, .. }) => {
-                check_up(key, controller)?;
-                let old = controller.spec();
-                templates[&controller.state().current].document != document
-                    || (old.port, &old.ready) != (spec.port, &spec.ready)
-            }
-            None if all.keys().filter(|other| other.0 == key.0).count() >= SERVICES_PER_PROJECT_MAX => {
-                let detail = format!("project {} has {SERVICES_PER_PROJECT_MAX} services, which is the limit", key.0);
-                return Err(ApiError::new(Code::Conflict, detail).hint("Remove one with `causeway service down`."));
-            }
-            None => true,
-        };
-        let pin = if is_new { Some(self.tasks.pin_template(None, &task).await?) } else { None };
-        let created_at = format!("{:.3}", jiff::Timestamp::now());
-
-        let mut passed = RecordBatch::default();
-        if is_new {
-            let counter = format!("service {} {}", key.0, key.1);
-            let skipped = restore::take_skipped(&self.records, &mut passed, &counter).map_err(failed)?;
-            if let Some(entry) = all.get_mut(key) {
-                entry.controller.skip_versions(skipped);
-            }
-        }
-
-        let entry = all.entry(key.clone()).or_insert_with(|| Entry {
-            incarnation: rand::random(),
-            created_at: created_at.clone(),
-            templates: BTreeMap::new(),
-            controller: Controller::new(),
-            without_inputs: BTreeMap::new(),
-            stored: None,
-        });
-        entry.controller.update(now_ms(), spec, task.max_runtime.ms, is_new);
-        if let Some(pin) = pin {
-            let is_spot = task.job.capacity.is_some_and(|kind| kind != cpi::task::job::CapacityKind::Guaranteed);
-            let template =
-                Template { document, pin, images: BTreeMap::new(), is_spot, principal: owner.to_string(), created_at };
-            entry.templates.insert(entry.controller.state().current, template);
-        }
-        let view = self.apply(key, entry).await?;
-        self.records.commit(passed).await.map_err(failed)?;
-        self.release_pins(&all).await;
-        Ok(view)
-    }
-
     /// Changes the controller of an existing service.
     pub(crate) async fn change(
         &self,
@@ -300,7 +283,7 @@ impl Services {
     }
 
     /// Runs a round at once, so that the response shows the effect of a change.
-    async fn apply(&self, key: &Key, entry: &mut Entry) -> Result<ServiceView, ApiError> {
+    pub(crate) async fn apply(&self, key: &Key, entry: &mut Entry) -> Result<ServiceView, ApiError> {
         self.reconcile(key, entry).await.map_err(failed)?;
         Ok(self.view(key, entry))
     }

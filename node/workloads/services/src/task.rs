@@ -1,25 +1,42 @@
 //! The task of a replica: its document, and its state as the controller sees it.
 
 use crate::controller::{Phase, Replica};
+use adapter_contract::internal::{OWN_NETWORK_VARIABLE, REPLICA_VARIABLE};
 use cpi::reason::ReasonCode;
 use cpi::task::{Durability, TaskDocument};
+use node_api::services::ServiceSpec;
 use node_api::tasks::{ReasonView, TaskView};
+use std::ops::Range;
 
-/// Above the ports of outgoing connections.
-const FIRST_PORT: u64 = 61_000;
-const PORTS: u64 = 4_500;
+/// Between the ports at which ranks meet and those of outgoing connections. Some releases of SGLang need one below 55536.
+const PORTS: Range<u64> = 29_000..32_000;
+/// Those of the versions that release 0.3.0 has made.
+const OLD_PORTS: Range<u64> = 61_000..65_500;
 /// Replicas with the same value avoid each other's regions. Those of an outgoing version must not count.
 pub(crate) const SPREAD_VARIABLE: &str = "SERVICE_VERSION";
 
 /// Replicas may share a machine's network, so each gets another port. If it is taken, the replacement has the next.
-pub(crate) fn port(incarnation: u64, number: u32) -> u16 {
-    (FIRST_PORT + (incarnation % PORTS + u64::from(number)) % PORTS) as u16
+pub(crate) fn port(incarnation: u64, number: u32, is_low: bool) -> u16 {
+    let ports = if is_low { PORTS } else { OLD_PORTS };
+    let count = ports.end - ports.start;
+    (ports.start + (incarnation % count + u64::from(number)) % count) as u16
 }
 
-pub(crate) fn document(mut task: TaskDocument, number: u32, port: u16, replica: &Replica) -> TaskDocument {
+pub(crate) fn document(
+    mut task: TaskDocument,
+    spec: &ServiceSpec,
+    number: u32,
+    port: u16,
+    replica: &Replica,
+) -> TaskDocument {
     let service = task.name.clone();
     task.name = format!("{service}-{number}");
     task.env.insert("PORT".to_owned(), port.to_string());
+    task.env.insert(REPLICA_VARIABLE.to_owned(), number.to_string());
+    if !spec.host_network {
+        task.env.insert(OWN_NETWORK_VARIABLE.to_owned(), "1".to_owned());
+    }
+
     task.env.entry(SPREAD_VARIABLE.to_owned()).or_insert_with(|| format!("{service}:{}", replica.version));
     task.placement.spread.get_or_insert_with(|| SPREAD_VARIABLE.to_owned());
     // If the origin is lost, its runs are frozen and then killed. A custodian would keep them running, unused.

@@ -1,10 +1,24 @@
 //! Renders a service for the API.
 
+use crate::controller::Notice;
 use crate::service::{Entry, Key, Services};
 use crate::task::describe;
 use node_api::access::Owner;
 use node_api::services::{ReplicaState, ServiceReplica, ServiceState, ServiceVersion, ServiceView};
 use node_api::time::now_ms;
+
+fn time_text(ms: u64) -> String {
+    let at = jiff::Timestamp::from_millisecond(i64::try_from(ms).unwrap_or(i64::MAX));
+    format!("{:.0}", at.unwrap_or(jiff::Timestamp::MAX))
+}
+
+fn describe_notice(notice: Notice) -> String {
+    match notice.deadline_ms {
+        _ if notice.is_shutdown => "its machine is shutting down".to_owned(),
+        Some(at) => format!("its machine is drained, and stops it at {}", time_text(at)),
+        None => "its machine is drained".to_owned(),
+    }
+}
 
 impl Services {
     pub(crate) fn view(&self, key: &Key, entry: &Entry) -> ServiceView {
@@ -16,6 +30,12 @@ impl Services {
         (view.spec.min_replicas, view.spec.max_replicas) = (state.min_replicas, state.max_replicas);
         (view.in_flight, view.queued) = (load.in_flight, load.queued);
         view.url = self.gateway.listener_url(&key.0, &key.1).filter(|_| controller.spec().model.is_none());
+        view.path = match view.spec.model {
+            Some(_) => "/openai/v1".to_owned(),
+            None => format!("/gateway/{}/{}/", key.0, key.1),
+        };
+        view.models = self.gateway.models(&key.0, &key.1);
+        view.stops_at = controller.stops_at_ms().map(time_text);
         view.failed_task = state.last_failure.as_ref().and_then(|failure| failure.task).map(|task| task.to_string());
         for (number, replica) in &state.replicas {
             let mut shown = ServiceReplica::default();
@@ -23,8 +43,8 @@ impl Services {
                 (*number, replica.version, controller.shown_state(now, *number));
             shown.spot = entry.templates[&replica.version].is_spot && !replica.is_floor;
             shown.in_flight = replica.task.and_then(|task| load.replicas.get(&task).copied()).unwrap_or(0);
-            let cause = if replica.is_preempted { Some("it was preempted") } else { controller.probe_error(*number) };
-            shown.detail = cause.map(str::to_owned);
+            let cause = if replica.is_preempted { Some("it was preempted") } else { controller.problem(*number) };
+            shown.detail = cause.map(str::to_owned).or_else(|| replica.notice.map(describe_notice));
             if let Some(task) = replica.task.and_then(|task| self.tasks.get(task).ok()) {
                 shown.detail = shown.detail.take().or(task.reason.as_ref().map(describe));
                 (shown.task, shown.started_at) = (Some(task.id), task.started_at);
@@ -48,10 +68,36 @@ impl Services {
     }
 }
 
+/// Which ready replica must leave, or is near its time limit, while its replacement has no room.
+pub(crate) fn lack_of_room(view: &ServiceView, entry: &Entry) -> Option<String> {
+    let replicas = &entry.controller.state().replicas;
+    let waiting = view.replicas.iter().find(|replica| {
+        replica.state == ReplicaState::Waiting
+            && replica.detail.is_some()
+            && replicas[&replica.number].moves_to.is_none()
+    })?;
+    let obstacle = waiting.detail.as_ref()?;
+
+    let leaving = replicas.iter().find_map(|(number, replica)| Some((number, replica.notice?)));
+    let due = match leaving {
+        Some((number, notice)) => format!("replica {number} must be replaced, because {}", describe_notice(notice)),
+        None if view.state == ServiceState::Ready => "a replica is near its `max_runtime`".to_owned(),
+        None => return None,
+    };
+    Some(format!("{due}; its replacement has no room: {obstacle}"))
+}
+
 fn detail(view: &ServiceView, entry: &Entry) -> Option<String> {
     let state = entry.controller.state();
     if let Some(error) = entry.without_inputs.get(&state.current) {
         return Some(format!("no new replica can start until `causeway service up` sends its files again: {error}"));
+    }
+
+    if state.is_expired {
+        return Some("it has reached its `max_duration`; `causeway service restart` starts it again".to_owned());
+    }
+    if let Some(warning) = lack_of_room(view, entry) {
+        return Some(warning);
     }
 
     let broken = view

@@ -4,30 +4,33 @@
 //! [`Controller::actions`]. The actions follow from the stored state and are idempotent, so a crash at any point neither
 //! duplicates nor leaks a replica. Times are Unix milliseconds.
 
+mod notices;
 mod reconcile;
 mod scaling;
 mod spreading;
 mod state;
 #[cfg(test)]
 mod tests;
+mod traffic;
 
-pub(crate) use state::{Replica, Stage, State, Version};
+pub(crate) use notices::PLACING_MS;
+pub(crate) use state::{Notice, Replica, Stage, State, Version};
 
 use cpi::ids::TaskId;
 use node_api::services::{ReplicaState, ServiceSpec, ServiceState};
+use node_gateway::internal::Verdict;
 use scaling::Scaler;
 use state::Failure;
 use std::collections::BTreeMap;
 
-const PROBE_EVERY_MS: u64 = 5_000;
 /// A replica takes another's place only once it has passed probes that are this far apart.
 const SETTLE_MS: u64 = 3_000;
-/// A replica whose probes have failed for this long is replaced.
-const UNREADY_AFTER_MS: u64 = 20_000;
+/// While the service has traffic, it must also have served a request, or have waited this long for one.
+const UNTRIED_MAX_MS: u64 = 30_000;
 /// After a restart, peers must reconnect and thaw their runs before a failed probe means anything.
 const RESTART_GRACE_MS: u64 = 60_000;
 /// An unready replica is stopped after this long even without a replacement, which may need its capacity.
-const UNREADY_MAX_MS: u64 = 300_000;
+const UNREADY_MAX_MS: u64 = 280_000;
 /// An interrupted replica is charged up to the last time that its work was acknowledged.
 const ACKNOWLEDGE_EVERY_MS: u64 = 30_000;
 const PROVEN_AFTER_MS: u64 = 300_000;
@@ -73,6 +76,10 @@ struct Health {
     failing_since: Option<u64>,
     probe_error: Option<String>,
     acknowledged_at: Option<u64>,
+    verdict: Verdict,
+    /// Since when the verdict has a fault.
+    faulty_since: Option<u64>,
+    is_fault_counted: bool,
 }
 
 pub(crate) struct Controller {
@@ -126,6 +133,10 @@ impl Controller {
     /// Changes the settings. With `is_new` they are those of a new version; otherwise the replicas stay.
     pub fn update(&mut self, now: u64, spec: ServiceSpec, max_runtime_ms: u64, is_new: bool) {
         self.scale(spec.min_replicas, spec.max_replicas);
+        if std::mem::take(&mut self.state.is_expired) || spec.max_duration_s.is_none() {
+            self.state.began_ms = None;
+        }
+
         let last = self.state.versions.keys().next_back().copied().unwrap_or(0);
         let number = if is_new { last + 1 + std::mem::take(&mut self.skipped) } else { self.state.current };
         let version = self.state.versions.entry(number).or_default();
@@ -171,6 +182,11 @@ impl Controller {
 
     pub fn scale(&mut self, min_replicas: u32, max_replicas: u32) {
         (self.state.min_replicas, self.state.max_replicas) = (min_replicas, max_replicas);
+    }
+
+    /// When it reaches its `max_duration`.
+    pub fn stops_at_ms(&self) -> Option<u64> {
+        Some(self.state.began_ms? + self.spec().max_duration_s? * 1000)
     }
 
     /// Drains and stops all replicas. Remove the service once it has none.
@@ -223,9 +239,10 @@ impl Controller {
 
     /// The replicas that are to be probed now.
     pub fn due_probes(&self, now: u64) -> Vec<u32> {
+        let interval_ms = self.spec().probe.interval_s * 1000;
         let is_due = |number: &u32| {
             let Some(health) = self.health.get(number) else { return false };
-            let is_fresh = |(first, last): (u64, u64)| last >= first + SETTLE_MS && now < last + PROBE_EVERY_MS;
+            let is_fresh = |(first, last): (u64, u64)| last >= first + SETTLE_MS && now < last + interval_ms;
             matches!(health.phase, Some(Phase::Running { .. })) && !health.passed.is_some_and(is_fresh)
         };
         let active = self.state.replicas.iter().filter(|(_, replica)| replica.stage == Stage::Active);
@@ -250,7 +267,7 @@ impl Controller {
             if let Some(Phase::Running { region, .. }) = &health.phase {
                 version.regions.insert(region.clone());
             }
-            version.is_proven |= now >= first + PROVEN_AFTER_MS;
+            version.is_proven |= now >= first + PROVEN_AFTER_MS && health.faulty_since.is_none();
         }
     }
 
@@ -281,19 +298,26 @@ impl Controller {
         self.health.get(&number)?.phase.as_ref()
     }
 
-    /// For how long all probes of a replica have failed.
-    fn failing_ms(&self, now: u64, number: u32) -> u64 {
-        let since = self.health.get(&number).and_then(|health| health.failing_since);
-        since.map_or(0, |since| now.saturating_sub(since.max(self.strict_from)))
+    fn unready_after_ms(&self) -> u64 {
+        self.spec().probe.unready_after_s * 1000
     }
 
-    pub fn probe_error(&self, number: u32) -> Option<&str> {
-        self.health.get(&number)?.probe_error.as_deref()
+    /// For how long all probes of a replica have failed, or the gateway has kept it out.
+    fn failing_ms(&self, now: u64, number: u32) -> u64 {
+        let Some(health) = self.health.get(&number) else { return 0 };
+        let probes_since = health.failing_since.map(|since| since.max(self.strict_from));
+        probes_since.into_iter().chain(health.faulty_since).min().map_or(0, |since| now.saturating_sub(since))
+    }
+
+    /// Why its last probe failed, or why the gateway keeps it out.
+    pub fn problem(&self, number: u32) -> Option<&str> {
+        let health = self.health.get(&number)?;
+        health.probe_error.as_deref().or(health.verdict.fault.as_deref())
     }
 
     pub fn replica_state(&self, now: u64, number: u32) -> ReplicaState {
         let Some(replica) = self.state.replicas.get(&number) else { return ReplicaState::Stopping };
-        let is_lost = replica.is_preempted || self.failing_ms(now, number) >= UNREADY_AFTER_MS;
+        let is_lost = replica.is_preempted || self.failing_ms(now, number) >= self.unready_after_ms();
         match (replica.stage, self.phase(number)) {
             (Stage::Stopping, _) | (_, Some(Phase::Ending)) => ReplicaState::Stopping,
             (Stage::Draining { .. }, _) => ReplicaState::Draining,
@@ -308,7 +332,7 @@ impl Controller {
     /// replaced yet.
     pub fn shown_state(&self, now: u64, number: u32) -> ReplicaState {
         match self.replica_state(now, number) {
-            ReplicaState::Ready if self.probe_error(number).is_some() => ReplicaState::Unready,
+            ReplicaState::Ready if self.problem(number).is_some() => ReplicaState::Unready,
             state => state,
         }
     }
@@ -326,7 +350,7 @@ impl Controller {
     pub fn service_state(&self, now: u64) -> ServiceState {
         let State { replicas, current, wanted, .. } = &self.state;
         let mut ready = self.numbers(now, &[ReplicaState::Ready]);
-        ready.retain(|number| self.probe_error(*number).is_none());
+        ready.retain(|number| self.problem(*number).is_none());
         if self.state.is_down {
             ServiceState::Stopping
         } else if self.version().broken.is_some() {

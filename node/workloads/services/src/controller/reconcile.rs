@@ -1,12 +1,12 @@
 //! One round of the controller: scales, gives up a broken version, retires replicas and adds new ones.
 
-use super::{Controller, Phase, Replica, SETTLE_MS, Stage, UNREADY_MAX_MS};
+use super::{Controller, Phase, Replica, SETTLE_MS, Stage, UNREADY_MAX_MS, UNTRIED_MAX_MS};
 use cpi::units::DurationText;
 use node_api::services::ReplicaState::{Draining, Ready, Starting, Unready, Waiting};
 use std::cmp::Reverse;
 
 /// A version that is not proven is given up after this many failures, unless one of its replicas works.
-const FAILURES_MAX: u32 = 3;
+pub(super) const FAILURES_MAX: u32 = 3;
 /// The delay before a new replica doubles each time that as many have failed as are wanted, up to this.
 const BACKOFF_MAX_MS: u64 = 600_000;
 /// Failures are forgotten once a replica is ready and none has failed for this long.
@@ -15,12 +15,22 @@ const FORGET_AFTER_MS: u64 = 1_800_000;
 impl Controller {
     /// `load` is the highest number of requests in flight and queued since the last tick.
     pub fn tick(&mut self, now: u64, load: u32) {
+        self.enforce_duration(now);
         self.rescale(now, load);
         self.enforce_timeouts(now);
+        self.judge_traffic(now);
         self.judge_version(now);
         let moving = self.spread(now);
         self.retire(now, moving);
+        self.yield_to_shutdowns(now);
         self.launch(now);
+    }
+
+    fn enforce_duration(&mut self, now: u64) {
+        if self.spec().max_duration_s.is_some() && self.health.values().any(|health| health.running_since.is_some()) {
+            self.state.began_ms.get_or_insert(now);
+        }
+        self.state.is_expired |= self.stops_at_ms().is_some_and(|at| now >= at);
     }
 
     fn rescale(&mut self, now: u64, load: u32) {
@@ -31,7 +41,8 @@ impl Controller {
         let (concurrency, window_ms) = (self.spec().concurrency, self.spec().scale_down_after_s * 1000);
         let needed = self.scaler.sample(now, load, concurrency, window_ms);
         let state = &mut self.state;
-        state.wanted = if state.is_down { 0 } else { needed.max(state.min_replicas).min(state.max_replicas) };
+        let is_stopped = state.is_down || state.is_expired;
+        state.wanted = if is_stopped { 0 } else { needed.max(state.min_replicas).min(state.max_replicas) };
     }
 
     pub(super) fn set_stage(&mut self, number: u32, stage: Stage) {
@@ -46,17 +57,18 @@ impl Controller {
         let drain_ms = self.spec().drain_timeout_s * 1000;
         for number in self.numbers(now, &[Starting, Unready, Draining]) {
             let (replica, Some(health)) = (&self.state.replicas[&number], self.health.get(&number)) else { continue };
+            let is_beyond_hope = self.failing_ms(now, number) >= self.unready_after_ms() + UNREADY_MAX_MS;
+            let is_stalled = is_beyond_hope && health.faulty_since.is_some();
             let cause = match replica.stage {
                 // The load was read before the gateway knew of the draining, unless a tick has passed.
                 Stage::Draining { since_ms }
-                    if now > since_ms && (health.in_flight == 0 || now >= since_ms + drain_ms) =>
+                    if now > since_ms && (health.in_flight == 0 || is_stalled || now >= since_ms + drain_ms) =>
                 {
                     None
                 }
                 Stage::Draining { .. } => continue,
-                _ if replica.was_ready && self.failing_ms(now, number) >= UNREADY_MAX_MS => {
-                    Some("it stopped passing its probes".to_owned())
-                }
+                _ if is_stalled => None,
+                _ if replica.was_ready && is_beyond_hope => Some("it stopped passing its probes".to_owned()),
                 _ if !replica.was_ready && health.running_since.is_some_and(|since| now >= since + start_ms) => {
                     Some(format!("it was not ready within {} (`start_timeout`)", DurationText { ms: start_ms }))
                 }
@@ -70,12 +82,7 @@ impl Controller {
         }
     }
 
-    /// A replacement may be placed on the same machine, where a fixed port is free only once the old replica has stopped.
-    pub(super) fn surge(&self) -> Option<u32> {
-        self.spec().surge.or(self.spec().port.and(Some(0)))
-    }
-
-    fn has_current(&self, numbers: &[u32]) -> bool {
+    pub(super) fn has_current(&self, numbers: &[u32]) -> bool {
         numbers.iter().any(|number| self.state.replicas[number].version == self.state.current)
     }
 
@@ -95,11 +102,7 @@ impl Controller {
         if !self.is_suspect(now) || self.has_current(&self.numbers(now, &[Starting])) {
             return;
         }
-        let mut broken = format!("{} replicas failed; the last: {}", self.state.failures, failure.cause);
-        if self.spec().port.is_some() && self.state.last_number > self.state.failures {
-            broken
-                .push_str(". If another replica on its machine had `service.port`, remove that and listen on `$PORT`");
-        }
+        let broken = self.cause_of_failures(now, &failure.cause);
         let serving = self.numbers(now, &[Ready]).into_iter().map(|number| self.state.replicas[&number].version);
         let fallback =
             serving.filter(|version| self.state.versions[version].broken.is_none()).max().or(self.previous());
@@ -109,6 +112,22 @@ impl Controller {
         if let Some(fallback) = fallback {
             self.switch_to(fallback);
         }
+    }
+
+    fn cause_of_failures(&self, now: u64, last: &str) -> String {
+        let mut faulty = self.numbers(now, &[Unready]);
+        faulty.retain(|number| self.health.get(number).is_some_and(|health| health.is_fault_counted));
+        if self.has_current(&faulty) {
+            return format!("its requests fail; the last replica: {last}");
+        }
+
+        let cause = format!("{} replicas failed; the last: {last}", self.state.failures);
+        if self.spec().port.is_none() || self.state.last_number <= self.state.failures {
+            return cause;
+        }
+        format!(
+            "{cause}. If `service.port` was taken in a shared network, listen on `$PORT` instead, or set `surge: 0`"
+        )
     }
 
     /// Whether a replica is in the last `1 / parts` of its `max_runtime`.
@@ -130,6 +149,7 @@ impl Controller {
         numbers.retain(|number| {
             let replica = &self.state.replicas[number];
             (replica.version, replica.is_floor, replica.is_preempted) == (self.state.current, is_floor, false)
+                && replica.notice.is_none()
                 && !self.is_in_last(now, *number, 4)
                 && self.version().broken.is_none()
         });
@@ -145,9 +165,13 @@ impl Controller {
     }
 
     /// Whether a replica can take over the requests of another.
-    fn is_settled(&self, now: u64, number: u32) -> bool {
-        let passed = self.health.get(&number).and_then(|health| health.passed);
-        self.replica_state(now, number) == Ready && passed.is_some_and(|(first, last)| last >= first + SETTLE_MS)
+    pub(super) fn is_settled(&self, now: u64, number: u32) -> bool {
+        let Some(health) = self.health.get(&number) else { return false };
+        let Some((first, last)) = health.passed else { return false };
+
+        let is_tried = !health.verdict.is_untried || now >= first + UNTRIED_MAX_MS;
+        let is_working = self.replica_state(now, number) == Ready && health.faulty_since.is_none();
+        is_working && is_tried && last >= first + SETTLE_MS
     }
 
     fn retire(&mut self, now: u64, moving: Option<u32>) {
@@ -168,7 +192,9 @@ impl Controller {
             // Without spare capacity, one replica at a time must make room. Before its time limit that is better than
             // losing all at once.
             let is_overdue = self.is_in_last(now, number, 8) && self.state.wanted > 1;
-            let missing_max = usize::from(self.surge() == Some(0) || is_overdue);
+            // One that must leave its machine makes no room for its replacement.
+            let makes_room = (self.spec().surge == Some(0) || is_overdue) && !self.has_notice(number);
+            let missing_max = usize::from(makes_room);
             let mut rest = self.numbers(now, &[Ready]);
             rest.retain(|other| *other != number && self.is_settled(now, *other));
             let floor = rest.iter().filter(|other| self.state.replicas[*other].is_floor).count();
@@ -188,10 +214,14 @@ impl Controller {
             return;
         }
         let (wanted, max) = (self.state.wanted as usize, self.state.max_replicas as usize);
-        let surge = self.surge().map_or(wanted.div_ceil(4), |surge| surge as usize);
-        let active = self.numbers(now, &[Waiting, Starting, Ready]).len();
-        let (draining, unready) = (self.numbers(now, &[Draining]).len(), self.numbers(now, &[Unready]).len());
-        // Unready replicas do not count, or the loss of a region would be repaired one surge at a time.
+        let surge = self.spec().surge.map_or(wanted.div_ceil(4), |surge| surge as usize);
+        let (leaving, staying): (Vec<u32>, Vec<u32>) =
+            self.numbers(now, &[Waiting, Starting, Ready]).into_iter().partition(|number| self.has_notice(*number));
+
+        let active = staying.len();
+        let draining = self.numbers(now, &[Draining]).len();
+        let unready = self.numbers(now, &[Unready]).len() + leaving.len();
+        // Unready and leaving replicas do not count, or the loss of a region would be repaired one surge at a time.
         let mut room = (wanted + surge).saturating_sub(active);
         room = room.min((max + surge).saturating_sub(active + draining + unready.saturating_sub(max)));
         if surge == 0 && self.spec().port.is_some() {

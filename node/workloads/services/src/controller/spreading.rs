@@ -33,7 +33,7 @@ impl Controller {
         });
         let is_steady = ready.len() == self.state.wanted as usize
             && kinds.iter().all(|(is_floor, sound)| sound.len() == self.wanted_of(*is_floor));
-        if !is_steady || self.surge() == Some(0) {
+        if !is_steady || self.spec().surge == Some(0) {
             return None;
         }
         let stable_ms = self.spec().scale_down_after_s * 1000;

@@ -24,6 +24,12 @@ pub(crate) struct State {
     pub denials: u32,
     pub last_failure: Option<Failure>,
     pub is_down: bool,
+    /// When a replica first ran under a `max_duration`.
+    #[serde(default)]
+    pub began_ms: Option<u64>,
+    /// It has reached its `max_duration`.
+    #[serde(default)]
+    pub is_expired: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +42,9 @@ pub(crate) struct Version {
     pub turn: u64,
     /// A replica has been ready, so that a broken successor returns to this version.
     pub has_served: bool,
+    /// A replica has served a real request.
+    #[serde(default)]
+    pub has_answered: bool,
     /// A replica has been ready for so long that failures are blamed on the surroundings.
     pub is_proven: bool,
     pub broken: Option<String>,
@@ -66,6 +75,19 @@ pub(crate) struct Replica {
     /// The only region for a replica that evens out the regions.
     #[serde(default)]
     pub moves_to: Option<String>,
+    /// Set while its provider wants it to leave its machine.
+    #[serde(default)]
+    pub notice: Option<Notice>,
+}
+
+/// The notice of a drain or a shutdown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Notice {
+    pub since_ms: u64,
+    /// When the provider stops the replica.
+    pub deadline_ms: Option<u64>,
+    /// The machine's shutdown waits for the replica.
+    pub is_shutdown: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! The controller against simulated tasks: the pitfalls of other systems, and seeded histories with faults.
 
 use super::*;
+use node_tasks::departures::{Departure, DepartureCause};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ enum Program {
     Good,
     Crashes,
     Hangs,
+    FailsRequests,
 }
 
 struct Task {
@@ -30,6 +32,8 @@ struct World {
     /// By the number of their replica, which is their idempotency key.
     tasks: BTreeMap<u32, Task>,
     programs: BTreeMap<u32, Program>,
+    /// The replicas of good programs whose requests fail.
+    faulty: BTreeSet<u32>,
     capacity: usize,
     /// The regions that take tasks, in turns.
     regions: Vec<&'static str>,
@@ -58,6 +62,7 @@ impl World {
             stored: State::default(),
             tasks: BTreeMap::new(),
             programs: BTreeMap::new(),
+            faulty: BTreeSet::new(),
             capacity: 100,
             regions: vec!["r0", "r1", "r2"],
             load: 0,
@@ -128,8 +133,17 @@ impl World {
             let task = &self.tasks[&number];
             let is_loaded =
                 matches!(task.phase, Phase::Running { started_ms, .. } if self.now >= started_ms + LOADING_MS);
-            let passes = is_loaded && !task.is_cut_off && self.programs[&task.version] == Program::Good;
+            let passes = is_loaded
+                && !task.is_cut_off
+                && !matches!(self.programs[&task.version], Program::Crashes | Program::Hangs);
             self.controller.probed(self.now, number, if passes { Ok(()) } else { Err("refused".to_owned()) });
+        }
+        for number in self.controller.numbers(self.now, &[ReplicaState::Ready, ReplicaState::Unready]) {
+            let fails =
+                self.programs[&self.tasks[&number].version] == Program::FailsRequests || self.faulty.contains(&number);
+            let verdict =
+                Verdict { fault: fails.then(|| "500".to_owned()), has_answered: !fails, ..Verdict::default() };
+            self.controller.judged(self.now, number, verdict);
         }
         self.controller.tick(self.now, self.load);
         self.stored = self.controller.state.clone();
@@ -156,6 +170,11 @@ impl World {
         assert!(open.iter().all(|number| self.stored.replicas.contains_key(number)), "a task has leaked");
         let held = open.iter().filter(|number| self.tasks[*number].phase != Phase::Ending).count();
         self.extremes = (self.extremes.0.min(self.ready().len()), self.extremes.1.max(held));
+    }
+
+    fn give_notice(&mut self, number: u32, cause: DepartureCause) {
+        let departure = Departure { task: id(number), cause, left_ms: None };
+        self.controller.note_departure(self.now, number, Some(&departure));
     }
 
     /// Returns the fewest ready replicas and the most open tasks meanwhile.
@@ -356,6 +375,73 @@ fn a_restart_keeps_the_replicas_while_peers_reconnect() {
     );
     world.tasks.values_mut().for_each(|task| task.is_cut_off = false);
     assert_eq!((world.run(MINUTE), world.tasks.len()), ((2, 2), 2));
+}
+
+#[test]
+fn a_version_whose_requests_fail_is_given_up_while_the_old_one_serves() {
+    let mut world = World::serving(spec(2, 2));
+    world.update(spec(2, 2), Program::FailsRequests);
+    assert_eq!(world.run(5 * MINUTE).0, 2);
+    assert_eq!((world.stored.current, world.open(), world.tasks.len()), (1, BTreeSet::from([1, 2]), 3));
+    assert!(world.stored.versions[&2].broken.as_ref().unwrap().contains("its requests fail"));
+}
+
+#[test]
+fn a_replica_whose_requests_fail_is_replaced_and_its_version_stays() {
+    let mut world = World::serving(spec(1, 1));
+    world.update(spec(1, 1), Program::Good);
+    world.run(MINUTE);
+
+    world.faulty.insert(2);
+    world.run(2);
+    assert_eq!(world.controller.shown_state(world.now, 2), ReplicaState::Unready);
+    world.run(MINUTE);
+    assert_eq!((world.stored.current, world.open()), (2, BTreeSet::from([3])));
+}
+
+#[test]
+fn replicas_with_notice_are_replaced_together_and_first_whatever_the_surge_and_the_port() {
+    for (surge, port) in [(None, None), (Some(0), None), (None, Some(8000)), (Some(0), Some(8000))] {
+        let mut spec = spec(4, 4);
+        spec.surge = surge;
+        spec.port = port;
+
+        let mut world = World::serving(spec);
+        (1..=4).for_each(|number| world.give_notice(number, DepartureCause::Drain));
+        world.step(true);
+        assert_eq!(world.run(40).0, 4);
+        assert_eq!(world.open(), BTreeSet::from([5, 6, 7, 8]));
+    }
+}
+
+#[test]
+fn without_room_a_replica_outlasts_a_drain_and_yields_to_a_shutdown() {
+    for (cause, stays) in [(DepartureCause::Drain, true), (DepartureCause::Shutdown, false)] {
+        let mut world = World::serving(spec(1, 1));
+        world.capacity = 0;
+        world.give_notice(1, cause);
+        assert_eq!(world.run(25).0, 1);
+
+        world.run(MINUTE);
+        assert_eq!(world.open().contains(&1), stays);
+    }
+}
+
+#[test]
+fn a_service_stops_at_its_max_duration_until_the_next_update() {
+    let mut spec = spec(1, 1);
+    spec.max_duration_s = Some(2 * MINUTE);
+    let mut world = World::serving(spec.clone());
+    world.restart();
+
+    world.load = 5;
+    assert_eq!(world.run(55).0, 1);
+    world.run(10 * MINUTE);
+    assert_eq!((world.state(), world.open().len(), world.tasks.len()), (ServiceState::Idle, 0, 1));
+
+    world.controller.update(world.now, spec, MAX_RUNTIME_MS, false);
+    world.run(MINUTE);
+    assert_eq!(world.state(), ServiceState::Ready);
 }
 
 fn disturb(world: &mut World, random: &mut ChaCha8Rng) {
