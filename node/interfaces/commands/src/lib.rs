@@ -65,6 +65,7 @@ pub mod results;
 pub mod scheduling;
 mod secret;
 pub mod service;
+mod service_address;
 pub mod service_key;
 pub mod signin;
 pub mod spot;

@@ -47,7 +47,7 @@ pub enum UserVerb {
     /// Tasks: validate, plan, run, follow, cancel, fetch results.
     #[command(subcommand)]
     Task(task::TaskVerb),
-    /// Models and other HTTP services with replicas: up, list, status, logs, scale, rollback, down, key, usage.
+    /// Models and other HTTP services with replicas: up, list, status, logs, scale, restart, rollback, down, key, usage.
     #[command(subcommand)]
     Service(crate::service::ServiceCommand),
     /// Interactive tasks with a lasting home: create, list, open, stop, start, delete.

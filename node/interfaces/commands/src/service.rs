@@ -3,6 +3,7 @@
 use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print, wide};
+use crate::service_address::{add_url, curl_line};
 use crate::task::document::{check_task, check_task_regions};
 use crate::task::failover::TaskClient;
 use crate::task::files::read_inputs;
@@ -37,7 +38,9 @@ pub(crate) const STATUS: &[Column] = &[
     column("STATE", "state", Kind::Text),
     column("DETAIL", "detail", Kind::Text),
     column("MODEL", "spec.model", Kind::Text),
+    column("MODELS", "models", Kind::Text),
     column("URL", "url", Kind::Text),
+    column("STOPS AT", "stops_at", Kind::Text),
     column("VERSION", "version", Kind::Text),
     column("READY", "ready", Kind::Text),
     column("WANTED", "wanted", Kind::Text),
@@ -134,6 +137,15 @@ pub enum ServiceCommand {
     Key(service_key::KeyCommand),
     /// Shows a service's requests and tokens by day and key.
     Usage(service_key::UsageArgs),
+    /// Replaces all replicas by a rolling update, with the current secrets and image.
+    #[non_exhaustive]
+    Restart {
+        /// The service's name.
+        name: String,
+        /// Wait until the replicas are ready.
+        #[arg(long)]
+        wait: bool,
+    },
 }
 
 /// Arguments of `service up`.
@@ -157,7 +169,9 @@ fn path(name: &str, verb: &str) -> String {
 }
 
 async fn get(client: &Client, name: &str) -> Result<Reply<ServiceView>, CliError> {
-    client.get_as(&path(name, ""), Vec::new()).await
+    let mut service = client.get_as(&path(name, ""), Vec::new()).await?;
+    add_url(client, &mut service);
+    Ok(service)
 }
 
 /// Runs a subcommand.
@@ -186,6 +200,12 @@ pub async fn run(command: ServiceCommand, context: &Context) -> Result<Exit, Cli
             let service = client.post_as(&path(&name, "/rollback"), &rollback).await?;
             follow(context, &client, service, wait).await?;
         }
+        ServiceCommand::Restart { name, wait } => {
+            let client = context.client()?;
+            let current = json!({ "version": get(&client, &name).await?.version });
+            let service = client.post_as(&path(&name, "/restart"), &current).await?;
+            follow(context, &client, service, wait).await?;
+        }
         ServiceCommand::Down { name, wait, yes } => down(context, &name, wait, yes).await?,
         ServiceCommand::Key(command) => return service_key::run(command, context).await,
         ServiceCommand::Usage(arguments) => return service_key::usage(arguments, context).await,
@@ -202,6 +222,11 @@ async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {
     check_task_regions(file, &parsed, context).await?;
     let mut task = check_task(file, parsed, context).await?;
     let inputs = read_inputs(&mut task, file, arguments.work.links, output)?;
+    if spec.surge == Some(0) && spec.min_replicas <= 1 {
+        output.say(
+            "note: with `surge: 0`, an update of a single replica takes the service down until the new one is ready",
+        );
+    }
     if arguments.dry_run {
         output.say(format!("ok: service {:?}", task.name));
         return Ok(());
@@ -210,10 +235,19 @@ async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {
     inputs.upload(&client, output).await?;
     let mut document = json!(task);
     document["service"] = spec.block();
-    let service = client.call_as(Method::PUT, &path(&task.name, ""), Extra::json(&document)).await?;
+    let service: Reply<ServiceView> =
+        client.call_as(Method::PUT, &path(&task.name, ""), Extra::json(&document)).await?;
+    let curl = curl_line(context, &client, &service);
     follow(context, &client, service, arguments.wait).await?;
+
     if let Some(model) = &spec.model {
-        output.say(format!("OpenAI clients find the model {model} at {}/openai/v1", client.base()));
+        let base = client.base();
+        output.say(format!(
+            "OpenAI clients find the model {model} at {base}/openai/v1, and Anthropic's at {base}/openai"
+        ));
+    }
+    if let Some(curl) = curl {
+        output.say(format!("try it with a key that lasts for an hour:\n  {curl}"));
     }
     Ok(())
 }
@@ -252,6 +286,11 @@ async fn follow(
     wait: bool,
 ) -> Result<(), CliError> {
     let (name, version, began, mut reported) = (service.name.clone(), service.version, Instant::now(), String::new());
+    add_url(client, &mut service);
+    for warning in &service.warnings {
+        context.output.warn_always(warning);
+    }
+
     if !wait {
         show(context, &service)?;
         context.output.next(format!("causeway service status {name}"));

@@ -3,16 +3,18 @@
 use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print, wide};
-use crate::{Context, ListArgs, Reply};
+use crate::{Client, Context, ListArgs, Reply, duration};
 use clap::{Args, Subcommand, value_parser};
 use node_api::gateway::{CreatedServiceKey, NewServiceKey};
 use reqwest::Method;
+use std::time::Duration;
 
 pub(crate) const KEY_COLUMNS: &[Column] = &[
     column("NAME", "name", Kind::Text),
     column("REQUESTS/MIN", "limits.requests_per_minute", Kind::Text),
     column("TOKENS/MIN", "limits.tokens_per_minute", Kind::Text),
     column("TOKENS/DAY", "limits.tokens_per_day", Kind::Text),
+    column("EXPIRES", "expires_at", Kind::Text),
     column("CREATED BY", "created_by", Kind::Text),
     column("AGE", "created_at", Kind::Age),
 ];
@@ -32,21 +34,18 @@ pub(crate) const USAGE_COLUMNS: &[Column] = &[
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
 pub enum KeyCommand {
-    /// Creates a key that can call one service and nothing else, and prints it once.
-    #[command(after_help = "Example:\n  causeway service key create qwen web-app --requests-per-minute 600")]
+    /// Creates a key that does not expire. The command line's `create` is [`Self::CreateWith`].
+    #[command(skip)]
     Create {
         /// The service's name.
         service: String,
         /// The key's name in usage reports.
         name: String,
         /// The most requests in a minute.
-        #[arg(long, visible_alias = "rpm", value_name = "N", value_parser = value_parser!(u64).range(1..))]
         requests_per_minute: Option<u64>,
         /// The most tokens of prompts and completions in a minute.
-        #[arg(long, visible_alias = "tpm", value_name = "N", value_parser = value_parser!(u64).range(1..))]
         tokens_per_minute: Option<u64>,
         /// The most tokens in a UTC day.
-        #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
         tokens_per_day: Option<u64>,
     },
     /// Lists a service's keys.
@@ -64,6 +63,31 @@ pub enum KeyCommand {
         /// The key's name.
         name: String,
     },
+    /// Creates a key that can call one service and nothing else, and prints it once.
+    #[command(name = "create", display_order = 0)]
+    #[command(after_help = "Example:\n  causeway service key create qwen web-app --requests-per-minute 600 --ttl 90d")]
+    CreateWith(CreateArgs),
+}
+
+/// Arguments of `service key create`.
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    /// The service's name.
+    service: String,
+    /// The key's name in usage reports.
+    name: String,
+    /// The most requests in a minute.
+    #[arg(long, visible_alias = "rpm", value_name = "N", value_parser = value_parser!(u64).range(1..))]
+    requests_per_minute: Option<u64>,
+    /// The most tokens of prompts and completions in a minute.
+    #[arg(long, visible_alias = "tpm", value_name = "N", value_parser = value_parser!(u64).range(1..))]
+    tokens_per_minute: Option<u64>,
+    /// The most tokens in a UTC day.
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
+    tokens_per_day: Option<u64>,
+    /// How long it works, as in 12h or 30d. Default: until it is revoked.
+    #[arg(long, visible_alias = "expires", alias = "expires-in", value_name = "TIME", value_parser = duration)]
+    ttl: Option<Duration>,
 }
 
 /// Arguments of `service usage`.
@@ -80,22 +104,35 @@ fn path(service: &str, rest: &str) -> String {
     format!("/v1/services/{}/{rest}", encode(service))
 }
 
+async fn create(arguments: CreateArgs, context: &Context, client: &Client) -> Result<(), CliError> {
+    let mut new = NewServiceKey::default();
+    new.name = arguments.name;
+    new.limits.requests_per_minute = arguments.requests_per_minute;
+    new.limits.tokens_per_minute = arguments.tokens_per_minute;
+    new.limits.tokens_per_day = arguments.tokens_per_day;
+    new.expires_in_s = arguments.ttl.map(|ttl| ttl.as_secs().max(1));
+
+    let service = arguments.service;
+    let created: Reply<CreatedServiceKey> = client.post_as(&path(&service, "keys"), &new).await?;
+    if matches!(context.output.format, Format::Json | Format::Yaml) {
+        return print(&context.output.document(&created.json)?);
+    }
+
+    print(&format!("{}\n", created.secret))?;
+    context.output.say(format!("created key {} of service {service}; it is shown only now", new.name));
+    Ok(())
+}
+
 /// Runs a subcommand.
 pub async fn run(command: KeyCommand, context: &Context) -> Result<Exit, CliError> {
     let client = context.client()?;
     match command {
         KeyCommand::Create { service, name, requests_per_minute, tokens_per_minute, tokens_per_day } => {
-            let mut new = NewServiceKey::default();
-            (new.name, new.limits.requests_per_minute) = (name, requests_per_minute);
-            (new.limits.tokens_per_minute, new.limits.tokens_per_day) = (tokens_per_minute, tokens_per_day);
-            let created: Reply<CreatedServiceKey> = client.post_as(&path(&service, "keys"), &new).await?;
-            if matches!(context.output.format, Format::Json | Format::Yaml) {
-                print(&context.output.document(&created.json)?)?;
-            } else {
-                print(&format!("{}\n", created.secret))?;
-                context.output.say(format!("created key {} of service {service}; it is shown only now", new.name));
-            }
+            let arguments =
+                CreateArgs { service, name, requests_per_minute, tokens_per_minute, tokens_per_day, ttl: None };
+            create(arguments, context, &client).await?;
         }
+        KeyCommand::CreateWith(arguments) => create(arguments, context, &client).await?,
         KeyCommand::List { service, list } => {
             let keys = client.list(&path(&service, "keys"), list.query(), list.all).await?;
             context.output.list(&keys, KEY_COLUMNS, "name")?;

@@ -3,6 +3,7 @@
 import os
 import tempfile
 import time
+import warnings
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -47,11 +48,16 @@ class Services:
             inputs = Inputs(base, Path(scratch), follow_links)
             resolved = inputs.resolve(parsed["document"]) | {"service": parsed["service"]}
             inputs.upload(self._connection)
-        return Service.parse(self._connection.call("PUT", _path(resolved["name"]), json=resolved))
+        return _changed(self._connection.call("PUT", _path(resolved["name"]), json=resolved))
 
     def get(self, name: str) -> Service:
         """Returns a service's current status."""
         return Service.parse(self._connection.call("GET", _path(name)))
+
+    def url(self, name: str) -> str:
+        """Returns the address at which a service is called with one of its keys."""
+        raw = self.get(name).raw
+        return str(raw.get("url") or self.base_url.removesuffix("/openai/v1") + raw.get("path", "/openai/v1"))
 
     def wait(self, service: Service | str, *, timeout: float | None = None) -> Service:
         """Waits until all wanted replicas are ready and of the service's version. Raises `ServiceFailed` if none will."""
@@ -72,6 +78,12 @@ class Services:
         body = {"min_replicas": min_replicas, "max_replicas": min_replicas if max_replicas is None else max_replicas}
         return Service.parse(self._connection.call("POST", _path(name) + "/scale", json=body))
 
+    def restart(self, name: str) -> Service:
+        """Replaces all replicas by a rolling update, with the current secrets and image."""
+        # The request may be repeated, and must not restart twice.
+        body = {"version": self.get(name).version}
+        return _changed(self._connection.call("POST", _path(name) + "/restart", json=body))
+
     def rollback(self, name: str, *, version: int | None = None) -> Service:
         """Returns to `version`, by default the one that served before the current one."""
         # The request may be repeated, and must not go back twice.
@@ -90,6 +102,7 @@ class Services:
         requests_per_minute: int | None = None,
         tokens_per_minute: int | None = None,
         tokens_per_day: int | None = None,
+        expires_in_s: int | None = None,
     ) -> str:
         """Creates a key that can call only this service, and returns its secret, which cannot be read again."""
         limits = {
@@ -97,7 +110,10 @@ class Services:
             "tokens_per_minute": tokens_per_minute,
             "tokens_per_day": tokens_per_day,
         }
-        return str(self._connection.call("POST", _path(name) + "/keys", json={"name": key, "limits": limits})["secret"])
+        body: Json = {"name": key, "limits": limits}
+        if expires_in_s is not None:
+            body["expires_in_s"] = expires_in_s
+        return str(self._connection.call("POST", _path(name) + "/keys", json=body)["secret"])
 
     def list_keys(self, name: str) -> list[ServiceKey]:
         """Returns a service's keys, without their secrets."""
@@ -111,6 +127,12 @@ class Services:
     def usage(self, name: str, *, days: int = 31) -> list[ServiceUsage]:
         """Returns what each key and user has used, by UTC day."""
         return [ServiceUsage.parse(raw) for raw in self._items(_path(name) + "/usage", days=days, limit=1000)]
+
+
+def _changed(raw: Json) -> Service:
+    for warning in raw.get("warnings", []):
+        warnings.warn(warning, stacklevel=3)
+    return Service.parse(raw)
 
 
 def _path(name: str) -> str:

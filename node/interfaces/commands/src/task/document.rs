@@ -74,8 +74,8 @@ pub(super) async fn validate(file: &str, context: &Context) -> Result<(), CliErr
         if is_data { print(&output.document(&result)?) } else { Ok(()) }
     };
     let text = read_text(file, DOCUMENT_BYTES_MAX as u64)?;
-    let is_service = ParsedTask::parse_with_block(text.as_bytes(), Format::of_file(file), Some("service"))
-        .is_ok_and(|(_, block)| block.is_some());
+    let roots = cpi::text::parse_yaml(&text).map(|documents| documents.roots).unwrap_or_default();
+    let is_service = roots.first().is_some_and(|root| root.get("service").is_some());
     let parsed = if is_service {
         parse_service(text.as_bytes(), Format::of_file(file)).map(|(task, _)| task)
     } else {
