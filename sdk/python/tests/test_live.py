@@ -3,6 +3,7 @@
 import hashlib
 import os
 import random
+import subprocess
 import time
 from datetime import UTC, datetime, timedelta
 
@@ -63,8 +64,31 @@ def test_a_failed_task_raises_and_keeps_its_outputs(client, tmp_path):
     with pytest.raises(TaskFailed) as failure:
         client.wait(task, timeout=60)
     assert (failure.value.task.exit_code, failure.value.task.reason.code) == (3, "exit_nonzero")
+    assert str(failure.value).endswith("  | 4\n  | 5")
     assert client.logs(task, tail=2) == "4\n5\n"
     assert client.outputs(task, tmp_path) == [tmp_path / "report"]
+
+
+def test_a_later_program_logs_in_and_finds_the_best_run(client, tmp_path, monkeypatch):
+    run = """echo "{\\"loss\\": $((5 - CAUSEWAY_ARRAY_INDEX))}" > metrics.json"""
+    array = client.submit({"name": "sweep", "run": run, "outputs": ["metrics.json"], "array": "0-1"})
+
+    user, cli = {"user": "ann", "password": "a long password"}, os.environ["CAUSEWAY_PROGRAM"]
+    add = [cli, "user", "create", "ann", "--role", "admin", "--password"]
+    subprocess.run(add, input=user["password"], text=True, check=True)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.delenv("CAUSEWAY_TOKEN")
+    Client.login(**user).close()
+    monkeypatch.delenv("CAUSEWAY_ADDR")
+    assert "ann" in subprocess.check_output([cli, "whoami"], text=True)
+
+    with Client() as later:
+        assert len(later.attach("sweep", tmp_path)) == 2
+        assert (tmp_path / "1/metrics.json").is_file()
+        assert [row.metrics for row in later.tasks(array=array, sort="loss")] == [{"loss": 4}, {"loss": 5}]
+        later.logout()
+    with pytest.raises(CausewayError, match="no token"):
+        Client()
 
 
 def test_a_booking_is_bought_extended_and_cancelled(client):

@@ -123,5 +123,5 @@ def test_a_download_undoes_no_local_change(user, fetcher, caplog):
 
     assert holding("edit\n", ".") == ["added", "both", "mine", "one"]
     assert holding("run\n", ".") == [f"added.from-{task[-8:]}", f"both.from-{task[-8:]}", "new", "theirs"]
-    assert (holding("old\n", "."), holding("old\n", "../other")) == ([], ["gone", "mine", "one"])
+    assert (holding("old\n", "."), holding("old\n", "../other")) == ([], ["gone", "mine"])
     assert f"both.from-{task[-8:]}" in caplog.text

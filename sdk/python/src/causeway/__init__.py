@@ -2,6 +2,7 @@
 
 from ._places import Policy, Restrictions
 from ._streams import Forward
+from ._table import Cost, Spending, TaskRow
 from .client import Client, Document
 from .errors import ApiError, CausewayError, ServiceFailed, TaskFailed, Unreachable, WaitTimeout
 from .models import (
@@ -36,6 +37,7 @@ __all__ = [
     "CausewayError",
     "Checkpoint",
     "Client",
+    "Cost",
     "Dataset",
     "Document",
     "Forward",
@@ -53,8 +55,10 @@ __all__ = [
     "ServiceFailed",
     "ServiceKey",
     "ServiceUsage",
+    "Spending",
     "Task",
     "TaskFailed",
+    "TaskRow",
     "Unreachable",
     "Usage",
     "UsagePoint",

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from ._inputs import NAMES_SHOWN
+from ._portable import NAMES_SHOWN, is_link
 
 SPARED = (".git", ".causeway")
 
@@ -44,7 +44,9 @@ def _files(root: Path) -> Iterator[Path]:
     """The files and links below `root`."""
     for folder, folders, files in os.walk(root):
         folders[:] = [name for name in folders if name not in SPARED]
-        links = [name for name in folders if Path(folder, name).is_symlink()]
+        links = [name for name in folders if is_link(Path(folder, name))]
+        # The walk would enter a junction.
+        folders[:] = [name for name in folders if name not in links]
         yield from (Path(folder, name) for name in files + links if name not in SPARED)
 
 

@@ -13,6 +13,7 @@ from ._checkout import remove_leftovers
 from ._http import Connection
 from ._inputs import Inputs
 from ._outputs import save
+from ._portable import Names
 from .errors import CausewayError
 from .models import Artifact, Dataset, Json
 
@@ -82,8 +83,10 @@ class DatasetCalls:
         root, written = Path(folder), []
         try:
             root.mkdir(parents=True, exist_ok=True)
+            names = Names(root)
             for part in self._parts(found):
-                written += save(part, self._connection.download(part.digest), root)
+                written += save(part, self._connection.download(part.digest), root, names)
+            names.report()
             remove_leftovers(root, f"{found.raw['project']}/{found.name}", written, delete)
         except OSError as error:
             raise CausewayError(f"cannot save the dataset: {error}") from error

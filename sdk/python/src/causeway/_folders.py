@@ -177,7 +177,8 @@ class _Scanner:
 
     def _link(self, link: Path) -> str | None:
         """The target of a link that stays in the folder, or None if its contents are sent."""
-        root, target, real = self.selection.root, os.readlink(link), Path(os.path.realpath(link))
+        root, real = self.selection.root, Path(os.path.realpath(link))
+        target = os.readlink(link).replace(os.sep, "/")
         depth, is_inside = len(link.relative_to(root).parts) - 1, real.is_relative_to(root)
         if is_safe_link(target, depth) and (is_inside or not link.exists()):
             return target

@@ -30,15 +30,24 @@ def _url(address: str) -> httpx.URL:
     return plain if plain.host in LOOPBACK else httpx.URL(f"https://{address}")
 
 
-def _saved_login(address: str | None) -> Json:
-    """The context of `causeway login` for `address`, or else the selected one. Empty if there is none."""
-    path = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "causeway/contexts.toml"
+def contexts_file() -> Path:
+    """Where the CLI and the SDK save logins."""
+    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "causeway/contexts.toml"
+
+
+def read_contexts() -> Json:
+    """The saved logins. Empty if there are none."""
     try:
-        saved = tomllib.loads(path.read_text(encoding="utf-8-sig"))
+        return tomllib.loads(contexts_file().read_text(encoding="utf-8-sig"))
     except FileNotFoundError:
         return {}
     except (OSError, ValueError) as error:
-        raise CausewayError(f"cannot read the saved logins in {path}: {error}") from error
+        raise CausewayError(f"cannot read the saved logins in {contexts_file()}: {error}") from error
+
+
+def _saved_login(address: str | None) -> Json:
+    """The context of `causeway login` for `address`, or else the selected one. Empty if there is none."""
+    saved = read_contexts()
     contexts: dict[str, Json] = saved.get("contexts", {})
     selected = contexts.get(os.environ.get("CAUSEWAY_CONTEXT") or saved.get("current", ""), {})
     if address is None:
@@ -69,24 +78,29 @@ class Outage:
 class Connection:
     """An authenticated connection to one node, and to its standby."""
 
-    def __init__(self, address: str | None, token: str | None, project: str | None, ca_file: str | None) -> None:
+    def __init__(
+        self, address: str | None, token: str | None, project: str | None, ca_file: str | None, *, logs_in: bool = False
+    ) -> None:
+        """With `logs_in`, it sends no token."""
         address = address or os.environ.get("CAUSEWAY_ADDR") or None
-        token = token or os.environ.get("CAUSEWAY_TOKEN")
+        token = None if logs_in else token or os.environ.get("CAUSEWAY_TOKEN")
         login = {} if token else _saved_login(address)
-        address, token = address or login.get("address"), token or login.get("token")
-        if not address or not token:
-            raise CausewayError("no node or no token: run `causeway login`, or set CAUSEWAY_ADDR and CAUSEWAY_TOKEN")
-        headers = {"Authorization": f"Bearer {token.strip()}"}
+        address = address or login.get("address")
+        self.token: str = "" if logs_in else (token or login.get("token", "")).strip()
+        if not address or not (self.token or logs_in):
+            advice = "call Client.login with an address, run `causeway login`, or set CAUSEWAY_ADDR and CAUSEWAY_TOKEN"
+            raise CausewayError(f"no node or no token: {advice}")
+        headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
         if project := project or os.environ.get("CAUSEWAY_PROJECT") or login.get("project"):
             headers["X-Project"] = project
-        ca_file = ca_file or os.environ.get("CAUSEWAY_CA_FILE") or login.get("ca_file")
+        self.ca_file = ca_file or os.environ.get("CAUSEWAY_CA_FILE") or login.get("ca_file")
         url = _url(address)
         self.has_responded = False
         self.nodes = Nodes(url)
         self.http = httpx.Client(
             base_url=url,
             headers=headers,
-            verify=ssl.create_default_context(cafile=ca_file),
+            verify=ssl.create_default_context(cafile=self.ca_file),
             timeout=httpx.Timeout(120, connect=10),
             # Each forwarded connection holds one.
             limits=httpx.Limits(max_connections=None, max_keepalive_connections=20),

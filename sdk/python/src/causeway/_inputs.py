@@ -19,6 +19,7 @@ from ._environment import with_environment_inputs
 from ._folders import Entry, Listing, Selection, select
 from ._http import Connection
 from ._index import FileIndex, folder_digest, link_digest
+from ._portable import NAMES_SHOWN, has_windows_line_ends, mode_of
 from ._variables import INPUTS_MAX, REMOTE, expand_sources
 from .errors import CausewayError
 from .models import Json
@@ -26,9 +27,9 @@ from .models import Json
 PARTS_TARGET = 500
 ENTRY_BYTES = 4096
 PATH_BYTES_MAX = 700
-NAMES_SHOWN = 5
 # The sources of folders that hide what is at their place.
 MOUNTED = ("data:", "hf://", "modelscope://", "volume:")
+LINE_ENDS = "scripts with Windows line ends (CRLF) will fail on Linux; save them with LF"
 # Left out of the note about ignored files.
 USUALLY_IGNORED = ("__pycache__", "node_modules", "target", "venv", ".venv", ".git", ".DS_Store", ".idea")
 USUALLY_IGNORED_ENDS = (".pyc", ".ipynb_checkpoints", ".mypy_cache", ".pytest_cache", ".ruff_cache")
@@ -67,6 +68,7 @@ class Inputs:
         self._follows_links = follows_links
         self._index = FileIndex()
         self.index_bytes = b""
+        self.code_folder = self._base
 
     def resolve(self, document: Json, planned_index: bytes = b"") -> Json:
         """Returns a document in its long form with digests in place of local paths.
@@ -76,7 +78,7 @@ class Inputs:
         resolved = with_environment_inputs(expand_sources(document), self._locate)
         workdir = resolved.pop("workdir", None)
         try:
-            root = self._locate(workdir or ".").resolve()
+            root = self.code_folder = self._locate(workdir or ".").resolve()
             self._index.source = folder_digest(root)
             found: list[Json | Selection] = [Selection(".", root, is_named=False)] if workdir else []
             found += map(self._input, resolved["inputs"])
@@ -141,7 +143,10 @@ class Inputs:
             raise CausewayError(f"the input {path} has {part['digest']}, not {entry['digest']}")
         place = path.name if place == "." else place
         self._index.items[place] = (status.st_mtime_ns, part["digest"])
-        return {"path": place, **part, "executable": entry.get("executable") or bool(status.st_mode & stat.S_IXUSR)}
+        if has_windows_line_ends(path, status):
+            logging.getLogger("causeway").warning("input %r: %s", place, LINE_ENDS)
+        is_executable = entry.get("executable") or bool(mode_of(path, status) & stat.S_IXUSR)
+        return {"path": place, **part, "executable": is_executable}
 
     def _written(self, content: bytes) -> Json:
         with tempfile.NamedTemporaryFile(dir=self._scratch, delete=False) as file:
@@ -177,7 +182,7 @@ class Inputs:
         groups: list[list[tarfile.TarInfo]] = [[]]
         for entry, size in zip(entries, sizes, strict=True):
             info = tarfile.TarInfo(entry.path.relative_to(root).as_posix())
-            info.mode = entry.status.st_mode & 0o777
+            info.mode = mode_of(entry.path, entry.status)
             if entry.link:
                 info.type, info.linkname = tarfile.SYMTYPE, entry.link
             elif stat.S_ISDIR(entry.status.st_mode):
@@ -247,12 +252,15 @@ def _report(selection: Selection, listing: Listing) -> None:
     # Anything may be data in a dataset.
     ignored = listing.ignored if selection.dvc else list(filter(is_notable, listing.ignored))
     absent = selection.dvc.missing(selection.root) if selection.dvc else []
+    code = [] if selection.dvc else listing.entries
+    scripts = [entry.path for entry in code if has_windows_line_ends(entry.path, entry.status)]
     for note, paths in [
         ("ignored by Git or .causewayignore, and not sent", ignored),
         ("managed by DVC but absent, so not sent (run `dvc pull`)", absent),
         ("sent, although Git ignores them", list(filter(is_notable, listing.ignored_by_git))),
         ("links are sent with their targets' contents", listing.followed),
         ("sockets, pipes and devices are not sent", listing.special),
+        (LINE_ENDS, scripts),
     ]:
         if paths:
             names = ", ".join(repr(str(path.relative_to(selection.root))) for path in paths[:NAMES_SHOWN])

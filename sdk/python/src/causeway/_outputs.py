@@ -11,16 +11,21 @@ from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
 from typing import IO
 
+from . import _portable
 from ._folders import is_safe_link
 from ._merge import Merge
+from ._portable import Names, is_link
 from .errors import CausewayError
 from .models import Artifact
 
 
-def save(artifact: Artifact, chunks: Iterable[bytes], root: Path, merge: Merge | None = None) -> list[Path]:
+def save(
+    artifact: Artifact, chunks: Iterable[bytes], root: Path, names: Names, merge: Merge | None = None
+) -> list[Path]:
     """Verifies an output and writes it below `root`. Returns the places of its files and links."""
     if artifact.unpack_into is None:
-        path = _place(root, artifact.path)
+        names.add_file(artifact.path)
+        path = _place(root, artifact.path, names)
         with _draft(path) as draft:
             with _create(draft, 0o777 if artifact.executable else 0o666) as file:
                 _receive(artifact, chunks, file)
@@ -29,7 +34,7 @@ def save(artifact: Artifact, chunks: Iterable[bytes], root: Path, merge: Merge |
         _receive(artifact, chunks, file)
         file.seek(0)
         with tarfile.open(fileobj=file, mode="r:") as archive:
-            return list(_unpack(archive, root, artifact.unpack_into, merge))
+            return list(_unpack(archive, root, artifact.unpack_into, names, merge))
 
 
 def _receive(artifact: Artifact, chunks: Iterable[bytes], file: IO[bytes]) -> None:
@@ -41,23 +46,28 @@ def _receive(artifact: Artifact, chunks: Iterable[bytes], file: IO[bytes]) -> No
         raise CausewayError(f"the output {artifact.path!r} does not match its digest")
 
 
-def _unpack(archive: tarfile.TarFile, root: Path, into: str, merge: Merge | None) -> Iterator[Path]:
-    _place(root, into).mkdir(exist_ok=True)
+def _unpack(archive: tarfile.TarFile, root: Path, into: str, names: Names, merge: Merge | None) -> Iterator[Path]:
+    for entry in archive:
+        if not entry.isdir():
+            names.add_file(str(PurePosixPath(into, entry.name)))
+
+    _place(root, into, names).mkdir(exist_ok=True)
     for entry in archive:
         name = str(PurePosixPath(into, entry.name))
-        path = _place(root, name)
+        path = _place(root, name, names)
         if entry.isdir():
             path.mkdir(entry.mode & 0o777 | 0o700, exist_ok=True)
             continue
         # A hard link to itself carries the mode of a file that was written before.
         if entry.islnk() and entry.linkname == entry.name and path.is_file() and not path.is_symlink():
-            path.chmod(path.stat().st_mode & 0o666 & entry.mode | entry.mode & 0o111 | 0o400)
+            if not _portable.IS_WINDOWS:
+                path.chmod(path.stat().st_mode & 0o666 & entry.mode | entry.mode & 0o111 | 0o400)
             continue
         with _draft(path) as draft:
             if entry.issym():
                 if not is_safe_link(entry.linkname, len(PurePosixPath(name).parts) - 1):
                     raise CausewayError(f"the output {name!r} is a link that leaves the folder")
-                draft.symlink_to(entry.linkname)
+                _link(draft, entry.linkname, name, names)
             elif (entry.isfile() or entry.islnk()) and (content := archive.extractfile(entry)):
                 with _create(draft, entry.mode & 0o777 | 0o400) as file:
                     shutil.copyfileobj(content, file)
@@ -68,18 +78,24 @@ def _unpack(archive: tarfile.TarFile, root: Path, into: str, merge: Merge | None
             yield from _commit(draft, path, merge)
 
 
-def _place(root: Path, name: str) -> Path:
+def _link(path: Path, target: str, name: str, names: Names) -> None:
+    """Windows needs a privilege for links, and would read their targets differently."""
+    if _portable.IS_WINDOWS:
+        path.write_bytes(target.encode(errors="surrogateescape"))
+        names.links.append(name)
+    else:
+        path.symlink_to(target)
+
+
+def _place(root: Path, name: str, names: Names) -> Path:
     """Creates the folders above `name`, without following links, and returns its path."""
-    relative = PurePosixPath(name)
-    if relative.is_absolute() or ".." in relative.parts:
-        raise CausewayError(f"the output {name!r} leaves the folder")
-    folder = root
-    for part in relative.parts[:-1]:
+    parts, folder = names.parts(name), root
+    for part in parts[:-1]:
         folder /= part
-        if folder.is_symlink():
+        if is_link(folder):
             raise CausewayError(f"the output {name!r} would be written through the link {folder}")
         folder.mkdir(exist_ok=True)
-    return root / relative
+    return root.joinpath(*parts)
 
 
 @contextmanager
@@ -93,8 +109,8 @@ def _draft(path: Path) -> Iterator[Path]:
 
 
 def _create(path: Path, mode: int) -> IO[bytes]:
-    """The umask applies to `mode`."""
-    return open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb")
+    """The umask applies to `mode`. On Windows, a read-only file could not be replaced later."""
+    return open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666 if _portable.IS_WINDOWS else mode), "wb")
 
 
 def _commit(draft: Path, path: Path, merge: Merge | None) -> list[Path]:

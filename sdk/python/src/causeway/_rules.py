@@ -123,6 +123,15 @@ def _text(file: Path) -> str:
         return content.decode("gb18030", "replace")
 
 
+def git_commit(folder: Path) -> str | None:
+    """The commit that `folder` is at. It ends in `-dirty` if tracked files in the folder differ from it."""
+    commit = "".join(git(folder, "rev-parse", "--verify", "--quiet", "HEAD")).strip()
+    if not re.fullmatch("[0-9a-f]+", commit):
+        return None
+    changes = git(folder, "--no-optional-locks", "status", "-z", "--untracked-files=no", "--", ".")
+    return commit + "-dirty" if changes else commit
+
+
 def git(folder: Path, *arguments: str) -> list[str]:
     """The NUL-terminated items that a Git command prints. None if it fails."""
     # In a hook, these would select the hook's repository for a submodule too.

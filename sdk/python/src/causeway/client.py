@@ -20,11 +20,15 @@ from urllib.parse import quote
 from ._datasets import DatasetCalls
 from ._http import Connection, Outage
 from ._inputs import Inputs
+from ._login import forget_login, new_token, save_login
 from ._merge import Merge
 from ._outputs import save
 from ._places import PlaceCalls
+from ._portable import Names
+from ._rules import git_commit
 from ._services import Services
 from ._streams import Forward, execute
+from ._table import TableCalls
 from ._volumes import Volumes
 from ._workspaces import Workspaces
 from .errors import ApiError, CausewayError, TaskFailed, WaitTimeout
@@ -50,13 +54,14 @@ DOCUMENT_BYTES_MAX = 128 << 10
 # The event id that precedes the log of a task's first run.
 LOG_START = "start:0:0"
 CHECKPOINT_POLL_SECONDS = 60
+FAILURE_LINES = 20
 
 
-class Client(PlaceCalls, DatasetCalls):
+class Client(PlaceCalls, DatasetCalls, TableCalls):
     """A client of one node.
 
     Arguments default to CAUSEWAY_ADDR, CAUSEWAY_TOKEN, CAUSEWAY_PROJECT and CAUSEWAY_CA_FILE, and then to the context
-    that `causeway login` saved. A task is given as a `Task`, or by its id, short id or name.
+    that `login` or `causeway login` saved. A task is given as a `Task`, or by its id, short id or name.
     """
 
     def __init__(
@@ -72,6 +77,38 @@ class Client(PlaceCalls, DatasetCalls):
         self.workspaces = Workspaces(self._connection)
         self.services = Services(self._connection, _source)
         self._submitted: dict[str, float] = {}
+
+    @classmethod
+    def login(
+        cls,
+        user: str | None = None,
+        password: str | None = None,
+        *,
+        address: str | None = None,
+        sso: bool = False,
+        project: str | None = None,
+        ca_file: str | None = None,
+        save: bool = True,
+    ) -> Self:
+        """Logs in as `user`, or with single sign-on, and returns a client. It prompts for a password that is not given.
+
+        With `save`, later clients and the CLI use this login too. The address defaults to that of the saved login.
+        """
+        if sso == (user is not None):
+            raise CausewayError("give either a user or sso=True")
+        node = Connection(address, None, None, ca_file, logs_in=True)
+        token = new_token(node, user, password)
+        client = cls(str(node.http.base_url), token, project=project, ca_file=node.ca_file)
+        if save:
+            project = save_login(client._connection, "sso" if sso else "password", project)
+            if project:
+                client._connection.http.headers.setdefault("X-Project", project)
+        return client
+
+    def logout(self) -> None:
+        """Ends this client's session, and removes it from the saved logins."""
+        forget_login(self._connection.token)
+        self._connection.call("DELETE", "/v1/sessions/current")
 
     def __enter__(self) -> Self:
         return self
@@ -108,6 +145,8 @@ class Client(PlaceCalls, DatasetCalls):
         with self._prepared(document, follow_links, plan) as (resolved, inputs):
             inputs.upload(self._connection)
         headers = {"Idempotency-Key": idempotency_key or uuid.uuid4().hex}
+        if commit := git_commit(inputs.code_folder):
+            headers["X-Git-Commit"] = commit
         params = _given(plan=plan and plan.id, resume=resume and self.get(resume).id, checkpoint=_selector(checkpoint))
         call = self._connection.call_when_ready if resume else self._connection.call
         task = Task.parse(call("POST", "/v1/tasks", json=resolved, headers=headers, params=params))
@@ -183,8 +222,27 @@ class Client(PlaceCalls, DatasetCalls):
             time.sleep(min(0.05 + waited / 10, 2.0))
         self._report(task, reported)
         if check and task.state != "succeeded":
-            raise TaskFailed(task)
+            raise TaskFailed(task, self._last_lines(task))
         return task
+
+    def attach(self, task: Task | str, folder: str | os.PathLike[str] = ".", *, tail: int = 100) -> list[Path]:
+        """Prints a task's log from its last `tail` lines until its end, and downloads its outputs into `folder`.
+
+        An array's elements each get a folder, named by their index. Afterwards, raises `TaskFailed` unless it succeeded.
+        """
+        task = self.get(task)
+        is_array = bool(task.raw.get("array"))
+        if not is_array and (task.raw["runs"] or not task.ended):
+            for text in self.follow(task, tail=tail if task.raw["runs"] else None):
+                print(text, end="", flush=True)
+
+        task, written = self.wait(task, check=False), []
+        for one in self.tasks(array=task) if is_array else [task]:
+            if one.raw["runs"]:
+                written += self.outputs(one, Path(folder, str(one.raw["element"]["index"])) if is_array else folder)
+        if task.state != "succeeded":
+            raise TaskFailed(task, self._last_lines(task))
+        return written
 
     def log_entries(
         self,
@@ -359,6 +417,13 @@ class Client(PlaceCalls, DatasetCalls):
         _warn(task, new)
         return reported.union(new)
 
+    def _last_lines(self, task: Task) -> str:
+        """Empty if the log is gone or out of reach, which must not hide the failure."""
+        if task.state == "failed" and task.raw.get("runs"):
+            with suppress(CausewayError):
+                return self.logs(task, tail=FAILURE_LINES)
+        return ""
+
     def _get_by(self, task: Task | str, deadline: float) -> Task:
         """Like `get`, and waits for a node that has responded before."""
         outage = Outage()
@@ -378,8 +443,10 @@ class Client(PlaceCalls, DatasetCalls):
         try:
             root.mkdir(parents=True, exist_ok=True)
             merge = Merge.prepare(self._connection, task, root, self._submitted.get(task.id)) if task else None
+            names = Names(root)
             for artifact in artifacts:
-                written += save(artifact, self._connection.download(artifact.digest), root, merge)
+                written += save(artifact, self._connection.download(artifact.digest), root, names, merge)
+            names.report()
         except OSError as error:
             raise CausewayError(f"cannot save an output: {error}") from error
         return written

@@ -2,6 +2,8 @@
 
 from .models import Json, Task
 
+LINE_CHARS_MAX = 500
+
 
 class CausewayError(Exception):
     """The base of all errors of this package, and the error for unusable settings and files."""
@@ -29,14 +31,18 @@ class ApiError(CausewayError):
 
 
 class TaskFailed(CausewayError):
-    """A task failed or was cancelled."""
+    """A task failed or was cancelled. `log` has the last lines that it wrote."""
 
-    def __init__(self, task: Task) -> None:
+    def __init__(self, task: Task, log: str = "") -> None:
         self.task = task
-        super().__init__(f"task {task.id} ended as {task.state}: {task.reason}")
+        self.log = log
+        # Of a progress bar, only the last state is shown. Control characters must not reach a terminal.
+        lines = [line.rstrip("\r").rpartition("\r")[2][:LINE_CHARS_MAX] for line in log.split("\n") if line.strip()]
+        shown = "".join("\n  | " + "".join(filter(str.isprintable, line.expandtabs())) for line in lines)
+        super().__init__(f"task {task.id} ended as {task.state}: {task.reason}{shown}")
 
     def __reduce__(self) -> tuple[object, ...]:
-        return type(self), (self.task,), self.__dict__
+        return type(self), (self.task, self.log), self.__dict__
 
 
 class ServiceFailed(CausewayError):

@@ -276,11 +276,12 @@ class RunReport:
     def parse(cls, raw: Json) -> Self:
         warnings = [limit["message"] for limit in raw.get("limits", [])]
         warnings += [f"output {output['path']}: {output['detail']}" for output in raw.get("outputs", [])]
-        if left := raw.get("left_behind"):
+        left = raw.get("left_behind") or {}
+        saved = left.get("checkpoint_files", 0)
+        if (files := left.get("files", 0) - saved) > 0:
             problem = f": {left['problem']}" if left.get("problem") else ""
-            warnings.append(
-                f"{left['files']} new files are not outputs; {left['kept_files']} of them are kept{problem}"
-            )
+            count = min(files, left["kept_files"])
+            warnings.append(f"{files} new files are not outputs; {count} of them are kept{problem}")
         kept = [Artifact.parse(item) for item in raw.get("kept", [])]
         until = datetime.fromisoformat(raw["kept_until"]) if raw.get("kept_until") else None
         return cls(raw["run"], raw["region"], warnings, kept, until, raw)
