@@ -16,6 +16,7 @@ mod orphans;
 mod polling;
 pub mod routes;
 mod service;
+mod spending;
 mod task;
 mod versions;
 mod view;

@@ -3,6 +3,7 @@
 use crate::Services;
 use crate::controller::Controller;
 use crate::service::{Key, check_up};
+use crate::spending;
 use axum::extract::State;
 use axum::http::StatusCode;
 use node_api::access::Permission;
@@ -31,6 +32,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         rollback => AnyProject(Submit),
         restart => AnyProject(Submit),
         down => AnyProject(Cancel),
+        spending::service => AnyProject(Submit),
+        spending::estimate => AnyProject(View),
     ]
 }
 
@@ -113,7 +116,8 @@ async fn scale(
     Path(name): Path<String>,
     Json(range): Json<ScaleService>,
 ) -> Result<Json<ServiceView>, ApiError> {
-    let key = key_of(&state, &creator, Permission::Submit, name)?;
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let key = (owner.project.to_owned(), name);
     if range.min_replicas > range.max_replicas || range.max_replicas > REPLICAS_MAX {
         let message = format!("expected at least `min_replicas`, and at most {REPLICAS_MAX}");
         return Err(ApiError::field(FieldError::new("max_replicas", message)));
@@ -129,7 +133,11 @@ async fn scale(
         Ok(())
     };
     let Service(services) = services?;
-    Ok(Json(services.change(&key, change).await?))
+
+    let mut approval = services.reserve_change(&owner, &key, None, Some(range.max_replicas)).await?;
+    let view = services.change(&key, change).await?;
+    approval.confirm();
+    Ok(Json(view))
 }
 
 /// Returns a service to an earlier version, by a rolling update. Name the version to make the request repeatable.
@@ -143,10 +151,14 @@ async fn rollback(
     Path(name): Path<String>,
     Json(to): Json<RollbackService>,
 ) -> Result<Json<ServiceView>, ApiError> {
-    let key = key_of(&state, &creator, Permission::Submit, name)?;
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let key = (owner.project.to_owned(), name);
+    let Service(services) = services?;
+    let version = to.version.or(services.previous_version(&key).await);
+
     let change = |controller: &mut Controller| -> Result<(), ApiError> {
         check_up(&key, controller)?;
-        let Some(version) = to.version.or(controller.previous()) else {
+        let Some(version) = version else {
             let error =
                 ApiError::new(Code::Conflict, format!("service {} has no earlier version that has served", key.1));
             return Err(error.hint("`causeway service status` lists its versions."));
@@ -157,8 +169,11 @@ async fn rollback(
         controller.select(now_ms(), version);
         Ok(())
     };
-    let Service(services) = services?;
-    Ok(Json(services.change(&key, change).await?))
+
+    let mut approval = services.reserve_change(&owner, &key, version, None).await?;
+    let view = services.change(&key, change).await?;
+    approval.confirm();
+    Ok(Json(view))
 }
 
 /// The version to restart.

@@ -161,6 +161,7 @@ impl Services {
         key: &Key,
         candidate: Candidate,
     ) -> Result<ServiceView, ApiError> {
+        let mut approval = self.reserve(owner, key, &candidate.task, candidate.spec.max_replicas).await?;
         let mut warnings: Vec<String> = self.warning(key, &candidate).await.into_iter().collect();
 
         let mut all = self.all.lock().await;
@@ -203,6 +204,7 @@ impl Services {
         }
 
         let mut view = self.apply(key, entry).await?;
+        approval.confirm();
         self.records.commit(passed).await.map_err(failed)?;
         self.release_pins(&all).await;
 

@@ -16,6 +16,7 @@ mod orphans;
 pub mod routes;
 mod service;
 mod spec;
+mod spending;
 mod task;
 
 pub use service::Workspaces;

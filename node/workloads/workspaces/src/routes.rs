@@ -4,6 +4,7 @@ use crate::Workspaces;
 use crate::limit::Extension;
 use crate::service::{Definition, Key, state_of};
 use crate::spec::{self, Document};
+use crate::spending;
 use crate::task::{document_of, fields, validated, volume_of};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -19,7 +20,7 @@ use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_tasks::routes::DocumentBody;
-use serde_json::json;
+use serde_json::{Value, json};
 use utoipa_axum::router::OpenApiRouter;
 
 const NAME_BYTES_MAX: usize = 27;
@@ -40,6 +41,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         start => AnyProject(Submit),
         stop => AnyProject(Cancel),
         delete => AnyProject(Cancel),
+        spending::workspace => AnyProject(Submit),
     ]
 }
 
@@ -122,6 +124,27 @@ fn check_idle(spec: &WorkspaceSpec, field: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
+pub(crate) fn home_of(new: &NewWorkspace) -> NewVolume {
+    let mut volume = NewVolume::new(volume_of(&new.name), new.size_bytes.unwrap_or(SIZE_BYTES));
+    (volume.region, volume.pool) = (new.region.clone(), new.pool.clone());
+    volume
+}
+
+fn has_chips(task: &Value) -> bool {
+    spec::CHIP_FIELDS.iter().any(|field| !task["resources"][*field].is_null())
+}
+
+/// The task of a workspace that has no home yet, and whether it can rule out a pool.
+pub(crate) fn placing_fields(new: &NewWorkspace, document: &Document) -> (Value, bool) {
+    let mut task = fields(&new.name, document, false);
+    if let Some(region) = &new.region {
+        task["placement"]["regions"] = json!([region]);
+    }
+
+    let is_choosy = has_chips(&task) || PLACING_FIELDS.iter().any(|field| document.contains_key(*field));
+    (task, is_choosy)
+}
+
 /// A workspace runs where its volume is, so the volume goes to a pool that offers to run the workspace.
 async fn place_volume(
     state: &AppState,
@@ -129,15 +152,9 @@ async fn place_volume(
     new: &NewWorkspace,
     document: &Document,
 ) -> Result<NewVolume, ApiError> {
-    let mut volume = NewVolume::new(volume_of(&new.name), new.size_bytes.unwrap_or(SIZE_BYTES));
-    (volume.region, volume.pool) = (new.region.clone(), new.pool.clone());
-
-    let mut task = fields(&new.name, document, false);
-    if let Some(region) = &new.region {
-        task["placement"]["regions"] = json!([region]);
-    }
-    let has_chips = spec::CHIP_FIELDS.iter().any(|field| !task["resources"][*field].is_null());
-    let is_choosy = has_chips || PLACING_FIELDS.iter().any(|field| document.contains_key(*field));
+    let mut volume = home_of(new);
+    let (task, is_choosy) = placing_fields(new, document);
+    let has_chips = has_chips(&task);
     if new.pool.is_some() || !is_choosy {
         return Ok(volume);
     }

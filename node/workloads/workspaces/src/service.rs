@@ -11,6 +11,7 @@ use cpi::ids::TaskId;
 use cpi::task::job::TaskDocument;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
+use node_api::spending::SpendKind;
 use node_api::tasks::TaskView;
 use node_api::volumes::NewVolume;
 use node_api::workspaces::{WorkspaceSpec, WorkspaceState, WorkspaceView};
@@ -346,12 +347,16 @@ impl Workspaces {
                 return Ok(());
             }
         }
+
+        let mut approval = self.tasks.reserve_runs(owner, SpendKind::Workspace, &document, 1).await?;
         row.pin = Some(self.tasks.pin_workspace(row.pin, &document).await?);
         row.submission = Some(submission);
         row.renewal = None;
         (row.without_chips, row.was_idle) = (without_chips, false);
         self.store(key, &row).await?;
-        self.submit(key, &mut row).await
+        self.submit(key, &mut row).await?;
+        approval.confirm();
+        Ok(())
     }
 
     /// Makes the stored submission, if there is one. It is kept only if its outcome is unknown.
