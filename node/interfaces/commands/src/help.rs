@@ -14,7 +14,7 @@ const DESCRIBED: [&str; 16] = [
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Enter a job", &["exec", "ssh", "ssh-config", "port-forward", "workspace"]),
     ("Your account", &["whoami", "logout", "context", "auth", "token"]),
-    ("Manage people", &["project", "user", "group", "role", "quota", "budget", "audit"]),
+    ("Manage people", &["project", "user", "group", "role", "quota", "budget", "approval", "audit"]),
     ("Offer capacity", &["pool", "worker", "host", "adapter", "resource", "partner", "order", "vault"]),
     (
         "Bill and pay",

@@ -68,6 +68,8 @@ pub mod service;
 mod service_address;
 pub mod service_key;
 pub mod signin;
+#[doc(hidden)]
+pub mod spending;
 pub mod spot;
 mod spreadsheet;
 pub mod standby;

@@ -93,6 +93,10 @@ pub enum UserVerb {
     /// Limits on what projects spend: set, list, get, delete.
     #[command(subcommand)]
     Budget(crate::billing::budget::BudgetCommand),
+    /// A second person's approval of large sums: require, waive, thresholds, list, approve, reject.
+    #[doc(hidden)]
+    #[command(subcommand)]
+    Approval(crate::spending::approval::ApprovalCommand),
     /// Prepaid balances and credit limits of buyers and projects: list, limit, add.
     #[command(subcommand)]
     Balance(crate::billing::balance::BalanceCommand),
@@ -141,6 +145,7 @@ impl UserVerb {
             Self::Role(command) => block_on(role::run(command, context)),
             Self::Token(command) => block_on(token::run(command, context)),
             Self::Budget(command) => block_on(crate::billing::budget::run(command, context)),
+            Self::Approval(command) => block_on(command.run(context)),
             Self::Balance(command) => block_on(crate::billing::balance::run(command, context)),
             Self::Receipt(command) => block_on(crate::billing::agreement::run(command, context)),
             Self::Report(command) => block_on(crate::report::run(command, context)),

@@ -159,7 +159,7 @@ pub struct UpArgs {
     /// Wait until all replicas are ready and of this version; exit code 7 if it is given up.
     #[arg(long)]
     wait: bool,
-    /// Only check the document and its local inputs.
+    /// Only check the document and its local inputs, and show the cost per day.
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
 }
@@ -191,6 +191,9 @@ pub async fn run(command: ServiceCommand, context: &Context) -> Result<Exit, Cli
         ServiceCommand::Scale { name, replicas, wait } => {
             let (client, mut range) = (context.client()?, ScaleService::default());
             (range.min_replicas, range.max_replicas) = replicas;
+
+            let query = vec![("replicas", Some(range.max_replicas.to_string()))];
+            crate::spending::announce_for(&client, &context.output, &path(&name, ""), query).await;
             let service = client.post_as(&path(&name, "/scale"), &range).await?;
             follow(context, &client, service, wait).await?;
         }
@@ -227,14 +230,20 @@ async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {
             "note: with `surge: 0`, an update of a single replica takes the service down until the new one is ready",
         );
     }
-    if arguments.dry_run {
-        output.say(format!("ok: service {:?}", task.name));
-        return Ok(());
-    }
-    let client = context.client()?;
-    inputs.upload(&client, output).await?;
+
     let mut document = json!(task);
     document["service"] = spec.block();
+    if arguments.dry_run {
+        output.say(format!("ok: service {:?}", task.name));
+        if let Ok(client) = context.client() {
+            crate::spending::preview(&client, output, "services", &document).await;
+        }
+        return Ok(());
+    }
+
+    let client = context.client()?;
+    crate::spending::announce(&client, output, "services", &document).await;
+    inputs.upload(&client, output).await?;
     let service: Reply<ServiceView> =
         client.call_as(Method::PUT, &path(&task.name, ""), Extra::json(&document)).await?;
     let curl = curl_line(context, &client, &service);

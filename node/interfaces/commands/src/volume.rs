@@ -6,11 +6,12 @@ use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, wide};
 use crate::task::volume_copy::CopyArgs;
-use crate::{Client, Context, ListArgs, confirm};
+use crate::{Client, Context, ListArgs, confirm, spending};
 use clap::Subcommand;
 use consensus_billing::money::decimal;
 use cpi::units::ByteSize;
-use node_api::volumes::{NewVolume, VolumeQuotaChange, VolumeSize};
+use node_api::spending::CostEstimate;
+use node_api::volumes::{NewVolume, VolumeQuotaChange, VolumeSize, VolumeView};
 use reqwest::Method;
 use serde_json::Value;
 
@@ -178,6 +179,12 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
         VolumeCommand::Create { name, size, keeper, pool, host, dry_run } => {
             let mut new = NewVolume::new(name, size);
             (new.region, new.pool, new.host) = (keeper, pool, host);
+            if dry_run {
+                spending::preview(&client, &context.output, "volumes", &new).await;
+            } else {
+                spending::announce(&client, &context.output, "volumes", &new).await;
+            }
+
             let query = vec![("dry_run", dry_run.then(|| "true".to_owned()))];
             let volume = client.call(Method::POST, "/v1/volumes", Extra { query, ..Extra::json(&new) }).await?;
             show(context, volume, if dry_run { QUOTE_COLUMNS } else { COLUMNS }, "name")?;
@@ -197,6 +204,10 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
         }
         VolumeCommand::Get { name } => show(context, client.get(&path(&name), Vec::new()).await?, COLUMNS, "name")?,
         VolumeCommand::Resize { name, size } => {
+            if let Ok(known) = client.get_as::<VolumeView>(&path(&name), Vec::new()).await {
+                spending::announce_cost(&context.output, &cost_at_size(&known, size));
+            }
+
             let volume =
                 client.call(Method::PATCH, &path(&name), Extra::json(&VolumeSize { size_bytes: size })).await?;
             show(context, volume, COLUMNS, "name")?;
@@ -214,6 +225,13 @@ pub async fn run(command: VolumeCommand, context: &Context) -> Result<Exit, CliE
         }
     }
     Ok(Exit::Ok)
+}
+
+/// At the volume's present price per byte.
+fn cost_at_size(volume: &VolumeView, size_bytes: u64) -> CostEstimate {
+    let hour_micro =
+        u128::from(volume.price_hour_micro) * u128::from(size_bytes) / u128::from(volume.size_bytes.max(1));
+    CostEstimate::hourly(&volume.currency, u64::try_from(hour_micro).unwrap_or(u64::MAX))
 }
 
 async fn quota(

@@ -142,6 +142,9 @@ pub struct CreateArgs {
     /// Return without waiting for it to run.
     #[arg(short, long)]
     detach: bool,
+    /// Only show what it would cost.
+    #[arg(long, conflicts_with = "detach")]
+    dry_run: bool,
 }
 
 /// What a workspace runs on.
@@ -230,7 +233,7 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
 }
 
 async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Result<(), CliError> {
-    let CreateArgs { name, size, spec: SpecArgs { file, work, idle }, pool, detach } = arguments;
+    let CreateArgs { name, size, spec: SpecArgs { file, work, idle }, pool, detach, dry_run } = arguments;
     let mut new = NewWorkspace::default();
     new.name = name;
     new.size_bytes = size;
@@ -244,8 +247,14 @@ async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Re
         fields["placement"] = serde_json::json!({});
     }
     let draft = Draft::new(context, file.as_deref(), Default::default())?;
-    new.document = draft.finish(context, client, &work, fields).await?;
+    new.document = draft.finish(context, (!dry_run).then_some(client), &work, fields).await?;
+    if dry_run {
+        crate::spending::show_all(&context.output, &crate::spending::fetch(client, "workspaces", &new).await?);
+        context.output.say("nothing was created");
+        return Ok(());
+    }
 
+    crate::spending::announce(client, &context.output, "workspaces", &new).await;
     let created: Reply<WorkspaceView> = client.post_as("/v1/workspaces", &new).await?;
     announce_volume(context, client, &created.volume).await;
     match show_started(context, client, created, detach).await {
@@ -266,7 +275,7 @@ async fn update(context: &Context, client: &Client, arguments: UpdateArgs) -> Re
     let mut workspace: Reply<WorkspaceView> = client.get_as(&path(&name, ""), Vec::new()).await?;
 
     let draft = Draft::new(context, file.as_deref(), workspace.document.clone())?;
-    let document = draft.finish(context, client, &work, work.fields()?).await?;
+    let document = draft.finish(context, Some(client), &work, work.fields()?).await?;
     if document != workspace.document {
         workspace = client.call_as(Method::PUT, &path(&name, "/document"), Extra::json(&document)).await?;
     }

@@ -1,6 +1,7 @@
 """Submit tasks to a Causeway node, follow them and fetch their outputs."""
 
 from ._places import Policy, Restrictions
+from ._spending import Approval, Cost, Estimate
 from ._streams import Forward
 from ._table import Cost, Spending, TaskRow
 from .client import Client, Document
@@ -31,6 +32,7 @@ from .models import (
 
 __all__ = [
     "ApiError",
+    "Approval",
     "Artifact",
     "Booking",
     "BookingOffer",
@@ -38,8 +40,10 @@ __all__ = [
     "Checkpoint",
     "Client",
     "Cost",
+    "Cost",
     "Dataset",
     "Document",
+    "Estimate",
     "Forward",
     "LogEntry",
     "Offer",

@@ -14,6 +14,7 @@ from ._http import Connection
 from ._inputs import Inputs
 from ._outputs import save
 from ._portable import Names
+from ._spending import Estimate
 from .errors import CausewayError
 from .models import Artifact, Dataset, Json
 
@@ -91,6 +92,11 @@ class DatasetCalls:
         except OSError as error:
             raise CausewayError(f"cannot save the dataset: {error}") from error
         return written
+
+    def estimate_dataset(self, dataset: Dataset | str, region: str | None = None) -> Estimate:
+        """Returns what a copy to `region` would cost, or without one, a download."""
+        params = {"region": region} if region else {}
+        return Estimate.parse(self._connection.call("GET", _path(dataset) + "/estimate", params=params))
 
     def copy_dataset(self, dataset: Dataset | str, region: str, *, wait: bool = True) -> Dataset:
         """Stores a copy in another region, where it stays until it is deleted."""

@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from ._http import Connection
 from ._inputs import Inputs
+from ._spending import Estimate, estimate
 from .errors import ServiceFailed, WaitTimeout
 from .models import Json, Service, ServiceKey, ServiceUsage
 
@@ -42,13 +43,22 @@ class Services:
 
     def up(self, document: Mapping[str, Any] | str | os.PathLike[str], *, follow_links: bool = False) -> Service:
         """Uploads the local inputs, and creates or updates the service. It is charged until `down`."""
+        resolved = self._resolved(document, follow_links, upload=True)
+        return _changed(self._connection.call("PUT", _path(resolved["name"]), json=resolved))
+
+    def estimate(self, document: Mapping[str, Any] | str | os.PathLike[str], *, follow_links: bool = False) -> Estimate:
+        """Returns what `up` would cost each day, at the most replicas. Nothing is uploaded."""
+        return estimate(self._connection, "services", self._resolved(document, follow_links, upload=False))
+
+    def _resolved(self, document: Any, follow_links: bool, *, upload: bool) -> Json:
         text, base = self._read(document)
         parsed = self._connection.call("POST", "/v1/services:parse", json={"text": text})
         with tempfile.TemporaryDirectory() as scratch:
             inputs = Inputs(base, Path(scratch), follow_links)
             resolved = inputs.resolve(parsed["document"]) | {"service": parsed["service"]}
-            inputs.upload(self._connection)
-        return _changed(self._connection.call("PUT", _path(resolved["name"]), json=resolved))
+            if upload:
+                inputs.upload(self._connection)
+        return resolved
 
     def get(self, name: str) -> Service:
         """Returns a service's current status."""

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from urllib.parse import quote
 
 from ._http import Connection
+from ._spending import Estimate, estimate
 from .errors import CausewayError
 from .models import Dataset, Json, Volume
 
@@ -39,6 +40,11 @@ class Volumes:
         """Creates a volume, which is charged until it is deleted. `dry_run` only returns its place and price."""
         body = {"name": name, "size_bytes": _bytes(size_gib), "region": region, "pool": pool, "host": host}
         return Volume.parse(self._connection.call("POST", "/v1/volumes", json=body, params={"dry_run": dry_run}))
+
+    def estimate(self, name: str, size_gib: float, *, region: str | None = None, pool: str | None = None) -> Estimate:
+        """Returns what `create` would cost each day, and whether the project's limits allow it."""
+        body = {"name": name, "size_bytes": _bytes(size_gib), "region": region, "pool": pool}
+        return estimate(self._connection, "volumes", body)
 
     def get(self, name: str) -> Volume:
         """Asks a volume's region for its state and use."""

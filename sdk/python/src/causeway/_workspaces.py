@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from ._http import Connection
 from ._inputs import Inputs
+from ._spending import Estimate, estimate
 from .errors import ApiError, CausewayError, WaitTimeout
 from .models import Json, Workspace
 
@@ -61,6 +62,21 @@ class Workspaces:
         body["document"] = self._uploaded(_changed({}, spec), follow_links)
         created = Workspace.parse(self._connection.call("POST", "/v1/workspaces", json=body))
         return self._running(created, timeout) if wait else created
+
+    def estimate(
+        self,
+        name: str,
+        size_gib: float | None = None,
+        *,
+        region: str | None = None,
+        pool: str | None = None,
+        **spec: Any,
+    ) -> Estimate:
+        """Returns what `create` would cost: one start up to its time limit, and the home each day."""
+        size_bytes = None if size_gib is None else round(size_gib * (1 << 30))
+        fields = {key: value for key, value in spec.items() if key not in (*LOCAL, "idle_after_s")}
+        body = {"name": name, "size_bytes": size_bytes, "region": region, "pool": pool}
+        return estimate(self._connection, "workspaces", body | {"document": _changed({}, fields)})
 
     def get(self, name: str) -> Workspace:
         return Workspace.parse(self._connection.call("GET", _path(name)))

@@ -27,6 +27,7 @@ from ._places import PlaceCalls
 from ._portable import Names
 from ._rules import git_commit
 from ._services import Services
+from ._spending import Approvals, Estimate, estimate
 from ._streams import Forward, execute
 from ._table import TableCalls
 from ._volumes import Volumes
@@ -76,6 +77,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         self.volumes = Volumes(self._connection)
         self.workspaces = Workspaces(self._connection)
         self.services = Services(self._connection, _source)
+        self.approvals = Approvals(self._connection)
         self._submitted: dict[str, float] = {}
 
     @classmethod
@@ -124,6 +126,11 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         with self._prepared(document, follow_links, None) as (resolved, inputs):
             plan = Plan.parse(self._connection.call("POST", "/v1/plans", json=resolved))
             return replace(plan, _file_index=inputs.index_bytes)
+
+    def estimate(self, document: Document, *, follow_links: bool = False) -> Estimate:
+        """Returns the most that a task or a whole array costs. Nothing is uploaded or submitted."""
+        with self._prepared(document, follow_links, None) as (resolved, _):
+            return estimate(self._connection, "tasks", resolved)
 
     def submit(
         self,
@@ -357,12 +364,11 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
 
     def book(self, name: str, offer: BookingOffer) -> Booking:
         """Buys an offer at no more than its price. The state is `requested` until the provider responds."""
-        body: Json = {key: offer.raw[key] for key in ("region", "pool", "class", "servers", "currency")}
-        body |= {"name": name, "price_hour_micro_max": offer.price_hour_micro}
-        body["duration_s"] = round((offer.end - offer.start).total_seconds())
-        if offer.start > datetime.now(UTC):
-            body["from"] = offer.raw["from"]
-        return Booking.parse(self._connection.call("POST", "/v1/bookings", json=body))
+        return Booking.parse(self._connection.call("POST", "/v1/bookings", json=_new_booking(name, offer)))
+
+    def estimate_booking(self, name: str, offer: BookingOffer) -> Estimate:
+        """Returns what `book` would cost, and whether the project's limits allow it."""
+        return estimate(self._connection, "bookings", _new_booking(name, offer))
 
     def bookings(self) -> Iterator[Booking]:
         """Yields the bookings that you may view."""
@@ -464,6 +470,15 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         with tempfile.TemporaryDirectory() as scratch:
             inputs = Inputs(base, Path(scratch), follow_links)
             yield inputs.resolve(parsed["document"], plan._file_index if plan else b""), inputs
+
+
+def _new_booking(name: str, offer: BookingOffer) -> Json:
+    body: Json = {key: offer.raw[key] for key in ("region", "pool", "class", "servers", "currency")}
+    body |= {"name": name, "price_hour_micro_max": offer.price_hour_micro}
+    body["duration_s"] = round((offer.end - offer.start).total_seconds())
+    if offer.start > datetime.now(UTC):
+        body["from"] = offer.raw["from"]
+    return body
 
 
 def _source(document: Document) -> tuple[str, Path]:

@@ -15,6 +15,7 @@ const COLUMNS: &[Column] = &[
     column("BALANCE", "balance", Kind::Text),
     column("VOUCHERS", "vouchers", Kind::Text),
     column("CREDIT LIMIT", "credit_limit", Kind::Text),
+    column("COMMITTED", "committed", Kind::Text),
     column("AVAILABLE", "available", Kind::Text),
     column("CURRENCY", "currency", Kind::Text),
     column("STATE", "state", Kind::Text),

@@ -4,12 +4,13 @@ use super::booking_terms::{self, TermsArgs, cancellation_text};
 use super::is_table;
 use crate::client::{Client, Extra, encode};
 use crate::output::{Column, Kind, Output, column, wide};
-use crate::{CliError, Context, Exit, ListArgs, confirm};
+use crate::{CliError, Context, Exit, ListArgs, confirm, spending};
 use clap::{Args, Subcommand};
 use consensus_billing::money::{Currency, parse_micro};
 use jiff::Timestamp;
 use node_api::booking_terms::BookingParty;
 use node_api::bookings::{BookingExtension, BookingOfferView, BookingOffers, BookingView, NewBooking};
+use node_api::spending::CostEstimate;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -70,6 +71,9 @@ pub struct Wanted {
     /// Only in this pool.
     #[arg(long, value_name = "POOL")]
     pool: Option<String>,
+    /// Book nothing; show the total, and whether the project's limits allow it.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// The `booking` subcommands.
@@ -78,6 +82,7 @@ pub struct Wanted {
 pub enum BookingCommand {
     /// Shows when and at what price each region would sell such servers.
     #[command(after_help = "Example:\n  causeway booking offers --gpus H800:64 --from 2027-03-01 --for 14d")]
+    #[command(mut_arg("dry_run", |flag| flag.hide(true)))]
     Offers(Wanted),
     /// Buys the best offer. Its servers are charged while in service, used or not; tasks with `booking: NAME` run on them.
     #[command(after_help = "Example:\n  causeway booking create pretrain --gpus H800:64 --from 2027-03-01 --for 14d")]
@@ -249,10 +254,7 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
             let (servers, total) = (offer.servers, amount(offer.total_micro, &offer.currency));
             let place = format!("{}/{}", offer.region, offer.pool);
             output.say(format!("cancellation: {}", cancellation_text(offer.cancellation)));
-            confirm(
-                &format!("book {servers} servers of {place} from {} until {} for {total}", offer.from, offer.until),
-                yes,
-            )?;
+
             let mut new = NewBooking::default();
             (new.name, new.region, new.servers) = (name, offer.region.clone(), servers);
             (new.pool, new.class) = (offer.pool.clone(), offer.class.clone());
@@ -261,13 +263,32 @@ pub async fn run(command: BookingCommand, context: &Context) -> Result<Exit, Cli
             new.cancellation = offer.cancellation;
             // Under a tariff, the mean price moves a little with the start.
             new.price_hour_micro_max = max_price.unwrap_or(offer.price_hour_micro + offer.price_hour_micro / 1000);
+
+            let question =
+                format!("book {servers} servers of {place} from {} until {} for {total}", offer.from, offer.until);
+            if wanted.dry_run {
+                output.say(format!("it would {question}"));
+                spending::preview(&client, output, "bookings", &new).await;
+                return Ok(Exit::Ok);
+            }
+
+            if yes {
+                spending::announce(&client, output, "bookings", &new).await;
+            }
+            confirm(&question, yes)?;
             client.post_as::<BookingView>("/v1/bookings", &new).await?
         }
         BookingCommand::Extend { booking, length, until, max_price, yes } => {
             let known = client.get_as::<BookingView>(&path(&booking, ""), Vec::new()).await?;
             let later = || known.terms.until.parse::<Timestamp>().ok()?.checked_add(length?).ok();
             let until = until.or_else(later).ok_or_else(|| CliError::usage("--for: that is too long"))?;
-            let price = amount(max_price.unwrap_or(known.terms.price_hour_micro), &known.terms.currency);
+            let hour_micro = max_price.unwrap_or(known.terms.price_hour_micro);
+            let price = amount(hour_micro, &known.terms.currency);
+
+            let end = known.terms.until.parse::<Timestamp>().unwrap_or(until);
+            let added_s = u128::try_from(until.as_second() - end.as_second()).unwrap_or(0);
+            let added_micro = u64::try_from(u128::from(hour_micro) * added_s / 3600).unwrap_or(u64::MAX);
+            spending::announce_cost(output, &CostEstimate::total(&known.terms.currency, added_micro));
             confirm(&format!("keep the booking {booking} until {until:.0} at up to {price} per hour"), yes)?;
             let mut extension = BookingExtension::default();
             (extension.until, extension.price_hour_micro_max) = (until.to_string(), max_price);

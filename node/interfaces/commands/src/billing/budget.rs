@@ -2,7 +2,7 @@
 
 use super::{print_page, with_decimals};
 use crate::client::{Extra, encode};
-use crate::output::{Column, Kind, column};
+use crate::output::{Column, Kind, column, wide};
 use crate::{CliError, Context, Exit, ListArgs};
 use clap::{Args, Subcommand};
 use consensus_billing::money::{Currency, parse_micro};
@@ -15,6 +15,9 @@ const COLUMNS: &[Column] = &[
     column("MONTH", "month", Kind::Text),
     column("HARD", "hard", Kind::Text),
     column("SPENT", "spent", Kind::Text),
+    column("COMMITTED", "committed", Kind::Text),
+    wide("IN LATER MONTHS", "later", Kind::Text),
+    wide("AVAILABLE", "available", Kind::Text),
     column("LIMIT", "limit", Kind::Text),
     column("CURRENCY", "currency", Kind::Text),
     column("STATE", "state", Kind::Text),
@@ -58,7 +61,7 @@ pub enum BudgetCommand {
         #[arg(long, group = "kind")]
         soft: bool,
     },
-    /// Lists the budgets that you may see, with what is spent.
+    /// Lists the budgets that you may see, with what is spent and committed.
     List {
         #[command(flatten)]
         list: ListArgs,

@@ -7,7 +7,7 @@ use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, Output, bytes, column, wide};
 use crate::task::files::{Checkout, download_folder, progress, upload_folder};
-use crate::{Context, ListArgs, Reply, confirm};
+use crate::{Context, ListArgs, Reply, confirm, spending};
 use clap::{Args, Subcommand};
 use consensus_billing::money::decimal;
 use cpi::task::job::DatasetRef;
@@ -73,6 +73,10 @@ pub enum DataCommand {
         /// Also remove all other files in the folder that the version does not have.
         #[arg(long, requires = "folder")]
         delete: bool,
+        /// Only show what it would cost.
+        #[doc(hidden)]
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Lists the project's datasets, or the versions of one.
     #[command(after_help = "Examples:\n  causeway data list\n  causeway data list corpus")]
@@ -102,6 +106,10 @@ pub enum DataCommand {
         /// Return at once. The copy continues in any case.
         #[arg(short, long)]
         detach: bool,
+        /// Only show what it would cost.
+        #[doc(hidden)]
+        #[arg(long, conflicts_with = "detach")]
+        dry_run: bool,
     },
     /// Deletes a dataset, one version, or one region's copy.
     #[command(after_help = "Examples:\n  causeway data delete corpus@2\n  causeway data delete corpus@3 --from dalian")]
@@ -221,7 +229,10 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
         }
         DataCommand::Restrictions(args) => args.show(context).await?,
         DataCommand::Declassify(args) => args.run(context).await?,
-        DataCommand::Get { dataset, folder, delete } => get(&client, context, &dataset, folder, delete).await?,
+        DataCommand::Get { dataset, dry_run: true, .. } => {
+            spending::show_all(output, &spending::fetch_for(&client, &path(&dataset), Vec::new()).await?);
+        }
+        DataCommand::Get { dataset, folder, delete, .. } => get(&client, context, &dataset, folder, delete).await?,
         DataCommand::List { name, list } => {
             let mut query = list.query();
             query.push(("name", name.map(|name| name.name)));
@@ -241,7 +252,13 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
                 output.say(format!("the copy to {}: {state}{detail}", copy.region));
             }
         }
-        DataCommand::Copy { dataset, to, detach } => {
+        DataCommand::Copy { dataset, to, dry_run: true, .. } => {
+            let query = vec![("region", Some(to))];
+            spending::show_all(output, &spending::fetch_for(&client, &path(&dataset), query).await?);
+        }
+        DataCommand::Copy { dataset, to, detach, .. } => {
+            spending::announce_for(&client, output, &path(&dataset), vec![("region", Some(to.clone()))]).await;
+
             let target = format!("{}/copies/{}", path(&dataset), encode(&to));
             let mut view = client.call_as::<DatasetView>(Method::PUT, &target, Extra::default()).await?;
             if !detach {
@@ -296,6 +313,8 @@ async fn get(
         let hint = Some(format!("name a folder; to write into this one: causeway data get {dataset} {}", dataset.name));
         return Err(CliError::Usage { message: format!("the folder {} exists already", default.display()), hint });
     }
+
+    spending::announce_for(client, output, &path(dataset), Vec::new()).await;
     let (folder, fetch) = (folder.unwrap_or(default), format!("{}/fetch", path(dataset)));
     let view = client.call_as::<DatasetView>(Method::POST, &fetch, Extra::default()).await?;
     if let Some(copy) = view.copying.first() {

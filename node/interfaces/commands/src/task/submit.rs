@@ -9,7 +9,7 @@ use super::{COLUMNS, show_plan, verdict};
 use crate::client::{Client, Extra};
 use crate::exit::{CliError, Exit};
 use crate::output::{Format, Output};
-use crate::{Context, Reply};
+use crate::{Context, Reply, spending};
 use clap::Args;
 use cpi::task::{TaskDocument, TaskSpec};
 use node_api::members::MemberView;
@@ -111,9 +111,12 @@ pub(super) async fn submit(
     if arguments.dry_run {
         let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
         inputs.save_times(&plan.id, output);
+        spending::preview(&client, output, "tasks", &spec).await;
         show_plan(output, &plan, file)?;
         return Ok(Exit::Ok);
     }
+
+    spending::announce(&client, output, "tasks", &spec).await;
     inputs.upload(&client, output).await?;
     let key = arguments.idempotency_key.clone().unwrap_or_else(|| new_key(origin.as_ref()));
     if arguments.has_default_name {

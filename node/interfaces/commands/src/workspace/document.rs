@@ -44,7 +44,7 @@ impl<'a> Draft<'a> {
     pub async fn finish(
         mut self,
         context: &Context,
-        client: &Client,
+        upload_to: Option<&Client>,
         work: &WorkArgs,
         mut fields: Value,
     ) -> Result<Map<String, Value>, CliError> {
@@ -59,7 +59,10 @@ impl<'a> Draft<'a> {
         let mut task = check_task(source, parse_fields(&whole)?, context).await?;
 
         let before = json!(task);
-        read_inputs(&mut task, self.file, work.links, &context.output)?.upload(client, &context.output).await?;
+        let inputs = read_inputs(&mut task, self.file, work.links, &context.output)?;
+        if let Some(client) = upload_to {
+            inputs.upload(client, &context.output).await?;
+        }
         let after = json!(task);
 
         // The other fields stay as they were written, without the defaults of a task.

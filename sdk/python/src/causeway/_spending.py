@@ -1,0 +1,90 @@
+"""What things cost beforehand, and approvals of large sums."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Self
+from urllib.parse import quote
+
+from ._http import Connection
+from .models import Json
+
+
+@dataclass(frozen=True)
+class Cost:
+    """The most that something costs in one currency, in millionths: in total, and each day for what has no end."""
+
+    currency: str
+    total_micro: int
+    day_micro: int
+
+
+def _costs(raw: Json) -> list[Cost]:
+    return [Cost(cost["currency"], cost["total_micro"], cost["day_micro"]) for cost in raw["costs"]]
+
+
+@dataclass(frozen=True)
+class Estimate:
+    """What a request would cost. `costs` is empty if it is free, or if `priced` is false and no price is known.
+
+    `refusal` says why a hard budget or a prepaid balance would refuse it now.
+    """
+
+    costs: list[Cost]
+    priced: bool
+    needs_approval: bool
+    refusal: str | None
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        return cls(_costs(raw), raw["priced"], raw["needs_approval"], raw.get("refusal"), raw)
+
+
+@dataclass(frozen=True)
+class Approval:
+    """A request above its project's threshold. Once it is `approved`, its requester repeats the call."""
+
+    id: str
+    kind: str
+    name: str
+    state: str
+    requested_by: str
+    costs: list[Cost]
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        return cls(raw["id"], raw["kind"], raw["name"], raw["state"], raw["requested_by"], _costs(raw), raw)
+
+
+def estimate(connection: Connection, noun: str, request: Json) -> Estimate:
+    """The estimate for creating something in the collection `noun`."""
+    return Estimate.parse(connection.call("POST", f"/v1/{noun}:estimate", json=request))
+
+
+class Approvals:
+    """The calls of `Client.approvals`. Iterating over it yields the requests that you may see, newest first."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+
+    def __iter__(self) -> Iterator[Approval]:
+        params: Json = {}
+        while True:
+            page = self._connection.call("GET", "/v1/approvals", params=params)
+            yield from map(Approval.parse, page["items"])
+            if not page.get("next_page_token"):
+                return
+            params = {"page_token": page["next_page_token"]}
+
+    def approve(self, approval: Approval | str) -> Approval:
+        """Approves another user's request."""
+        return self._decide(approval, "approve")
+
+    def reject(self, approval: Approval | str) -> Approval:
+        """Rejects or withdraws a request, or takes back an approval."""
+        return self._decide(approval, "reject")
+
+    def _decide(self, approval: Approval | str, verb: str) -> Approval:
+        name = quote(approval.id if isinstance(approval, Approval) else approval, safe="")
+        return Approval.parse(self._connection.call("POST", f"/v1/approvals/{name}/{verb}"))
