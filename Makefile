@@ -253,6 +253,10 @@ mix-leak: build ## shows that the mix finds a restricted record outside its prov
 	@scripts/setup.sh mix
 	$(BIN)/soak --mix --plant-leak --regions 2 --events restart --output $(CARGO_TARGET_DIR)/soak
 
+mix-overspend: build ## shows that the mix finds a hard limit that is exceeded, by letting a project overspend (needs root)
+	@scripts/setup.sh mix
+	$(BIN)/soak --mix --plant-overspending --regions 2 --events restart --output $(CARGO_TARGET_DIR)/soak
+
 upgrade-test: build ## a rolling upgrade from the last release under load (OLD_COMMIT=151be17, or OLD=path/to/causeway)
 	old=$$($(if $(OLD),realpath -e -- "$(OLD)",scripts/old-release.sh $(OLD_COMMIT))) \
 		&& CAUSEWAY_OLD=$$old $(CARGO) test --workspace --test e2e -- --ignored --nocapture upgrade:: billing::

@@ -23,6 +23,8 @@ pub enum Check {
     Emptiness,
     /// A marked record is never readable outside its allowed regions.
     Residency,
+    /// No hard limit is exceeded by more than the stated bound.
+    Limits,
     /// A healthy federation does what its users ask.
     Action,
     /// Every node and worker comes back, and none panics.

@@ -34,7 +34,7 @@ use serde_json::Value;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The usual time of an event with its checks. A run has a fixed number of events, so that a seed repeats them.
 const ROUND: Duration = Duration::from_secs(30);
@@ -58,6 +58,9 @@ pub struct MixOptions {
     /// Let a restricted record out on purpose. The run then passes only if the check of residency, and no other, fails.
     #[arg(long, requires = "mix")]
     plant_leak: bool,
+    /// Let a project overspend on purpose. The run then passes only if the check of limits, and no other, fails.
+    #[arg(long, requires = "mix", conflicts_with = "plant_leak")]
+    plant_overspending: bool,
     /// Seconds for which a check may fail before that is a violation.
     #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u64).range(10..=3600))]
     settle: u64,
@@ -110,6 +113,7 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
         };
 
         world.plants_leak = options.plant_leak;
+        world.plants_overspending = options.plant_overspending;
         if let Err(error) = run_events(&mut world, &mut events, &mut findings) {
             findings.add(Check::Recovery, &world.regions[0].name, &error);
         }
@@ -119,6 +123,9 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
         findings.record(Check::Recovery, &log.display().to_string(), e2e::soak::check_log(&log));
     }
     let passed = findings.write(&soak.folder)?;
+    if options.plant_overspending {
+        return Ok(findings.has_only(Check::Limits));
+    }
     Ok(if options.plant_leak { findings.has_only(Check::Residency) } else { passed })
 }
 
@@ -132,9 +139,16 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
         objects::delete_some(world, findings);
         objects::act(world, findings);
         let record = checks::residency::create(world, findings);
+        let capped = checks::limits::create(world, event, findings);
 
+        let began = Instant::now();
         events::inject(world, event, findings)?;
+        let disturbed = began.elapsed();
+
         checks::settle(world, findings);
+        if let Some(capped) = capped {
+            checks::limits::check(world, &capped, disturbed, findings);
+        }
         if let Some(record) = record {
             checks::residency::check(world, &record, findings);
         }

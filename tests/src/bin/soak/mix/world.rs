@@ -32,6 +32,8 @@ pub struct World {
     pub may_book: bool,
     /// Whether the operator lifts a record's restrictions, unknown to the check that must then fail.
     pub plants_leak: bool,
+    /// Whether a project gets a higher budget than the check of limits, which must then fail, assumes.
+    pub plants_overspending: bool,
     pub objects: Vec<Object>,
     /// Each dataset version that was ever acknowledged, as `PROJECT/NAME@VERSION`.
     pub versions: BTreeSet<String>,
@@ -53,6 +55,7 @@ impl World {
             has_cloud,
             may_book: true,
             plants_leak: false,
+            plants_overspending: false,
             objects: Vec::new(),
             versions: BTreeSet::new(),
             receipts: BTreeMap::new(),

@@ -2,6 +2,7 @@
 
 mod contents;
 mod emptiness;
+pub mod limits;
 mod ownership;
 pub mod residency;
 

@@ -1,0 +1,120 @@
+//! No hard limit is exceeded by more than the bound that the manual states.
+//!
+//! Before an event, a project of its own books a server for later, and gets a hard budget that pays for that booking and
+//! half a minute of a task without end. The task may overrun only by the time in which it could not be stopped.
+
+use crate::mix::events::Event;
+use crate::mix::findings::{Check, Findings};
+use crate::mix::objects::{end_task, task};
+use crate::mix::region::Region;
+use crate::mix::text;
+use crate::mix::world::World;
+use anyhow::{Context as _, ensure};
+use e2e::soak::has_ended;
+use serde_json::Value;
+use std::time::Duration;
+
+/// What the budget leaves for the task.
+const PAID_FOR: Duration = Duration::from_secs(30);
+/// Budgets are checked once a second. The rest is for a busy machine.
+const LAG: Duration = Duration::from_secs(10);
+/// The price of the task's half core and half GiB in a rack, in millionths.
+const HOUR_MICRO: u64 = 550_000;
+/// The booking begins after the other objects' bookings and tasks have ended.
+const BOOKED_IN: jiff::SignedDuration = jiff::SignedDuration::from_hours(20 * 24);
+
+/// A project whose hard budget is under pressure.
+pub struct Capped {
+    project: String,
+    task: String,
+    limit_micro: u64,
+    booked_micro: u64,
+}
+
+fn price_of(time: Duration) -> u64 {
+    HOUR_MICRO * time.as_secs() / 3600
+}
+
+/// The events after which the project, its budget and its booking must still exist, on the same clock.
+fn keeps_limits(event: Event) -> bool {
+    use Event::*;
+    matches!(event, Restart | Kill | Pause | Partition | KeyRotation | Takeover | Switch | Drain | Reboot | PowerCut)
+}
+
+/// Creates the project, unless the programs are of an earlier release.
+pub fn create(world: &World, event: Event, findings: &mut Findings) -> Option<Capped> {
+    if !keeps_limits(event) || world.shell.query("causeway approval --help").is_err() {
+        return None;
+    }
+    press(world).inspect_err(|error| findings.add(Check::Action, "a new budget", error)).ok()
+}
+
+fn press(world: &World) -> anyhow::Result<Capped> {
+    let home = &world.regions[world.buyer];
+    let seller = &world.regions[world.seller];
+    let project = world.shell.name("capped");
+    home.operate(&format!("project create {project}"))?;
+
+    let from = jiff::Timestamp::now().checked_add(BOOKED_IN)?;
+    let place = format!("--provider {} --pool {}", seller.name, seller.rack);
+    let book = format!("booking create later --project {project} --servers 1 --from {from:.0} --for 1h {place} --yes");
+    let booking: Value = serde_json::from_str(&home.operate(&format!("{book} -o json"))?)?;
+    let booked_micro = booking["terms"]["total_micro"].as_u64().context("the booking has no price")?;
+
+    let limit_micro = booked_micro + price_of(PAID_FOR);
+    let amount = format!("{}.{:06}", limit_micro / 1_000_000, limit_micro % 1_000_000);
+    // The planted error: the node enforces a higher limit than the one that is checked.
+    let amount = if world.plants_overspending { "1000" } else { &amount };
+    home.operate(&format!("budget set --project {project} --amount {amount} --currency CNY --span total --hard"))?;
+
+    let file = format!("{project}.json");
+    std::fs::write(world.shell.folder.join(&file), task(&project, seller, "exec sleep 30d").to_string())?;
+    let task = home.operate(&format!("task run {file} --project {project} -o name"))?;
+
+    // The control: a task that never starts exceeds nothing.
+    world.shell.eventually(|| {
+        let view = home.get(&format!("tasks/{task}"))?;
+        ensure!(view["started_at"].is_string(), "{task} is {}: {}", view["state"], view["reason"]);
+        Ok(())
+    })?;
+    Ok(Capped { project, task, limit_micro, booked_micro })
+}
+
+/// Waits until the task is stopped or has overrun, and ends it and the booking. The event lasted `disturbed`.
+pub fn check(world: &World, capped: &Capped, disturbed: Duration, findings: &mut Findings) {
+    let home = &world.regions[world.buyer];
+    let bound_micro = capped.limit_micro + price_of(disturbed + LAG);
+
+    let spent = world.shell.eventually(|| {
+        let is_stopped = is_stopped(&home.get(&format!("tasks/{}", capped.task))?);
+        let spent_micro = capped.booked_micro + charged(home, &capped.project)?;
+        ensure!(is_stopped || spent_micro > bound_micro, "its task is not stopped");
+        Ok(spent_micro)
+    });
+    let held = spent.and_then(|spent_micro| {
+        let limit_micro = capped.limit_micro;
+        ensure!(
+            spent_micro <= bound_micro,
+            "it owes {spent_micro} under a limit of {limit_micro} and a bound of {bound_micro}"
+        );
+        Ok(())
+    });
+    findings.record(Check::Limits, &capped.project, held);
+
+    let deleted = world.shell.eventually(|| {
+        end_task(home, &capped.task)?;
+        home.operate(&format!("booking cancel later --project {} --yes", capped.project)).map(drop)
+    });
+    findings.record(Check::Action, &capped.project, deleted);
+}
+
+/// After an interruption, the rest may be too little for another run.
+fn is_stopped(task: &Value) -> bool {
+    has_ended(task) || (task["state"] == "pending" && text(&task["reason"], "code") == "budget_exceeded")
+}
+
+/// By the receipts, which the budget does not write.
+fn charged(home: &Region, project: &str) -> anyhow::Result<u64> {
+    let receipts = home.list(None, "receipts", &[("project", project)])?;
+    Ok(receipts.iter().filter_map(|receipt| receipt["amount_micro"].as_u64()).sum())
+}
