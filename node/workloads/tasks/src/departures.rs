@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Served by providers. The request names tasks of the caller, and the response has those that must leave.
 pub const DEPARTURES: Endpoint<BTreeSet<TaskId>, Vec<Departure>> =
-    Endpoint::new("runs.departures").bytes_max(1 << 20, 4 << 20).timeout(Duration::from_secs(5));
+    Endpoint::new("runs.departures").bytes_max(1 << 20, 1 << 20).timeout(Duration::from_secs(5));
 
 /// A run that its provider wants to move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
