@@ -69,7 +69,7 @@ pub(crate) struct Image {
     entry_point: Vec<String>,
     cmd: Vec<String>,
     /// `WORKDIR`; empty if the image has none.
-    workdir: String,
+    pub workdir: String,
     pub env: BTreeMap<String, String>,
     /// Why the registry did not confirm that this is the current image of its name.
     pub unconfirmed: Option<String>,

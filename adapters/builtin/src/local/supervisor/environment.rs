@@ -62,6 +62,9 @@ pub(super) fn variables(
     .map(|(name, value)| (name.to_owned(), value.to_owned()));
     let bytes = |(name, value): (String, String)| (name, value.into_bytes());
     let mut variables: Variables = defaults.into_iter().chain(of_image).map(bytes).collect();
+    if let Some(image) = image.filter(|image| image.workdir.starts_with('/')) {
+        variables.insert("CAUSEWAY_IMAGE_WORKDIR".to_owned(), image.workdir.clone().into_bytes());
+    }
     variables.extend(record.grant.fabric.iter().cloned().map(bytes));
     fabric::add_pool(&mut variables);
     let mut env = request.env.clone();
