@@ -93,7 +93,7 @@ pub(crate) async fn listed_models(link: &Link) -> Option<Vec<String>> {
     Some(names.take(MODELS_MAX).map(str::to_owned).collect())
 }
 
-/// Succeeds on a status of 200 to 399. `limit` replaces the probe's own timeout.
+/// Succeeds on a status of 200 to 399, or to 499 if the probe allows it. `limit` replaces the probe's own timeout.
 pub(crate) async fn probe(link: &Link, path: &str, probe: &ServiceProbe, limit: Duration) -> Result<(), ProbeError> {
     let failed = |cause: String| ProbeError { cause, is_late: false };
     let uri = path.parse::<Uri>().map_err(|error| failed(format!("{path:?} is not a path: {error}")))?;
@@ -116,6 +116,7 @@ pub(crate) async fn probe(link: &Link, path: &str, probe: &ServiceProbe, limit: 
     let response = response.map_err(|cause| failed(format!("{method} {path} failed: {cause}")))?;
     match response.status().as_u16() {
         200..400 => Ok(()),
+        400..500 if probe.allow_client_errors => Ok(()),
         status => Err(failed(format!("{method} {path} returned {status}"))),
     }
 }

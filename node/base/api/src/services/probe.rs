@@ -27,6 +27,8 @@ pub struct ServiceProbe {
     pub body: Option<String>,
     /// Its port, if that is not the one of the requests.
     pub port: Option<u16>,
+    /// Whether a status of 400 to 499 passes too, for a program without a path that shows its health.
+    pub allow_client_errors: bool,
     /// How long one probe may take.
     pub timeout_s: u64,
     /// The time between the probes of a ready replica.
@@ -42,6 +44,7 @@ impl Default for ServiceProbe {
             headers: BTreeMap::new(),
             body: None,
             port: None,
+            allow_client_errors: false,
             // SGLang's `/health` waits up to 20 s for a token.
             timeout_s: 30,
             interval_s: 5,
@@ -107,11 +110,13 @@ impl ServiceProbe {
             "headers" => self.headers = headers(value)?,
             "body" => self.body = Some(body(value)?),
             "port" => self.port = u16::try_from(number(text, 1..=65_535)?).ok(),
+            "allow_client_errors" => self.allow_client_errors = text.parse().map_err(|_| "write true or false")?,
             "timeout" => self.timeout_s = seconds(text)?,
             "interval" => self.interval_s = seconds(text)?,
             "unready_after" => self.unready_after_s = seconds(text)?,
             _ => {
-                let fields = "path, method, headers, body, port, timeout, interval and unready_after";
+                let fields =
+                    "path, method, headers, body, port, allow_client_errors, timeout, interval and unready_after";
                 return Err(format!("there is no such field; a probe has {fields}"));
             }
         }
@@ -126,6 +131,7 @@ impl ServiceProbe {
             "headers": self.headers,
             "body": self.body,
             "port": self.port,
+            "allow_client_errors": self.allow_client_errors,
             "timeout": self.timeout_s,
             "interval": self.interval_s,
             "unready_after": self.unready_after_s,

@@ -199,6 +199,8 @@ resources: { gpu: \"24GB..:2\", disk: 100GB.. }
     let spec = service(text);
     assert_eq!((spec.model.as_deref(), spec.port, spec.max_replicas), (Some("Qwen/Qwen3-8B"), Some(8000), 4));
     assert_eq!(spec.max_duration_s, Some(7200));
+    assert!(!spec.probe.allow_client_errors);
+    assert!(service("type: service\nimage: a/b\nport: 80").probe.allow_client_errors, "its / may not exist");
 }
 
 #[test]

@@ -33,8 +33,9 @@ pub(super) fn convert(run: &mut Object<'_>, draft: &mut Draft) -> Result<Probe, 
         Some(node) => convert_probe(Object::new(node, "probes")?, draft)?,
         None if has_model => Probe { path: "/v1/models".to_owned(), ..Probe::default() },
         None => {
-            draft.remark("no probe is given: a replica gets requests once a GET of / succeeds; see service.ready");
-            Probe { path: "/".to_owned(), ..Probe::default() }
+            draft.remark("no probe is given: a replica gets requests once it responds to a GET of /");
+            let fields = vec![("allow_client_errors", "true".to_owned())];
+            Probe { path: "/".to_owned(), fields, ..Probe::default() }
         }
     };
     if let Some(second) = probes.get(1) {
