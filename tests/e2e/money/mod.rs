@@ -9,5 +9,6 @@ mod machine_billing;
 mod prepaid;
 mod reports;
 mod settlement;
+mod spending;
 mod spot;
 pub(crate) mod tariffs;
