@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 /// Parent directory of the mounts. The runner links them into the run's folder.
 const FOLDER: &str = "/causeway/lasting";
+const CLAIM_PREFIX: &str = "cw-volume-";
 /// Label that holds a volume's id.
 const VOLUME: &str = "causeway.network/volume";
 
@@ -29,10 +30,15 @@ pub(super) struct LastingConfig {
 }
 
 fn claim_name(id: TaskId) -> String {
-    format!("cw-volume-{}", id.to_string().to_lowercase())
+    format!("{CLAIM_PREFIX}{}", id.to_string().to_lowercase())
 }
 
-fn folder(id: TaskId) -> String {
+/// Whether a claim with this name is a lasting volume.
+pub(super) fn is_claim(name: &str) -> bool {
+    name.starts_with(CLAIM_PREFIX)
+}
+
+pub(super) fn folder(id: TaskId) -> String {
     format!("{FOLDER}/{id}")
 }
 

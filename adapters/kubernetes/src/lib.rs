@@ -40,6 +40,7 @@ mod servers;
 mod state_rules;
 mod tag;
 mod timeouts;
+mod user;
 mod volumes;
 mod waiting;
 mod watching;

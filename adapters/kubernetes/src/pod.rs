@@ -21,7 +21,7 @@ const DOWNLOAD_IMAGE: &str = "docker.io/curlimages/curl:8.11.1";
 const RUNNER_FOLDER: &str = "/causeway/bin";
 const RUNNER_FILE: &str = "/causeway/bin/causeway-runner";
 /// The ID of `nobody`. Unlike an arbitrary ID it is in most images' `/etc/passwd`, where PyTorch looks the user up.
-const NOBODY: u32 = 65534;
+pub(super) const NOBODY: u32 = 65534;
 /// Variables through which container runtimes inject devices: the vendor's domain, the name, and the value for none.
 const DEVICE_SWITCHES: [(&str, &str, &str); 3] = [
     ("nvidia.com/", "NVIDIA_VISIBLE_DEVICES", "void"),
@@ -71,8 +71,16 @@ pub(super) fn complete_run(
     add_shared_memory(&mut pod["spec"], request.need.memory_bytes);
     context.placement.apply(&mut pod["spec"]);
     restrict(&mut pod["spec"], context.pool.run_as);
+
+    let names_groups = pod["spec"]["securityContext"].get("supplementalGroups").is_some();
     if let Some((unit, _)) = device {
         add_device_groups(&mut pod["spec"], &unit.source);
+    }
+    if context.runner.is_some() {
+        crate::user::add_passwd(pod, request);
+        if request.image.is_some() && !names_groups {
+            crate::user::join_image_groups(&mut pod["spec"]);
+        }
     }
     Ok(claim_template)
 }

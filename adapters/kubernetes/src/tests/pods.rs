@@ -103,6 +103,33 @@ fn a_pod_joins_the_groups_of_its_ascend_or_amd_devices() {
 }
 
 #[test]
+fn a_pod_joins_its_images_groups_unless_it_mounts_files_of_the_site() {
+    let cache = with_node(json!({}), json!({}));
+    let groups =
+        |config: Value| spec(&cache, config, request(0)).unwrap()["securityContext"]["supplementalGroups"].clone();
+    assert!(groups(json!({ "runner": "download" })).as_array().unwrap().contains(&json!(1000)));
+
+    let shared = json!({ "spec": { "volumes": [{ "name": "data", "nfs": { "server": "s", "path": "/" } }] } });
+    assert!(groups(json!({ "runner": "download", "pod_template": shared })).is_null());
+}
+
+#[test]
+fn a_run_with_a_home_volume_has_it_in_its_passwd_entry() {
+    use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE};
+    let (mut run, id) = (request(0), cpi::ids::TaskId([1; 16]));
+    run.env.extend([(VOLUME_IDS_VARIABLE.to_owned(), id.to_string()), (HOME_VARIABLE.to_owned(), "home".to_owned())]);
+
+    let cache = with_node(json!({}), json!({}));
+    let job = build_in(&cache, Vec::new(), json!({ "runner": "download" }), "n", run).unwrap();
+    let pod = &job["spec"]["template"];
+    let passwd = pod["metadata"]["annotations"]["causeway.network/passwd"].as_str().unwrap();
+    assert!(passwd.contains(&format!(":65534::/causeway/lasting/{id}:")), "{passwd}");
+
+    let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array().unwrap();
+    assert!(mounts.iter().any(|mount| mount["mountPath"] == "/etc/passwd"));
+}
+
+#[test]
 fn time_sliced_shares_do_not_add_up_to_a_chip() {
     let labels = json!({ "nvidia.com/gpu.product": "Tesla-T4", "nvidia.com/gpu.replicas": "4" });
     let cache = with_node(labels, json!({ "nvidia.com/gpu.shared": "8" }));
