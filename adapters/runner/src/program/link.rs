@@ -444,7 +444,7 @@ impl Session<'_> {
 
     /// Fetches inputs that are missing or incomplete.
     async fn fetch(&mut self, order: &proto::Order) -> Result<Fetched, String> {
-        let work = match super::folder::create(self.setting) {
+        let work = match super::folder::create(self.setting, order) {
             Ok(work) => work,
             Err(reason) => return Ok(Fetched::Never(reason)),
         };
@@ -459,7 +459,7 @@ impl Session<'_> {
             return Ok(Fetched::Never(Reason::new(ReasonCode::StartFailed, why)));
         }
         for (index, input) in order.inputs.iter().enumerate() {
-            let path = input_path(&self.setting.folder, order, index);
+            let path = input_path(self.setting.folder(), order, index);
             let index = u32::try_from(index).map_err(|_| "too many inputs".to_owned())?;
             let mode = if input.executable { 0o700 } else { 0o600 };
             let mut tries = 0;

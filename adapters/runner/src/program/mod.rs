@@ -59,7 +59,10 @@ struct Setting {
     instance: String,
     /// This machine, as its platform names it.
     host: String,
-    folder: PathBuf,
+    /// A path that no other runner has.
+    own_folder: PathBuf,
+    /// The folder that the task has at every start, if it was free.
+    stable_folder: std::cell::OnceCell<Option<PathBuf>>,
     /// Locked while this runner uses its folder.
     folder_lock: std::cell::OnceCell<Option<std::fs::File>>,
     /// Where the platform put the run's volumes.
@@ -75,6 +78,13 @@ struct Setting {
     store: std::sync::Arc<store::GatewayStore>,
     /// Serves streams into the run, once the command has started.
     entry: std::sync::Arc<std::sync::OnceLock<std::sync::Arc<adapter_entry::Entry>>>,
+}
+
+impl Setting {
+    /// The runner's folder. It is fixed once `folder::create` has been called.
+    fn folder(&self) -> &std::path::Path {
+        self.stable_folder.get().and_then(Option::as_deref).unwrap_or(&self.own_folder)
+    }
 }
 
 /// The runner's entry point.
@@ -153,7 +163,8 @@ fn setting() -> Result<Setting, String> {
         entry: std::sync::Arc::default(),
         host: platform::host_name(),
         folder_lock: Default::default(),
-        folder: base.join(format!("causeway-{run}-{}", &instance[..8])),
+        stable_folder: Default::default(),
+        own_folder: base.join(format!("causeway-{run}-{}", &instance[..8])),
         run,
         instance,
     })

@@ -49,7 +49,7 @@ impl Transfer {
     pub fn prepare(setting: &Setting, order: &proto::Order, options: &RunOptions) -> Self {
         let store = Arc::clone(&setting.store);
         let progress = Arc::clone(&setting.progress);
-        let (folder, wanted, needed) = (setting.folder.clone(), order.clone(), options.clone());
+        let (folder, wanted, needed) = (setting.folder().to_owned(), order.clone(), options.clone());
         let has_urls = !options.downloads.is_empty() || !options.uploads.is_empty();
         let limit = has_urls.then(|| Duration::from_millis(order.max_runtime_ms));
         Self::start(order, options, limit, progress, move |settings, progress| {

@@ -235,7 +235,9 @@ pub(super) fn request(
     env.remove(USER_VARIABLE);
     env.extend(spec.job.user.map(|_| (USER_VARIABLE.to_owned(), "root".to_owned())));
     let lasting = &spec.job.lasting_volumes;
-    let ids: Vec<String> = lasting.iter().filter_map(|volume| Some(volume.site.as_ref()?.id.to_string())).collect();
+    // Backends take the first for the home, if there is one.
+    let home_first = lasting.iter().filter(|volume| volume.home).chain(lasting.iter().filter(|volume| !volume.home));
+    let ids: Vec<String> = home_first.filter_map(|volume| Some(volume.site.as_ref()?.id.to_string())).collect();
     env.remove(VOLUME_IDS_VARIABLE);
     env.extend((!ids.is_empty()).then(|| (VOLUME_IDS_VARIABLE.to_owned(), ids.join(","))));
     env.remove(HOME_VARIABLE);

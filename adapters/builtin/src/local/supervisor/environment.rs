@@ -32,6 +32,16 @@ fn search_path(readable: &[PathBuf]) -> String {
     folders.chain([PATH]).collect::<Vec<_>>().join(":")
 }
 
+fn home_in(work: &Path, record: &RunRecord) -> PathBuf {
+    record.request.env.get(HOME_VARIABLE).map_or_else(|| work.to_owned(), |path| work.join(path))
+}
+
+/// The home folder for the run's passwd entry. ssh finds `~/.ssh` by that entry, and not by `HOME`.
+pub(super) fn passwd_home(record: &RunRecord) -> String {
+    let home = home_in(Path::new(view::WORK), record).to_string_lossy().into_owned();
+    if home.contains([':', '\n']) { view::WORK.to_owned() } else { home }
+}
+
 /// The variables of the command. Later ones replace earlier ones: defaults, the image's, the pool's, the task's, its
 /// secrets, `CAUSEWAY_*` and those that select accelerators.
 pub(super) fn variables(
@@ -44,7 +54,7 @@ pub(super) fn variables(
     let (request, mut of_image) = (&record.request, image.map(|image| image.env.clone()).unwrap_or_default());
     let path =
         of_image.remove("PATH").unwrap_or_else(|| search_path(if image.is_some() { &[] } else { &inside.readable }));
-    let home = request.env.get(HOME_VARIABLE).map_or_else(|| inside.work.clone(), |path| inside.work.join(path));
+    let home = home_in(&inside.work, record);
     let (home, work, tmp) = (home.to_string_lossy(), inside.work.to_string_lossy(), inside.tmp.to_string_lossy());
     let user = if image.is_some() && request.env.contains_key(USER_VARIABLE) { "root" } else { USER };
     let defaults = [
@@ -89,7 +99,11 @@ pub(super) fn own_files(record: &RunRecord, (uid, gid): (Uid, Gid), network: Net
     }
 
     [
-        with_entry(&read("/etc/passwd"), uid.as_raw(), &format!("{gid}:Causeway run:{}:{}", view::WORK, shell())),
+        with_entry(
+            &read("/etc/passwd"),
+            uid.as_raw(),
+            &format!("{gid}:Causeway run:{}:{}", passwd_home(record), shell()),
+        ),
         with_entry(&read("/etc/group"), gid.as_raw(), ""),
         hosts(&machine, hostname.trim(), network),
         hostname,

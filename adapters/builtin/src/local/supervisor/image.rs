@@ -5,7 +5,7 @@
 //! inside it. Only after that are the view's folders mounted, and the overlay becomes the root.
 
 use super::child::Child;
-use super::environment::{OWN_FILES, with_entry};
+use super::environment::{OWN_FILES, passwd_home, with_entry};
 use super::view::{self, Own};
 use super::{idmap, loader, sys};
 use crate::local::container::{Access, IMAGES, Image, OVERLAY};
@@ -76,11 +76,12 @@ pub(super) fn enter(child: &Child<'_>, (uid, gid): (Uid, Gid), readable: &[PathB
     let root = Path::new(ROOT);
     mount(NONE, root, NONE, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | PLAIN, NONE)?;
     let image_group = child.image.and_then(Image::group).map(|id| format!("image:x:{id}:\n")).unwrap_or_default();
+    let home = passwd_home(child.record);
     for name in OWN_FILES {
         let path = resolve(root, &Path::new("/etc").join(name))?;
         let shell = if resolve(root, Path::new("/bin/bash"))?.exists() { "/bin/bash" } else { "/bin/sh" };
         let text = match name {
-            "passwd" => with_entry(&read_table(&path), uid.as_raw(), &format!("{gid}::{}:{shell}", view::WORK)),
+            "passwd" => with_entry(&read_table(&path), uid.as_raw(), &format!("{gid}::{home}:{shell}")),
             "group" => with_entry(&read_table(&path), gid.as_raw(), "") + &image_group,
             _ => fs::read_to_string(Path::new(view::OWN_ETC).join(name))?,
         };

@@ -30,7 +30,7 @@ impl Delivery {
         };
 
         let store = Arc::clone(&setting.store);
-        let folder = setting.folder.clone();
+        let folder = setting.folder().to_owned();
         let progress = Arc::clone(&setting.progress);
         let (saved, latest) = watch::channel(None);
         let sending = Arc::clone(&store).send_checkpoints(folder.clone(), latest, Arc::clone(&progress), delivered);

@@ -64,7 +64,7 @@ pub(super) fn launch(
 ) -> io::Result<Launched> {
     let program = order.command.first().filter(|program| !program.is_empty());
     let program = program.ok_or_else(|| io::Error::other("the command is empty"))?;
-    let writer = LogWriter::open(&setting.folder, order.log_bytes_max, options.secrets.values().map(Secret::expose))?;
+    let writer = LogWriter::open(setting.folder(), order.log_bytes_max, options.secrets.values().map(Secret::expose))?;
     let mut command = Command::new(program);
     let of_order = |name: &str| order.env.get(name).map_or("", String::as_str);
     let run = format!("{}-{}", of_order("CAUSEWAY_TASK"), of_order("CAUSEWAY_FENCE"));
@@ -77,16 +77,16 @@ pub(super) fn launch(
     let started = Instant::now();
     let mut child = command
         .args(&order.command[1..])
-        .current_dir(setting.folder.join("work"))
+        .current_dir(setting.folder().join("work"))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .process_group(0)
         .spawn()?;
     let pipes = child.stdout.take().zip(child.stderr.take()).ok_or_else(|| io::Error::other("no pipe"))?;
-    let (logs, pump) = Spool::start(&setting.folder, writer, pipes, Arc::clone(changes));
+    let (logs, pump) = Spool::start(setting.folder(), writer, pipes, Arc::clone(changes));
     let listeners = Listeners::OwnedBy(|| crate::program::processes::pids().list());
-    let entry = setting.entry.get_or_init(|| Entry::new(variables, setting.folder.join("work"), listeners));
+    let entry = setting.entry.get_or_init(|| Entry::new(variables, setting.folder().join("work"), listeners));
     match ranks {
         Ok(Some(ranks)) => drop(tokio::spawn(ranks.serve(Arc::clone(entry)))),
         Ok(None) => {}
@@ -132,8 +132,10 @@ fn environment<'a>(
     variables.retain(|name, _| !PRIVATE.contains(&name.as_str()) && !describes_wrapper(name));
     drop_redundant(&mut variables, Path::new("/dev"));
     super::npus::select(&mut variables, Path::new("/dev"));
-    let (work, tmp) = (setting.folder.join("work"), crate::program::folder::create_tmp(setting)?);
+    let (work, tmp) = (setting.folder().join("work"), crate::program::folder::create_tmp(setting)?);
     let home = order.env.get(HOME_VARIABLE).map_or_else(|| work.clone(), |path| work.join(path));
+    // A volume is a link in the run's folder. Its own path is the same on every machine, and for every task.
+    let home = home.read_link().unwrap_or(home);
     let folders = [("HOME", &home), ("PWD", &work), ("TMPDIR", &tmp)];
     variables.extend(folders.map(|(name, path)| (name.to_owned(), path.as_os_str().as_bytes().to_vec())));
     let (plain, refused): (Vec<_>, Vec<_>) = order.env.iter().partition(|(name, wanted)| {

@@ -70,7 +70,7 @@ impl Job {
     /// started, the job has ended.
     pub fn start(setting: &Setting, order: proto::Order, options: RunOptions, lease: Option<Duration>) -> Self {
         let (mut job, channels) = Self::new(order);
-        let (order, folder) = (&job.order, &setting.folder);
+        let (order, folder) = (&job.order, setting.folder());
         let rank = setting.rank.filter(|_| order.env.get(RANKS_VARIABLE).is_some_and(|ranks| ranks != "1"));
         let rank = rank.map(Rank::begin);
         let saver = Saver::new(folder, order, &options, rank);
@@ -88,7 +88,11 @@ impl Job {
             }
             Err(error) => {
                 let program = order.command.first().cloned().unwrap_or_default();
-                let why = adapter_files::start::explain(&program, &folder.join("work"), &error);
+                let mut why = adapter_files::start::explain(&program, &folder.join("work"), &error);
+                if error.kind() == std::io::ErrorKind::PermissionDenied && !program.starts_with('.') {
+                    let user = nix::unistd::getuid();
+                    why.push_str(&format!("; this pool runs tasks as user {user}, whatever an image's USER is"));
+                }
                 channels.finish(Ended::without_command(Reason::new(ReasonCode::StartFailed, why)));
             }
         }

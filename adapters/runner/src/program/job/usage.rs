@@ -33,7 +33,7 @@ pub(in crate::program) async fn report(setting: &Setting) {
         tokio::time::sleep((began.elapsed() / 20).clamp(INTERVAL.0, INTERVAL.1)).await;
         let mut sample = load.sample(&pids().list_quickly());
         if round.is_multiple_of(WALK_EVERY) {
-            let folder = setting.folder.join("work");
+            let folder = setting.folder().join("work");
             disk_bytes = tokio::task::spawn_blocking(move || disk_space(folder)).await.ok().flatten();
         }
         (sample.rank, sample.disk_bytes) = (setting.rank.unwrap_or(0), disk_bytes);

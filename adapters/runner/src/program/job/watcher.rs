@@ -103,7 +103,7 @@ impl Watcher {
             is_suspended: false,
             order,
             options,
-            folder: setting.folder.clone(),
+            folder: setting.folder().to_owned(),
             entry: setting.entry.get().cloned(),
             logs,
             saver,
