@@ -300,8 +300,8 @@ marathon: build $(PYTORCH)/bin/torchrun ## torchrun through 20 disruptions, on w
 		$(MARATHON) --site $$site --seed $$seed --program torchrun --pytorch "$(PYTORCH)" $$(test $$site != workers || echo --recovery 60) || exit; \
 	done; done
 
-wheel: ## a wheel with the Python SDK and a client-only `causeway`, in dist/ (options: scripts/wheel.sh)
-	@$(if $(PROGRAMS),,scripts/setup.sh && scripts/rocksdb.sh &&) CARGO="$(CARGO)" scripts/wheel.sh
+wheel: ## a wheel with the Python SDK and a client-only `causeway`, in dist/ (TARGET and other options: scripts/wheel.sh)
+	@CARGO="$(CARGO)" scripts/wheel.sh
 
 examples: build ## run examples/ on three local regions (needs root and conda; slow). EXAMPLES=sweep selects one
 	@scripts/setup.sh test

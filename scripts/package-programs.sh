@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # package-programs.sh FOLDER PROGRAM...: builds these programs for glibc 2.28 and a static causeway-runner, into FOLDER.
 # scripts/package.sh calls this and describes the variables. RUNNER=no leaves the runner out.
+# PACKAGE=NAME builds only what that crate needs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 folder=$1
@@ -18,7 +19,8 @@ if [ "${GLIBC:-}" != system ]; then
   # A RocksDB that scripts/rocksdb.sh compiled needs this machine's glibc.
   grep -qs 'conda-forge"$' .cargo/rocksdb.toml || export ROCKSDB_COMPILE=1
 fi
-"${CARGO:-scripts/cargo.py}" build --locked --profile "$PROFILE" --workspace "${programs[@]/#/--bin=}"
+scope=${PACKAGE:+--package=$PACKAGE}
+"${CARGO:-scripts/cargo.py}" build --locked --profile "$PROFILE" "${scope:---workspace}" "${programs[@]/#/--bin=}"
 install -D -t "$folder" "${programs[@]/#/$CARGO_TARGET_DIR/${PROFILE/#dev/debug}/}"
 if [ "${RUNNER:-}" != no ]; then
   runner=$(scripts/runner.sh)
