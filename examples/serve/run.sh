@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 cache=${CAUSEWAY_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/causeway}
 PATH=${CAUSEWAY_BIN:-${CARGO_TARGET_DIR:-$cache/target}/debug}:$PATH
-llama=${LLAMA_ENV:-$cache/llama-env}
+llama=$(../../scripts/llama.sh)
 port=${FIRST_PORT:-24700}
 work=$(mktemp -d)
 unset CAUSEWAY_ADDR CAUSEWAY_TOKEN CAUSEWAY_CONTEXT CAUSEWAY_PROJECT
@@ -51,13 +51,6 @@ start_region() { # NAME SETUP_OPTION...
   disown
   until_true 60 causeway --data-dir "$work/$name" task list
 }
-
-if [ ! -d "$llama" ]; then
-  conda=$(command -v micromamba || command -v mamba || command -v conda) \
-    || { echo "install micromamba, or set LLAMA_ENV to an installation of llama.cpp, and Python with gguf and openai" >&2; exit 1; }
-  "$conda" create -y -q -p "$llama" --override-channels -c conda-forge 'llama.cpp=*=cpu*' python=3.12 pip
-  "$llama/bin/pip" install -q gguf openai
-fi
 
 start_region beijing --found
 cw member invite --for dalian -q >"$work/dalian.token"

@@ -7,9 +7,9 @@ asking=$!
 up two 'replicas: 2, surge: 0' 'resources: { cpu: 4 }'
 prints 'from two' ask
 
-# The machine has room for the replacement, but the port is free only after the old replica.
-up three "replicas: 1, port: $FIXED_PORT"
-up four "replicas: 1, port: $FIXED_PORT"
+# In the machine's network, the port is free only after the old replica.
+up three "replicas: 1, port: $FIXED_PORT, host_network: true, surge: 0"
+up four "replicas: 1, port: $FIXED_PORT, host_network: true, surge: 0"
 prints 'from four' ask
 holds "[r['number'] for r in s['replicas']] == [6]"
 touch updated

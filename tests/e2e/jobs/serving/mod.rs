@@ -14,6 +14,11 @@ async fn a_service_is_updated_rolled_back_and_scaled_without_a_failed_request() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn real_requests_replace_a_broken_replica_and_roll_back_a_broken_version() {
+    scenario(&Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap(), "health");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_are_spread_and_outlive_a_crash_of_the_origin_and_the_loss_of_a_region() {
     let mut ring = Ring::start(RingOptions::default()).await.unwrap();
     scenario(&ring, "spread");

@@ -1,0 +1,190 @@
+"""Puts llama.cpp and a stand-in through faults and planned events. Usage: main.py [EVENT...]; see docs/internals/trials.md."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from pathlib import Path
+
+from federation import WORKERS, Federation, until
+from huggingface_hub import snapshot_download
+from load import Load
+
+ROOT = Path(__file__).parents[5]
+WEIGHTS = Path(sys.prefix, "share", "smol.gguf")
+SERVICES = ["llama", "volume"]
+SUCCESS_MIN = 0.999
+
+
+def prepare_weights():
+    if not WEIGHTS.exists():
+        files = ["config.json", "tokenizer*.json", "model.safetensors"]
+        folder = snapshot_download("HuggingFaceTB/SmolLM2-135M-Instruct", allow_patterns=files)
+        draft = WEIGHTS.with_suffix(".draft")
+        subprocess.run([sys.executable, ROOT / "examples/serve/to_gguf.py", folder, draft], check=True)
+        draft.rename(WEIGHTS)
+
+
+def document(name, version):
+    """Both have a fixed port. In the version `failing` they pass their probes and fail their requests."""
+    if name == "llama":
+        key = "--api-key unknown" if version == "failing" else ""
+        options = f"--alias smol --host 127.0.0.1 --port $PORT --threads 1 --ctx-size 1024 --parallel 2 --offline {key}"
+        task = {"run": f"echo $$ > pid; exec {sys.prefix}/bin/llama-server --model {WEIGHTS} {options}"}
+    else:
+        task = {"run": "exec python3 engine.py", "inputs": [{"path": "engine.py", "from": "engine.py"}]}
+
+    return task | {
+        "name": name,
+        "env": {"VERSION": version},
+        "resources": {"cpu": 0.5, "memory": "768MiB" if name == "llama" else "128MiB", "storage": "64MiB"},
+        "grace_period": "2s",
+        "placement": {"exclude_regions": ["beijing"]},
+        "service": {"model": "smol", "port": 8000, "replicas": 2, "concurrency": 8, "surge": 2},
+    }
+
+
+class Trial:
+    def __init__(self, federation):
+        self.federation = federation
+        self.loads = {}
+
+    def status(self, name):
+        return self.federation.shown("beijing", "service", "status", name)
+
+    def tasks(self, name, region=None):
+        replicas = self.status(name)["replicas"]
+        return {one["task"] for one in replicas if region in (None, one["region"])}
+
+    def settle(self, name, without=frozenset()):
+        def is_settled():
+            status = self.status(name)
+            ready = [one for one in status["replicas"] if one["state"] == "ready" and one["task"] not in without]
+            return status["state"] == "ready" and len(ready) == 2
+
+        until(is_settled)
+
+    def up(self, version):
+        for name in SERVICES:
+            self.federation.run("beijing", "service", "up", "-", text=json.dumps(document(name, version)))
+
+    def start(self):
+        self.up("one")
+        for name, threads, pause in [("llama", 2, 1), ("volume", 4, 0.1)]:
+            self.settle(name)
+            key = self.federation.run("beijing", "service", "key", "create", name, "trial").stdout.strip()
+            self.loads[name] = Load(self.federation.url, "smol", key, threads, pause)
+
+    def broken(self):
+        """The stand-in returns 500, and llama.cpp freezes."""
+        victims = {name: min(self.tasks(name)) for name in SERVICES}
+        self.loads["llama"].killed.add(victims["llama"])
+        self.federation.run("beijing", "exec", victims["volume"], "--", "touch", "broken")
+        self.federation.run("beijing", "exec", victims["llama"], "--", "sh", "-c", "kill -STOP $(cat pid)")
+
+        for name in SERVICES:
+            self.settle(name, without={victims[name]})
+            until(lambda name=name: victims[name] not in self.tasks(name))
+
+    def busiest_worker(self):
+        workers = self.federation.shown("dalian", "worker", "list")["items"]
+        busiest = max(workers, key=lambda worker: worker["runs"])
+        assert busiest["runs"], "no replica runs on a worker"
+        return busiest["name"]
+
+    def drain(self):
+        worker = self.busiest_worker()
+        self.federation.run("dalian", "worker", "drain", worker, "--deadline", "10m", "--timeout", "3m")
+        self.federation.run("dalian", "worker", "uncordon", worker)
+
+    def reboot(self):
+        worker = self.busiest_worker()
+        shutdown = ["causeway", "host", "shutdown", "--worker-dir", self.federation.folder / worker]
+        subprocess.run(shutdown, check=True, capture_output=True, timeout=180)
+        self.federation.stop(worker)
+
+        # The machine has not really booted again, which would have opened it.
+        subprocess.run([*shutdown, "--cancel"], check=True, capture_output=True)
+        self.federation.start_worker(worker)
+
+    def update(self):
+        self.up("two")
+
+    def bad_update(self):
+        good = {name: self.status(name)["version"] for name in SERVICES}
+        self.up("failing")
+        for name in SERVICES:
+            until(lambda name=name: self.status(name)["version"] == good[name])
+
+    def lost_region(self):
+        lost = {name: self.tasks(name, "dalian") for name in SERVICES}
+        assert any(lost.values()), "no replica runs in dalian"
+        for name in SERVICES:
+            self.loads[name].killed |= lost[name]
+
+        for name in ["dalian", *WORKERS]:
+            self.federation.kill(name)
+        for name in SERVICES:
+            self.settle(name, without=lost[name])
+
+    def run(self, events):
+        totals = {name: Counter() for name in SERVICES}
+        for event in events:
+            began = time.monotonic()
+            time.sleep(2)
+            getattr(self, event)()
+            for name in SERVICES:
+                self.settle(name)
+
+            for name, load in self.loads.items():
+                counts, slowest = load.take()
+                totals[name] += counts
+                print(f"{event}, {time.monotonic() - began:.0f} s, {name}: {dict(counts)}, slowest {slowest:.1f} s")
+
+        for name, load in self.loads.items():
+            load.stop()
+            totals[name] += load.take()[0]
+            print(f"{name}: {dict(totals[name])}", *load.errors[:10], sep="\n  ")
+        return all(
+            total["served"] >= max(1, SUCCESS_MIN * (total["served"] + total["failed"])) for total in totals.values()
+        )
+
+
+def main():
+    sys.stdout.reconfigure(line_buffering=True)
+    cache = os.environ.get("CAUSEWAY_CACHE", Path.home() / ".cache/causeway")
+    programs = os.environ.get("CAUSEWAY_BIN", Path(os.environ.get("CARGO_TARGET_DIR", f"{cache}/target"), "debug"))
+    os.environ["PATH"] = f"{programs}:{os.environ['PATH']}"
+    prepare_weights()
+
+    folder = Path(tempfile.mkdtemp())
+    folder.chmod(0o755)
+    os.chdir(folder)
+    shutil.copy(Path(__file__).parents[1] / "engine.py", ".")
+    os.environ["XDG_CONFIG_HOME"] = str(folder / "config")
+    for name in ["ADDR", "TOKEN", "CONTEXT", "PROJECT"]:
+        os.environ.pop(f"CAUSEWAY_{name}", None)
+
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
+    print(f"the nodes' logs are in {folder}")
+    federation = Federation(folder, int(os.environ.get("FIRST_PORT", "24720")))
+    try:
+        federation.start()
+        trial = Trial(federation)
+        trial.start()
+        has_held = trial.run(sys.argv[1:] or ["broken", "drain", "reboot", "update", "bad_update", "lost_region"])
+    finally:
+        federation.close()
+
+    if not has_held:
+        sys.exit(f"fewer than {SUCCESS_MIN:.1%} of the requests succeeded")
+    shutil.rmtree(folder)
+    print("passed")
+
+
+main()
