@@ -1,10 +1,10 @@
 # Fine-tunes all weights on eight servers with eight GPUs each, for up to two weeks. It has not been run: see README.md.
 name: 64-gpus
 image: pytorch/pytorch:2.9.1-cuda12.8-cudnn9-runtime
+environment: requirements.txt
 workdir: .
 # torchrun needs no options: Causeway gives it the servers' addresses and the number of GPUs.
 run: |
-  python3 -m pip install --quiet --no-compile --requirement requirements.txt
   torchrun finetune.py --output_dir checkpoints --num_train_epochs 1 --save_steps 500 --logging_steps 10 \
     --per_device_train_batch_size 4 --max_length 2048 --learning_rate 2e-5 --warmup_steps 100 \
     --bf16 --gradient_checkpointing --ddp_find_unused_parameters false --dataloader_num_workers 4 --disable_tqdm true

@@ -9,6 +9,7 @@ mod datasets;
 mod documents;
 mod elastic;
 mod entering;
+mod environments;
 mod files;
 mod gangs;
 mod gateway;

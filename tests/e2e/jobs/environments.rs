@@ -1,0 +1,47 @@
+//! Environments that are built once.
+
+use super::machines::{cli, ok, refusal};
+use e2e::ring::{Ring, RingOptions};
+use serde_json::{Value, json};
+
+/// Installs a module that tells one build from another. It needs no package index.
+const SETUP: &str = r#"echo "WORD = '$(cat word) $$ $(date +%N)'" > "$(python -c 'import site; print(site.getsitepackages()[0])')/built.py""#;
+
+/// Writes a document whose program prints the module's word and `code`.
+fn write(ring: &Ring, word: &str, code: &str, setup: &str) {
+    let offline = json!({ "PIP_NO_INDEX": "1", "CONDA_OFFLINE": "true", "UV_PYTHON_DOWNLOADS": "never" });
+    let task = json!({
+        "name": "user",
+        "command": ["python", "-c", format!("import built; print(built.WORD, '|', '{code}')")],
+        "environment": { "inputs": ["word"], "setup": setup, "env": offline, "cpu": 1, "memory": "512M", "storage": "200M" },
+    });
+    std::fs::write(ring.folder().join("word"), word).unwrap();
+    std::fs::write(ring.folder().join("task.json"), task.to_string()).unwrap();
+}
+
+/// What the task has printed before the bar.
+fn run(ring: &Ring) -> String {
+    let printed = ok(ring, "task run task.json --wait --logs");
+    printed.split_once(" | ").unwrap_or_else(|| panic!("{printed}")).0.to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_environment_is_built_again_only_if_its_files_change() {
+    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+
+    write(&ring, "one", "first", SETUP);
+    let first = run(&ring);
+    assert!(first.starts_with("one "), "{first}");
+
+    write(&ring, "one", "edited", SETUP);
+    assert_eq!(run(&ring), first);
+
+    write(&ring, "two", "edited", SETUP);
+    assert!(run(&ring).starts_with("two "));
+    let datasets: Value = serde_json::from_str(&ok(&ring, "data list -o json")).unwrap();
+    assert_eq!(e2e::ring::items(&datasets).len(), 2, "{datasets}");
+
+    write(&ring, "two", "edited", "echo no compiler; false");
+    let message = refusal(cli(&ring, "task run task.json --wait --logs"));
+    assert!(message.contains("no compiler") && message.contains("could not be built"), "{message}");
+}
