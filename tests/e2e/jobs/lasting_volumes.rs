@@ -33,7 +33,7 @@ async fn a_volume_in_another_region_keeps_files_has_a_size_and_is_charged() {
     prints(&ring, 1, &format!("tariff set {}", file(&ring, "disk.toml", TARIFF)), 0, "current");
     prints(&ring, 1, "volume quota 40MiB --partner r0", 0, "r0");
     prints(&ring, 0, "volume create cache --size 1GiB --in r1", 1, "causeway volume quota SIZE --partner r0");
-    prints(&ring, 0, "volume create cache --size 16MiB --in r1 --dry-run", 0, "24.000000 CNY");
+    prints(&ring, 0, "volume create cache --size 16MiB --in r1 --dry-run", 0, "24.00 CNY");
     assert_says(&ring, "default", &task("true", &["cache:c"]), "has no volume cache").await;
     prints(&ring, 0, "volume create cache --size 16MiB --in r1", 0, "ready");
     prints(&ring, 0, "volume create cache --size 16MiB", 5, "already has a volume");
@@ -58,7 +58,7 @@ async fn a_volume_in_another_region_keeps_files_has_a_size_and_is_charged() {
     let fill = "head -c 20000000 /dev/zero > c/large";
     assert_says(&ring, "default", &task(&format!("{fill}; sleep 50"), &["cache:c"]), "causeway volume resize").await;
     prints(&ring, 0, "volume resize cache --size 8MiB", 1, "can only grow");
-    prints(&ring, 0, "volume resize cache --size 32MiB", 0, "48.000000 CNY");
+    prints(&ring, 0, "volume resize cache --size 32MiB", 0, "48.00 CNY");
     assert_says(&ring, "default", &task(&format!("{fill}; echo fits > out"), &["cache:c"]), "fits").await;
     let client = ring.client(0).unwrap();
     let volume = client.get("/v1/volumes/cache", vec![]).await.unwrap();

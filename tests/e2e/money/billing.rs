@@ -173,7 +173,7 @@ async fn buyer_and_provider_hold_the_same_signed_amount_across_restarts() {
     let wall_ms = ended(&client, &short, WAIT_TIMEOUT).await.unwrap()["usage"]["wall_ms"].as_u64().unwrap();
     let first = agreed(&ring, &short).await;
     assert_eq!(first as u64, (PRICE_HOUR_MICRO * wall_ms).div_ceil(3_600_000));
-    let status = cli(&ring, 0, &["task", "status", &short]);
+    let status = cli(&ring, 0, &["task", "status", &short, "-o", "wide"]);
     assert!(status.contains(&format!("0.{first:06} CNY (confirmed)")), "{status}");
 
     let long = start(&client, "long", "sleep 600", "r1").await;

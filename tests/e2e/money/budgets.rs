@@ -52,7 +52,7 @@ async fn a_hard_budget_stops_runs_without_receipts_and_holds_the_queue_across_a_
         |amount: &str| format!("budget set --project vision --currency CNY --span total --hard --amount {amount}");
     prints(&ring, 0, &set("-1"), 2, "negative");
     prints(&ring, 0, &set("9223372036855"), 2, "exceeds the maximum");
-    prints(&ring, 0, &set("27"), 0, "27.000000");
+    prints(&ring, 0, &set("27"), 0, "27.00");
     prints(&ring, 0, "budget set --project default --currency CNY --soft --amount 1", 0, "month");
     prints(&ring, 0, "quota set --project vision --running-tasks 3", 0, "vision");
 

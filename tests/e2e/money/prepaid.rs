@@ -41,9 +41,9 @@ async fn a_buyer_is_declined_warned_and_stopped_and_continues_after_a_top_up() {
     raise_price(&ring, 0).await;
     buyer.post("/v1/projects", json!({ "name": "vision" })).await.unwrap();
     let vision = buyer.clone().in_project(Some("vision".to_owned()));
-    prints(&ring, 0, "balance add --project vision --currency CNY --amount 7 --reference A", 0, "7.000000");
-    prints(&ring, 0, "balance add --project vision --currency CNY --amount 7 --reference A", 0, "7.000000");
-    prints(&ring, 0, "balance limit --project vision --currency CNY --credit 2", 0, "9.000000");
+    prints(&ring, 0, "balance add --project vision --currency CNY --amount 7 --reference A", 0, "7.00");
+    prints(&ring, 0, "balance add --project vision --currency CNY --amount 7 --reference A", 0, "7.00");
+    prints(&ring, 0, "balance limit --project vision --currency CNY --credit 2", 0, "9.00");
     let own = start(&vision, &document("trap '' TERM; sleep 600", "r0"), "own").await;
 
     wait_for(&buyer, &path, |task| has_reason(task, "running", "will be stopped at about")).await;

@@ -8,7 +8,6 @@ use crate::output::{Column, Format, Kind, column, wide};
 use crate::task::volume_copy::CopyArgs;
 use crate::{Client, Context, ListArgs, confirm, spending};
 use clap::Subcommand;
-use consensus_billing::money::decimal;
 use cpi::units::ByteSize;
 use node_api::spending::CostEstimate;
 use node_api::volumes::{NewVolume, VolumeQuotaChange, VolumeSize, VolumeView};
@@ -260,7 +259,7 @@ fn show(context: &Context, mut shown: Value, columns: &[Column], name: &str) -> 
         let mut describe = |volume: &mut Value| {
             let day_micro = i128::from(volume["price_hour_micro"].as_u64().unwrap_or(0)) * 24;
             let currency = volume["currency"].as_str().unwrap_or_default();
-            let price = if day_micro == 0 { "free".to_owned() } else { format!("{} {currency}", decimal(day_micro)) };
+            let price = if day_micro == 0 { "free".to_owned() } else { crate::money::amount(day_micro, currency) };
             volume["price"] = price.into();
             let named = volume[name].as_str().unwrap_or_default();
             problems.extend(volume["problem"].as_str().map(|problem| format!("{named}: {}", problem.escape_debug())));

@@ -9,7 +9,6 @@ use crate::output::{Column, Kind, column, print, wide};
 use crate::task::work::WorkArgs;
 use crate::{Client, Context, ListArgs, Reply, confirm, duration};
 use clap::{Args, Subcommand};
-use consensus_billing::money::decimal;
 use cpi::units::{ByteSize, DurationText};
 use document::Draft;
 use node_api::volumes::VolumeView;
@@ -26,14 +25,14 @@ const COLUMNS: &[Column] = &[
     wide("WITHOUT CHIPS", "without_chips", Kind::Text),
     wide("CPU", "spec.cpu", Kind::Text),
     wide("MEMORY", "spec.memory", Kind::Text),
-    wide("IDLE AFTER S", "spec.idle_after_s", Kind::Text),
+    wide("IDLE AFTER", "spec.idle_after_s", Kind::Millis),
     wide("IMAGE", "spec.image", Kind::Text),
     wide("VOLUME", "volume", Kind::Text),
     wide("TASK", "task", Kind::Text),
     wide("CREATED BY", "created_by", Kind::Text),
     column("AGE", "created_at", Kind::Age),
-    column("STOPS IN S", "stops_in_s", Kind::Text),
-    wide("TIME LEFT S", "time_left_s", Kind::Text),
+    column("STOPS IN", "stops_in_s", Kind::Millis),
+    wide("TIME LEFT", "time_left_s", Kind::Millis),
     column("DETAIL", "warning|detail", Kind::Text),
 ];
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -332,7 +331,9 @@ async fn announce_volume(context: &Context, client: &Client, name: &str) {
     };
     let price = match i128::from(volume.price_hour_micro) * 24 {
         0 => "free".to_owned(),
-        day_micro => format!("{} {} a day until the workspace is deleted", decimal(day_micro), volume.currency),
+        day_micro => {
+            format!("{} a day until the workspace is deleted", crate::money::amount(day_micro, &volume.currency))
+        }
     };
     context.output.say(format!("home: {} in {}, {price}", ByteSize(volume.size_bytes), volume.region));
 }

@@ -1,6 +1,6 @@
 //! `balance`: prepaid balances and credit limits.
 
-use super::{print_page, with_decimals};
+use super::{print_readable_page, with_readable};
 use crate::output::{Column, Kind, column, wide};
 use crate::{CliError, Context, Exit, ListArgs, confirm, duration};
 use clap::{ArgGroup, Args, Subcommand};
@@ -105,7 +105,7 @@ pub async fn run(command: BalanceCommand, context: &Context) -> Result<Exit, Cli
     let account = match command {
         BalanceCommand::List { partner, list } => {
             let query = [list.query(), vec![("partner", partner), ("project", context.project_flag())]].concat();
-            print_page(output, client.list("/v1/prepaid", query, list.all).await?, COLUMNS, "holder")?;
+            print_readable_page(output, client.list("/v1/prepaid", query, list.all).await?, COLUMNS, "holder")?;
             return Ok(Exit::Ok);
         }
         BalanceCommand::Limit { holder, credit, unlimited: _, notice } => {
@@ -125,7 +125,7 @@ pub async fn run(command: BalanceCommand, context: &Context) -> Result<Exit, Cli
             client.post_as("/v1/prepaid:top-up", &request).await?
         }
     };
-    output.one(&with_decimals(output, account.json.clone()), COLUMNS, "holder")?;
+    output.one(&with_readable(output, account.json.clone()), COLUMNS, "holder")?;
     if account.credit_limit_micro.is_none() {
         output.say("the account has no limit, so nothing is declined or stopped; `causeway balance limit` sets one");
     } else if account.state == "used_up" {

@@ -1,6 +1,6 @@
 //! `budget`: sets and shows the limits on what projects spend.
 
-use super::{print_page, with_decimals};
+use super::{print_readable_page, with_readable};
 use crate::client::{Extra, encode};
 use crate::output::{Column, Kind, column, wide};
 use crate::{CliError, Context, Exit, ListArgs};
@@ -87,12 +87,12 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, CliE
             if budget.hard && budget.state == "used_up" {
                 output.say("the budget is already used up: the project's runs are being stopped");
             }
-            output.one(&with_decimals(output, budget.json), COLUMNS, "project")?;
+            output.one(&with_readable(output, budget.json), COLUMNS, "project")?;
         }
         BudgetCommand::List { list } => {
             let mut query = list.query();
             query.push(("project", context.project()));
-            print_page(output, client.list("/v1/budgets", query, list.all).await?, COLUMNS, "project")?;
+            print_readable_page(output, client.list("/v1/budgets", query, list.all).await?, COLUMNS, "project")?;
         }
         BudgetCommand::Get => {
             let project = crate::quota::own_project(context, &client).await?;
@@ -101,7 +101,7 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, CliE
             if page.items.is_empty() {
                 return Err(CliError::NotFound(format!("project {project} has no budget")));
             }
-            print_page(output, page.json, COLUMNS, "project")?;
+            print_readable_page(output, page.json, COLUMNS, "project")?;
         }
         BudgetCommand::Delete { which } => {
             client.call(Method::DELETE, &which.path(context)?, Extra::default()).await?;

@@ -58,6 +58,16 @@ pub(crate) fn with_rounded(output: &Output, item: Value) -> Value {
     with_amounts(output, item, |micro| currency.rounded(micro))
 }
 
+/// Like [`with_decimals`], as a submitter reads amounts. The wide table has them exactly.
+fn with_readable(output: &Output, item: Value) -> Value {
+    if output.format != Format::Table {
+        return with_decimals(output, item);
+    }
+
+    let currency = item["currency"].as_str().unwrap_or_default().to_owned();
+    with_amounts(output, item, |micro| crate::money::rounded(micro, &currency))
+}
+
 fn with_amounts(output: &Output, mut item: Value, write: impl Fn(i128) -> String) -> Value {
     if let (Format::Table | Format::Wide, Some(fields)) = (output.format, item.as_object_mut()) {
         let as_decimal = |(name, value): (&String, &Value)| {
@@ -70,11 +80,20 @@ fn with_amounts(output: &Output, mut item: Value, write: impl Fn(i128) -> String
 }
 
 /// Prints a page whose items have amounts.
-fn print_page(output: &Output, mut page: Value, columns: &[Column], name: &str) -> Result<(), CliError> {
+fn print_page(output: &Output, page: Value, columns: &[Column], name: &str) -> Result<(), CliError> {
+    output.list(&map_items(page, |item| with_decimals(output, item)), columns, name)
+}
+
+/// Like [`print_page`], as a submitter reads amounts.
+fn print_readable_page(output: &Output, page: Value, columns: &[Column], name: &str) -> Result<(), CliError> {
+    output.list(&map_items(page, |item| with_readable(output, item)), columns, name)
+}
+
+fn map_items(mut page: Value, change: impl Fn(Value) -> Value) -> Value {
     for item in page["items"].as_array_mut().into_iter().flatten() {
-        *item = with_decimals(output, item.take());
+        *item = change(item.take());
     }
-    output.list(&page, columns, name)
+    page
 }
 
 fn is_table(output: &Output) -> bool {

@@ -1,6 +1,6 @@
 //! `receipt`: lists, shows, verifies and settles the receipts of runs.
 
-use super::{measure, print_page, with_decimals};
+use super::{measure, print_readable_page, with_decimals};
 use crate::output::{Column, Kind, column, wide};
 use crate::{CliError, Client, Context, Exit, Format, ListArgs, Output, Reply, encode, read_text};
 use clap::Subcommand;
@@ -151,7 +151,7 @@ pub async fn run(command: ReceiptCommand, context: &Context) -> Result<Exit, Cli
                 measure::describe(output, item);
                 describe_time(output, item);
             }
-            print_page(output, page, COLUMNS, "id")?;
+            print_readable_page(output, page, COLUMNS, "id")?;
         }
         ReceiptCommand::Show { id } => show(output, &find(&context.client()?, &id).await?)?,
         ReceiptCommand::Verify { file, provider_key, buyer_key } => verify(output, &file, [&provider_key, &buyer_key])?,

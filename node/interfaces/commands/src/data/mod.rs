@@ -9,7 +9,6 @@ use crate::output::{Column, Format, Kind, Output, bytes, column, wide};
 use crate::task::files::{Checkout, download_folder, progress, upload_folder};
 use crate::{Context, ListArgs, Reply, confirm, spending};
 use clap::{Args, Subcommand};
-use consensus_billing::money::decimal;
 use cpi::task::job::DatasetRef;
 use node_api::datasets::{DatasetView, NewDataset};
 use reqwest::Method;
@@ -242,8 +241,8 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
             let view = client.get_as::<DatasetView>(&path(&dataset), Vec::new()).await?;
             output.one(&view.json, DETAILS, "reference")?;
             for charge in view.charges.iter().filter(|_| matches!(output.format, Format::Table | Format::Wide)) {
-                let day = decimal(i128::from(charge.price_hour_micro) * 24);
-                output.say(format!("the copy in {} costs {day} {} a day", charge.region, charge.currency));
+                let day = crate::money::amount(i128::from(charge.price_hour_micro) * 24, &charge.currency);
+                output.say(format!("the copy in {} costs {day} a day", charge.region));
             }
             for copy in view.copying.iter().filter(|_| matches!(output.format, Format::Table | Format::Wide)) {
                 let state =

@@ -143,7 +143,7 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<operations::OperationView>(resource::COLUMNS, &[]);
     check::<operations::OperationView>(resource::MACHINES, &[]);
     check::<tasks::TaskView>(task::COLUMNS, &[]);
-    check::<tasks::TaskView>(task::STATUS, &["cost.summary"]);
+    check::<tasks::TaskView>(task::STATUS, &["cost.summary", "metrics_text", "commit_text", "expiry_text"]);
     check::<tasks::checkpoint::TaskCheckpointView>(task::checkpoint::COLUMNS, &[]);
     check::<node_api::secrets::SecretView>(crate::project_secret::COLUMNS, &[]);
     check::<node_api::services::ServiceView>(crate::service::COLUMNS, &[]);
