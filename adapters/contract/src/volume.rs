@@ -19,6 +19,10 @@ pub const HOME_VARIABLE: &str = "CAUSEWAY_HOME";
 #[doc(hidden)]
 pub const WORKSPACE_VARIABLE: &str = "CAUSEWAY_WORKSPACE";
 
+/// The variable of a workspace's `env` that holds its scratch storage, in bytes.
+#[doc(hidden)]
+pub const WORKSPACE_STORAGE_VARIABLE: &str = "CAUSEWAY_WORKSPACE_STORAGE";
+
 /// The variable of a workspace that names a file in the run's directory. Sessions wait until its command has created that.
 #[doc(hidden)]
 pub const READY_FILE_VARIABLE: &str = "WORKSPACE_READY_FILE";

@@ -4,7 +4,7 @@
 use crate::channel::RunLease;
 use adapter_contract::contract::{RunInput, RunOutput, RunRequest, RunVolume};
 use adapter_contract::job::{ARGS_VARIABLE, GRACE_VARIABLE, ORIGIN_VARIABLE, RunCheckpoint, RunOptions, USER_VARIABLE};
-use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE, WORKSPACE_VARIABLE};
+use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE, WORKSPACE_STORAGE_VARIABLE, WORKSPACE_VARIABLE};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
@@ -246,6 +246,7 @@ pub(super) fn request(
     // A workspace's name is reserved for the tasks that have its home.
     if lasting.iter().any(|volume| volume.home && volume.name.strip_suffix("-home") == Some(spec.name.as_str())) {
         env.insert(WORKSPACE_VARIABLE.to_owned(), spec.name.clone());
+        env.insert(WORKSPACE_STORAGE_VARIABLE.to_owned(), lease.need.storage_bytes.to_string());
     }
     Ok(RunRequest {
         key: lease.key,

@@ -1,13 +1,15 @@
 //! A run's mounts: counts the files of lasting volumes where no file system limits them, and explains refused writes.
 
+use crate::program::platform::is_slurm;
 use crate::program::processes::pids;
 use crate::proto;
 use adapter_builtin::command::fullness::{Change, Fullness};
 use adapter_contract::job::RunMount;
-use adapter_contract::volume::WORKSPACE_VARIABLE;
+use adapter_contract::volume::{WORKSPACE_STORAGE_VARIABLE, WORKSPACE_VARIABLE};
 use adapter_entry::Entry;
 use adapter_files::volume::{Allowance, too_full, used_bytes};
 use adapter_protocol::wire::{MOUNTS_VARIABLE, read_mounts};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -16,11 +18,17 @@ use tokio::sync::mpsc;
 const PAUSE: (Duration, u32) = (Duration::from_secs(10), 20);
 
 /// Watches the volumes until the receiver is dropped, and sends a message for one that the run has overfilled.
-pub(super) fn watch(order: &proto::Order, entry: Option<Arc<Entry>>) -> mpsc::Receiver<String> {
+pub(super) fn watch(order: &proto::Order, folder: &Path, entry: Option<Arc<Entry>>) -> mpsc::Receiver<String> {
     let (sender, receiver) = mpsc::channel(1);
     if let Some(entry) = entry.filter(|_| order.env.contains_key(WORKSPACE_VARIABLE)) {
         let mounts = read_mounts(order.env.get(MOUNTS_VARIABLE).cloned()).unwrap_or_default();
-        std::thread::spawn(move || watch_workspace(mounts, &entry, &sender));
+        let storage_bytes = order.env.get(WORKSPACE_STORAGE_VARIABLE).and_then(|bytes| bytes.parse().ok());
+        let folder = folder.to_owned();
+        std::thread::spawn(move || {
+            let scratch = storage_bytes.and_then(|bytes| Counted::scratch(folder, bytes));
+            let volumes = mounts.into_iter().filter_map(Counted::volume);
+            watch_workspace(volumes.chain(scratch).collect(), &entry, &sender);
+        });
         return receiver;
     }
 
@@ -54,23 +62,47 @@ fn has_own_limit(mount: &RunMount, size_bytes: u64) -> bool {
     disk.is_ok_and(|disk| disk.blocks() * disk.fragment_size() <= size_bytes.saturating_mul(2))
 }
 
-/// Refuses a workspace's writes while one of its volumes is full. Blocking.
-fn watch_workspace(mounts: Vec<RunMount>, entry: &Entry, overrun: &mpsc::Sender<String>) {
-    let mut volumes = Vec::new();
-    for mount in mounts {
-        if let Some(size) = mount.size_bytes.filter(|size| !has_own_limit(&mount, *size)) {
-            volumes.push((mount, size, Fullness::default()));
-        }
+/// Folders of a workspace that share a size.
+struct Counted {
+    /// The path of a volume, or `None` for the scratch storage.
+    volume: Option<String>,
+    folders: Vec<PathBuf>,
+    size_bytes: u64,
+    fullness: Fullness,
+}
+
+impl Counted {
+    fn volume(mount: RunMount) -> Option<Self> {
+        let size_bytes = mount.size_bytes.filter(|size| !has_own_limit(&mount, *size))?;
+        Some(Self { volume: Some(mount.path), folders: vec![mount.source], size_bytes, fullness: Fullness::default() })
     }
 
-    let mut was_full = false;
-    while !volumes.is_empty() && !overrun.is_closed() {
-        let began = Instant::now();
-        for (mount, size, fullness) in &mut volumes {
-            let Some(bytes) = used_bytes(&mount.source, || !overrun.is_closed()) else { return };
-            let Some(change) = fullness.count(bytes, *size) else { continue };
+    /// Only Kubernetes ends a job for its scratch files, and only there is `/tmp` the run's own. Inputs do not count.
+    fn scratch(folder: PathBuf, storage_bytes: u64) -> Option<Self> {
+        std::env::var_os("KUBERNETES_SERVICE_HOST").filter(|_| !is_slurm())?;
+        let mut folders = vec![PathBuf::from("/tmp")];
+        folders.extend(Some(folder).filter(|folder| !folder.starts_with("/tmp")));
 
-            let text = change.describe(Some(&mount.path), *size);
+        let mut scratch = Self { volume: None, folders, size_bytes: storage_bytes, fullness: Fullness::default() };
+        scratch.size_bytes = storage_bytes.saturating_add(scratch.used_bytes(|| true)?);
+        Some(scratch)
+    }
+
+    fn used_bytes(&self, goes_on: impl Fn() -> bool) -> Option<u64> {
+        self.folders.iter().map(|folder| used_bytes(folder, &goes_on)).sum()
+    }
+}
+
+/// Refuses a workspace's writes while one of its folders is full. Blocking.
+fn watch_workspace(mut all: Vec<Counted>, entry: &Entry, overrun: &mpsc::Sender<String>) {
+    let mut was_full = false;
+    while !all.is_empty() && !overrun.is_closed() {
+        let began = Instant::now();
+        for counted in &mut all {
+            let Some(bytes) = counted.used_bytes(|| !overrun.is_closed()) else { return };
+            let Some(change) = counted.fullness.count(bytes, counted.size_bytes) else { continue };
+
+            let text = change.describe(counted.volume.as_deref(), counted.size_bytes);
             entry.notify(&text);
             if change == Change::Overrun {
                 let _ = overrun.try_send(text);
@@ -78,7 +110,7 @@ fn watch_workspace(mounts: Vec<RunMount>, entry: &Entry, overrun: &mpsc::Sender<
             }
         }
 
-        let is_full = volumes.iter().any(|(_, _, fullness)| fullness.is_full());
+        let is_full = all.iter().any(|counted| counted.fullness.is_full());
         if is_full || was_full {
             entry.set_full(is_full);
             // Twice, in case a fork was in progress.

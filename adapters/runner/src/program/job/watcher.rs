@@ -133,7 +133,7 @@ impl Watcher {
     pub async fn watch(mut self) {
         let limit = self.started.checked_add(Duration::from_millis(self.order.max_runtime_ms));
         let _oom_guard = OomGuard::start(self.order.memory_bytes);
-        let mut overfull = super::lasting::watch(&self.order, self.entry.take());
+        let mut overfull = super::lasting::watch(&self.order, &self.folder, self.entry.take());
         let reaper = tokio::spawn(reap_orphans());
         let status = loop {
             let lease = self.lease_until.filter(|_| self.order.freeze_on_lapse && !self.is_frozen());
