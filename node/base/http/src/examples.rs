@@ -116,6 +116,8 @@ pub fn request(operation: &str) -> Option<Value> {
         "volumes_set_project_quota" | "volumes_set_partner_quota" => json!({ "limit_bytes": 1_099_511_627_776_u64 }),
         "workspaces_create" => json!({ "name": "lab", "spec": { "gpus": "H800:1", "idle_after_s": 7200 } }),
         "workspaces_update" => json!({ "gpus": "H800:2", "idle_after_s": 7200 }),
+        "workspaces_replace_document" => json!({ "resources": { "gpus": "H800:1" }, "inputs": ["data:corpus"] }),
+        "workspaces_extend" => json!({ "by_s": 14_400 }),
         "workspaces_start" => json!({ "without_chips": true }),
         "pools_set_exec" => json!({ "allowed": true }),
         "secrets_set" => json!({ "value": "hf_example" }),

@@ -8,12 +8,13 @@ use consensus_billing::measure::Basis;
 use consensus_billing::observation::TaskFacts;
 use consensus_billing::receipt::BATCH_MAX;
 use consensus_billing::store::{ReadError, Row, Store, Table, Write, parse_key};
+use consensus_core::extension::tags;
 use consensus_core::negotiation::{Attempt, ChargedRun, RunTime};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, TaskId};
 use node_api::access::Owner;
 use node_storage::tables;
-use node_tasks::negotiation::TaskReadModel;
+use node_tasks::negotiation::{TaskEntry, TaskReadModel};
 use std::sync::Arc;
 
 /// Returns the basis of measures for a pool and a server class of this region.
@@ -53,6 +54,18 @@ pub(crate) fn failed(error: impl ToString) -> ReadError {
 }
 
 impl NodeStore {
+    /// The time of a task's bound run, with what was added to it.
+    fn run_time(&self, task: &TaskEntry) -> RunTime {
+        let mut time = RunTime::read(&task.record.need, &task.record.document);
+        let Some(binding) = task.custody.binding.as_ref().filter(|_| task.custody.end.is_none()) else { return time };
+
+        let extensions = self.tasks.records().task_extensions(task.record.task).unwrap_or_default();
+        if let Some((_, limit_ms)) = extensions.get(tags::RUN_LIMIT).filter(|(fence, _)| *fence == binding.fence) {
+            time.limit_ms = limit_ms;
+        }
+        time
+    }
+
     /// Applies a commit's writes and queues its changes for the reports and its disputes for the credit scores,
     /// atomically with `batch`. Blocks until they are on disk.
     pub fn write(
@@ -108,7 +121,7 @@ impl Store for NodeStore {
         Ok(self.tasks.task(task).map_err(failed)?.map(|task| TaskFacts {
             origin: task.custody.origin,
             project: Owner::parse(&task.record.principal).project.into(),
-            max_runtime_ms: RunTime::read(&task.record.need, &task.record.document).total_ms(),
+            max_runtime_ms: self.run_time(&task).total_ms(),
             progress: (&*task.custody).into(),
             replaced: task.past_runs.iter().map(|run| (run.fence, (&**run).into())).collect(),
         }))

@@ -142,6 +142,7 @@ pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     let provider =
         node_streams::Provider::start(&app.mesh, members.clone(), runs, app.get()?, app.records.clone(), audit);
     let provider = app.provide(provider.context("reading the pools that refuse exec")?);
+    provider.extend_through(placement.negotiation.clone());
     let tasks = Arc::clone(placement.negotiation.read_model());
     let streams = node_streams::Streams::new(app.mesh.clone(), members, tasks, provider);
     let streams = app.provide(streams.with_direct(app.config.transfers.direct));
