@@ -70,7 +70,10 @@ fn a_terminal_shows_the_program_and_not_the_protocol(ring: &Ring, project: &std:
     std::fs::write(project.join("train.sh"), "echo epoch 1").unwrap();
     let run = shown("run --memory 64M -- sh train.sh");
     assert!(
-        run.contains("epoch 1\r\n") && run.contains("train.sh succeeded in r0") && !run.contains("origin:"),
+        run.contains("epoch 1\r\n")
+            && run.contains("train.sh~")
+            && run.contains(" succeeded in r0")
+            && !run.contains("origin:"),
         "{run}"
     );
     let status = shown("task status train.sh");
