@@ -4,6 +4,7 @@ mod accelerators;
 pub(crate) mod arrays;
 mod checkpoints;
 mod command;
+mod comparing;
 mod containers;
 mod datasets;
 mod documents;

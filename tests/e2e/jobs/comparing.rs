@@ -1,0 +1,29 @@
+//! A submitter leaves a sweep running, comes back to it, and finds its best run.
+
+use e2e::ring::{Ring, RingOptions, command};
+
+const SCRIPT: &str =
+    r#"test $CAUSEWAY_ARRAY_INDEX != 2 && echo "{\"loss\": $((5 - CAUSEWAY_ARRAY_INDEX))}" > metrics.json"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sweep_is_fetched_later_and_sorted_by_its_own_results() {
+    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let cli = |line: &str, code| {
+        let mut command = command(&ring.nodes[0].data_dir, &line.split(' ').collect::<Vec<_>>()).unwrap();
+        let done = command.current_dir(folder.path()).output().unwrap();
+        assert_eq!(done.status.code(), Some(code), "{line}: {done:?}");
+        String::from_utf8(done.stdout).unwrap()
+    };
+
+    // The element that fails must not return the result of an earlier run, which is in the folder.
+    std::fs::write(folder.path().join("train.sh"), SCRIPT).unwrap();
+    std::fs::write(folder.path().join("metrics.json"), r#"{"loss": 0}"#).unwrap();
+    cli("run --detach --array 0-2 --fetch metrics.json -- sh train.sh --lr 0.1", 0);
+    cli("attach train.sh", 7);
+    assert!(folder.path().join("1/metrics.json").exists() && !folder.path().join("2/metrics.json").exists());
+
+    let table = cli("ps --array train.sh --sort loss --columns lr,loss", 0);
+    assert_eq!(table.split_whitespace().collect::<Vec<_>>(), ["LR", "LOSS", "0.1", "4", "0.1", "5", "0.1", "-"]);
+    assert!(cli("cost", 0).contains("train.sh"));
+}
