@@ -282,6 +282,8 @@ const REPEATABLE: &[&str] = &[
     "/v1/services/{service}/restart",
     "/v1/workspaces",
     "/v1/workspaces/{workspace}/spec",
+    "/v1/workspaces/{workspace}/document",
+    "/v1/workspaces/{workspace}/extend",
     "/v1/workspaces/{workspace}/start",
     "/v1/workspaces/{workspace}/stop",
     "/v1/pools/{pool}/exec",

@@ -77,11 +77,9 @@ fn with_home(name: &str, mut fields: Value) -> Value {
     fields
 }
 
-/// The fields of the task of a workspace that has only a `spec`.
-pub fn fields_with_home(name: &str, spec: &node_api::workspaces::WorkspaceSpec, without_chips: bool) -> Value {
-    let mut document = Document::new();
-    spec::apply(&mut document, &Default::default(), spec);
-    with_home(name, fields(name, &document, without_chips))
+/// The fields of a new workspace's task, with its home.
+pub fn fields_with_home(new: &NewWorkspace, without_chips: bool) -> Value {
+    with_home(&new.name, fields(&new.name, &document_of(new), without_chips))
 }
 
 /// Reads a stored document, without the home.

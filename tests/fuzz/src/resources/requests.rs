@@ -23,12 +23,13 @@ pub(super) fn workspace(bytes: &[u8]) -> bool {
         return false;
     }
     for without_chips in [false, true] {
-        let document = fields_with_home(&new.name, &new.spec, without_chips).to_string();
+        let document = fields_with_home(&new, without_chips).to_string();
         let Ok(task) = parse_task(document.as_bytes(), Format::Json) else { return false };
         assert!(!without_chips || task.resources.chips.is_none(), "{document}");
         if validate_task(&task, &Dictionary::latest()).is_ok() {
-            let [volume] = task.job.lasting_volumes.as_slice() else { panic!("{document}") };
-            assert!(volume.home && volume.name == format!("{}-home", new.name), "{document}");
+            let homes: Vec<_> = task.job.lasting_volumes.iter().filter(|volume| volume.home).collect();
+            let [volume] = homes[..] else { panic!("{document}") };
+            assert!(volume.name == format!("{}-home", new.name), "{document}");
             assert_eq!(task.name, new.name);
         }
     }

@@ -4,6 +4,7 @@
 mod charging;
 mod continuing;
 mod credit;
+mod extending;
 mod extensions;
 mod external;
 mod features;
