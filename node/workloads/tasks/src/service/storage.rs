@@ -2,7 +2,7 @@
 
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskReadModel;
-use cpi::ids::{MemberId, TaskId};
+use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::{Owner, Permission, Rights};
 use node_api::problem::{ApiError, Code};
@@ -10,9 +10,14 @@ use node_api::storage::{DeletedResults, FULL_STORE_ADVICE, StoredTaskView};
 use node_api::tasks::{ReasonView, TaskView};
 use node_artifacts::projects::ProjectArtifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactStore, Deletion};
-use node_telemetry::internal::spawn_task;
+use node_mesh::Endpoint;
+use node_telemetry::internal::{spawn_blocking, spawn_task};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// Removes artifacts that nothing needs, such as the inputs that ended runs have left. They would stay for a day.
+const EVICT: Endpoint<Vec<ContentDigest>, ()> = Endpoint::new("artifacts.evict").bytes_max(128 << 10, 1 << 10);
+const EVICTED_PER_CALL: usize = 1_000;
 
 /// Whether a task's results wait for space.
 pub(super) fn waits_for_space(task: &TaskView) -> bool {
@@ -143,17 +148,29 @@ impl TaskService {
         deletion.tasks.extend(elements.unwrap_or_else(|| vec![id]));
         let project = self.project_of(id);
         let is_own = |other| self.project_of(other) == project;
+        let files = deletion.tasks.iter().map(|task| (*task, self.parts.store.artifacts_of(*task))).collect();
         let deleted = uploads(self.read_model(), &self.parts.store).delete(&deletion, project.as_deref(), is_own)?;
         if project.is_some() && !deletion.is_dry_run {
-            self.announce_deletion(&deletion.tasks);
+            self.announce_deletion(&files);
         }
         Ok(deleted)
     }
 
-    /// Asks the custodians and providers of `tasks` to delete their copies. At one that does not respond, they expire.
-    fn announce_deletion(&self, tasks: &BTreeSet<TaskId>) {
+    /// Lets origins remove deleted files from this region's cache.
+    #[doc(hidden)]
+    pub fn serve_evictions(&self) {
+        let uploads = uploads(self.read_model(), &self.parts.store);
+        self.parts.mesh.serve(EVICT, uploads, |uploads, _, digests: Vec<ContentDigest>| async move {
+            let evicted = spawn_blocking(move || uploads.forget(None, &digests)).await;
+            evicted.map_err(|error| error.to_string())?.map_err(|error| error.detail)
+        });
+    }
+
+    /// Asks the custodians and providers of the tasks to delete their copies, and to evict those of the tasks' `files` that
+    /// are gone here. At one that does not respond, they expire.
+    fn announce_deletion(&self, files: &BTreeMap<TaskId, BTreeSet<ContentDigest>>) {
         let (me, mut copies) = (self.parts.mesh.me(), BTreeMap::<MemberId, BTreeSet<TaskId>>::new());
-        for task in tasks.iter().filter_map(|id| self.find(*id).ok()) {
+        for task in files.keys().filter_map(|id| self.find(*id).ok()) {
             let providers = task.ended_runs().into_iter().map(|run| run.provider);
             for member in task.custody.seats().chain(providers).filter(|member| *member != me) {
                 copies.entry(member).or_default().insert(task.record.task);
@@ -161,11 +178,22 @@ impl TaskService {
         }
         for (member, tasks) in copies {
             let peers = ArtifactFetcher::new(me, self.parts.store.clone(), Arc::new(self.parts.mesh.clone()));
+            let mesh = self.parts.mesh.clone();
+            let named: BTreeSet<ContentDigest> =
+                tasks.iter().filter_map(|task| files.get(task)).flatten().copied().collect();
+            let gone: Vec<ContentDigest> = named.into_iter().filter(|digest| !self.parts.store.has(digest)).collect();
+
             spawn_task(async move {
                 for task in tasks {
                     if !peers.send_deletion(member, task).await {
                         tracing::info!(%member, task_id = %task, "deletion not confirmed; the member's copies will expire");
-                        return;
+                        break;
+                    }
+                }
+                for page in gone.chunks(EVICTED_PER_CALL) {
+                    if let Err(error) = mesh.call(EVICT, member, &page.to_vec()).await {
+                        tracing::debug!(%member, %error, "failed to evict deleted files; they will expire");
+                        break;
                     }
                 }
             });
