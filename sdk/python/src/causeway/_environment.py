@@ -13,7 +13,7 @@ PROJECT_FILES = ("pyproject.toml", "uv.lock", ".python-version")
 
 
 def with_environment_inputs(document: Json, locate: Callable[[str], Path]) -> Json:
-    """Returns a document in its long form with an input for each local file, and with an environment that names those."""
+    """Returns a document in its long form with an input for each local file, which its environment then names."""
     if not (environment := document.get("environment")):
         return document
 

@@ -56,6 +56,11 @@ class Task:
         """What the node noticed about the document. Only in the response to a submission."""
         return list(self.raw.get("warnings", []))
 
+    @property
+    def environment_build(self) -> str | None:
+        """The task that builds its environment, if it has to wait for that. Only in the response to a submission."""
+        return self.raw.get("environment_build")
+
 
 @dataclass(frozen=True)
 class Offer:

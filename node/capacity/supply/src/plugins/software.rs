@@ -68,10 +68,14 @@ impl Plugins {
                 None => self.arm_classes(&pool, classes),
             };
 
+            let is_offline = networks.get(&pool.name) == Some(&Network::None);
+            // People start the runs of a manual pool.
+            let is_manual = pool.backend == super::MANUAL;
+
             let software = PoolSoftware {
                 default_image: settings.default_image,
                 arm_classes: arm_classes.into_iter().collect(),
-                declines_builds: settings.no_builds || networks.get(&pool.name) == Some(&Network::None),
+                declines_builds: settings.no_builds || is_offline || is_manual,
             };
             all.insert(pool.name, software);
         }

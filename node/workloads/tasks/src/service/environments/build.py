@@ -226,7 +226,8 @@ def add_own_scripts():
         if interpreter and os.path.realpath(interpreter) == own:
             write(os.path.join(BIN, name), LAUNCHER + body, 0o755)
 
-    if not os.path.exists(BIN + "/pip") and subprocess.call([PYTHON, "-c", "import pip"], stderr=subprocess.DEVNULL) == 0:
+    has_pip = subprocess.call([PYTHON, "-c", "import pip"], stderr=subprocess.DEVNULL) == 0
+    if has_pip and not os.path.exists(BIN + "/pip"):
         for name in ["pip", "pip3"]:
             add_script(name, "pip._internal.cli.main", "main")
 
@@ -339,7 +340,7 @@ def requirements_options():
                 options += ["-r", "pyproject.toml"]
                 options += ["--extra=" + extra.strip() for extra in (project.group(1) or "").split(",") if extra]
             else:
-                say("warning: the project's own dependencies are unknown; list them, or add `.` to `environment.inputs`")
+                say("warning: the project's dependencies are unknown; list them, or add `.` to `environment.inputs`")
             continue
 
         # As with pip, the file's index takes precedence.

@@ -23,7 +23,7 @@ elif [ -z "$python" ] && command -v uv > /dev/null; then
   uv python install --no-config 3.12
   python=$(uv python find --no-config --no-project 3.12)
 elif [ -z "$python" ]; then
-  echo 'error: an environment needs python3, uv or conda, and none is in PATH; name an `image` that has one, such as python:3.12'
+  echo 'error: an environment needs python3, uv or conda, and none is in PATH; name an `image` that has one'
   exit 127
 fi
 

@@ -1,7 +1,7 @@
 //! Environments that are built once.
 //!
-//! The origin chooses a *base* for a task's `environment`: an image and an architecture on which the task can run. If the
-//! project has no build for that base and those files, the origin submits one, and the task waits for it as for any
+//! The origin chooses a *base* for a task's `environment`: an image and an architecture on which the task can run. If
+//! the project has no build for that base and those files, the origin submits one, and the task waits for it as for any
 //! dependency. The build is an ordinary task whose output becomes a dataset, so copies, caches, mounts and restrictions
 //! are those of datasets.
 //!
