@@ -19,6 +19,8 @@ const DSTACK_NVCC_IMAGE: &str = "dstackai/base:0.15-devel-ubuntu24.04";
 /// These stand in for SkyPilot's virtual machines.
 const PYTHON_IMAGE: &str = "python:3.10-bookworm";
 const CONDA_IMAGE: &str = "condaforge/miniforge3";
+/// Common images that have neither Python nor Git.
+const BARE_IMAGES: [&str; 3] = ["ubuntu", "debian", "nvidia/cuda"];
 
 /// The ends of the names of variables that hold credentials.
 const CREDENTIALS: [&str; 7] =
@@ -122,7 +124,19 @@ impl Job {
             draft.is_root = true;
             draft.remark(&format!("{program} needs `user: root`, which only pools with allow_root offer"));
         }
-        if draft.image.is_some() {
+        if let Some(image) = &draft.image {
+            let name = image.trim_start_matches("docker.io/").trim_start_matches("nvcr.io/");
+            let is_bare = BARE_IMAGES.contains(&name.split([':', '@']).next().unwrap_or_default());
+            let lacks_programs = is_bare && (needs.installs || needs.uses_python() || needs.has_word("python3"));
+
+            if self.tool == Tool::SkyPilot && lacks_programs && !draft.is_root {
+                draft.is_root = true;
+                draft.remark("adding Python and Git to the image, as SkyPilot does, needs a pool with allow_root");
+            } else if self.tool == Tool::SkyPilot && !is_bare {
+                draft.remark(
+                    "SkyPilot adds Python, conda, Git and curl to an image; here it must have those that it uses",
+                );
+            }
             return;
         }
 
@@ -157,8 +171,10 @@ impl Job {
         if needs.runs_launcher() && draft.ranks > 1 {
             draft.remark("mpirun and ssh reach the other servers through causeway-ssh, which needs OpenSSH's client");
         }
-        if needs.runs("mpirun") && draft.image.is_none() {
-            draft.remark("mpirun: if the pool has no MPI, name an image that has");
+        for program in ["mpirun", "conda"] {
+            if needs.runs(program) && (draft.image.is_none() || has_own_image) {
+                draft.remark(&format!("{program}: unless the script installs it, the run's image must have it"));
+            }
         }
 
         if needs.only_starts_ray {

@@ -41,6 +41,7 @@ const IMPOSSIBLE: &[(&[&str], &[&str], &str)] = &[
     (&["docker", "podman"], &["run", "build", "buildx", "compose", "pull", "exec", "start"], "a run cannot start containers: name the container under image"),
     (&["docker-compose", "start-dockerd"], &[], "a run cannot start containers: name the container under image"),
     (&["systemctl"], &["start", "restart"], "a run has no systemd: start the program in the script"),
+    (&["snap"], &["install"], "a run has no snapd: install it with apt-get, or in the image"),
     (&["modprobe", "insmod", "mkfs", "mkfs.ext4", "mkfs.xfs", "mdadm"], &[], "a run cannot change its machine's kernel or disks"),
     (&["gcsfuse", "goofys", "s3fs", "mount-s3", "blobfuse2", "sshfs"], &[], "a run cannot mount: use inputs and outputs"),
     (&["sky"], &["launch", "exec", "jobs", "serve"], "SkyPilot's server is not available here"),
@@ -76,7 +77,7 @@ impl Needs {
 
         let parts = || lines.iter().flat_map(|line| simple_commands(line));
         let commands: Vec<Vec<String>> = parts().map(from_program).filter(|words| !words.is_empty()).collect();
-        let uses_sudo = parts().any(|part| part.split_whitespace().any(|word| word == "sudo") && !is_message(part));
+        let uses_sudo = parts().any(needs_sudo);
 
         let settings = env.iter().map(|(name, value)| format!("{name}={value}"));
         let text = lines.iter().cloned().chain(settings).collect::<Vec<_>>().join("\n");
@@ -112,6 +113,11 @@ impl Needs {
     /// Whether `word` occurs anywhere, also as an argument or in a variable.
     pub fn has_word(&self, word: &str) -> bool {
         words(&self.text).any(|other| other == word)
+    }
+
+    pub fn uses_python(&self) -> bool {
+        ["python", "pip", "pip3", "uv", "uvx"].iter().any(|program| self.has_word(program))
+            || self.mentions("sky_templates")
     }
 
     pub fn runs_launcher(&self) -> bool {
@@ -179,8 +185,17 @@ impl Needs {
     }
 }
 
-fn is_message(command: &str) -> bool {
-    matches!(command.split_whitespace().next(), Some("echo" | "printf"))
+/// Whether a command has a `sudo` that does more than prepare a temporary folder.
+fn needs_sudo(command: &str) -> bool {
+    let words = from_program(command);
+    let program = words.first().map_or("", String::as_str);
+
+    let is_harmless = match program {
+        "echo" | "printf" => true,
+        "chmod" | "mkdir" => words.last().is_some_and(|path| is_temporary(path)),
+        _ => false,
+    };
+    !is_harmless && command.split_whitespace().any(|word| word == "sudo")
 }
 
 /// Splits a line at the operators that are not in quotes. A command substitution counts wherever it is.

@@ -67,6 +67,8 @@ const SESSIONS: &str = r#"printf '[ -n "${_job:-}" ] || { export _job="%s" _fold
 
 /// The programs that the tools add to an image, and their Debian packages.
 const ADDED_PROGRAMS: [&str; 5] = ["git:git", "curl:curl", "wget:wget", "rsync:rsync", "ssh:openssh-client"];
+/// SkyPilot also adds Python.
+const ADDED_PYTHON: [&str; 2] = ["pip3:python3-pip", "python:python-is-python3"];
 
 /// The files that stand in for the tool.
 #[derive(Default)]
@@ -84,7 +86,7 @@ struct Wrapper {
 /// `steps` put the job's files into their places. `has_own_image` is set if the source names the draft's image.
 pub(super) fn write(job: &Job, needs: &Needs, steps: Vec<String>, has_own_image: bool, draft: &mut Draft) -> String {
     let mut wrapper = Wrapper::default();
-    wrapper.add_root(needs, draft);
+    wrapper.add_root(job, needs, draft);
     wrapper.steps.extend(steps);
     wrapper.add_variables(job, needs, draft);
     wrapper.add_shell(job, needs, has_own_image);
@@ -133,20 +135,26 @@ impl Wrapper {
         self.programs.push((name, format!("#!{shell}\n{}", without_comments(text))));
     }
 
-    fn add_root(&mut self, needs: &Needs, draft: &Draft) {
-        if !draft.is_root {
-            return;
+    fn add_root(&mut self, job: &Job, needs: &Needs, draft: &Draft) {
+        if draft.is_root || needs.has_word("sudo") {
+            self.provide("sudo", "/bin/sh", SUDO);
         }
-        self.provide("sudo", "/bin/sh", SUDO);
         if needs.runs("mount") {
             self.provide("mount", "/bin/sh", MOUNT);
+        }
+
+        if !draft.is_root {
+            return;
         }
 
         let is_needed = |pair: &&str| match pair.split(':').next().unwrap_or_default() {
             "ssh" => needs.runs_launcher(),
             program => needs.runs(program),
         };
-        let programs: Vec<&str> = ADDED_PROGRAMS.into_iter().filter(is_needed).collect();
+        let mut programs: Vec<&str> = ADDED_PROGRAMS.into_iter().filter(is_needed).collect();
+        if job.tool == Tool::SkyPilot && (needs.uses_python() || needs.has_word("python3")) {
+            programs.extend(ADDED_PYTHON);
+        }
         self.steps.push(format!("export DEBIAN_FRONTEND=noninteractive; prepare_apt {}", programs.join(" ")));
         self.profile.push("export OMPI_ALLOW_RUN_AS_ROOT=1 OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1".to_owned());
     }
@@ -198,8 +206,7 @@ impl Wrapper {
     /// Without an image, both tools activate an environment that has `python`, `pip` and `uv`.
     fn add_python(&mut self, job: &Job, needs: &Needs, has_own_image: bool) {
         let is_skypilot = job.tool == Tool::SkyPilot;
-        let uses_python = ["python", "pip", "pip3", "uv", "uvx"].iter().any(|program| needs.has_word(program));
-        let has_venv = !has_own_image && (uses_python || job.python.is_some() || needs.mentions("sky_templates"));
+        let has_venv = !has_own_image && (needs.uses_python() || job.python.is_some());
         // uv would install into an active environment, instead of the one that the job creates.
         let has_own_venv = needs.mentions("uv venv") || needs.has_word("conda");
 

@@ -113,6 +113,8 @@ fn the_commands_decide_the_image_the_user_and_the_vendor() {
     let dstack = "dstackai/base:0.15-base-ubuntu24.04";
     for (text, expected) in [
         ("run: echo 'sudo apt-get install jq'", json!([null, null, null])),
+        ("run: sudo chmod 777 -R /var/tmp", json!([null, null, null])),
+        ("run: pip install x\nresources: { image_id: 'docker:ubuntu:24.04' }", json!(["ubuntu:24.04", "root", null])),
         ("run: curl -L x | sudo bash", json!(["python:3.10-bookworm", "root", null])),
         ("type: task\nimage: a/b\ncommands: [apt-get install -y jq]", json!(["a/b", "root", null])),
         ("type: task\ncommands: [/opt/nccl-tests/build/x]", json!([dstack, null, null])),
