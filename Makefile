@@ -46,7 +46,7 @@ PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby mix mix-leak sdk backends \
-	backends-down bench-gateway trial-gateway gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
+	backends-down bench-gateway trial-gateway trial-serving gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
 	test-build test-docs test-nodes test-rust test-simulator test-mix test-marathon test-browser release-tools profiling e2e quick check-slow check-scripts \
 	check-portal
 
@@ -210,6 +210,9 @@ bench-gateway: release-tools gateway-tools ## the benchmarks of /openai/v1; MOON
 
 trial-gateway: build gateway-tools ## the official openai client against /openai/v1
 	PYTHON=$(GATEWAY_TOOLS)/bin/python $(CARGO) test --workspace --test e2e -- --ignored gateway::the_official_client
+
+trial-serving: build ## llama.cpp and the official clients through faults, drains and updates (needs root and conda)
+	"$$(scripts/llama.sh)/bin/python" -B tests/e2e/jobs/serving/trial/main.py $(EVENTS)
 
 trial-exec: build ## real mpirun across workers, and a real JupyterLab cell; needs Open MPI, and downloads JupyterLab
 	$(CARGO) test --workspace --test e2e -- --ignored entering::real

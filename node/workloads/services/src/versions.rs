@@ -147,6 +147,12 @@ impl Services {
             return (ready == 1).then(|| down.to_owned());
         }
 
+        if candidate.spec.port.is_some() && (candidate.spec.host_network || candidate.task.ranks > 1) {
+            let taken = "its replicas share their machines' network, so a new one fails on a machine where an old one has \
+                `service.port`; listen on `$PORT`, or set `surge: 0` to stop the old one first";
+            return Some(taken.to_owned());
+        }
+
         let obstacle = self.tasks.obstacle_to(&key.0, &candidate.task).await.ok()??;
         Some(format!(
             "there is no room for a new replica beside the old ones, so the update waits while they serve: {obstacle}. \

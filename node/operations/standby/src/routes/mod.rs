@@ -93,7 +93,7 @@ pub fn guard(api: Router, standby: Standby) -> impl Fn() -> Router + Send + Sync
 
 async fn in_pair(State(standby): State<Standby>, request: Request, next: Next) -> Response {
     let path = request.uri().path().to_owned();
-    let is_exempt = path.starts_with("/v1/standby") || path.starts_with("/openai/");
+    let is_exempt = ["/v1/standby", "/openai/", "/gateway/"].iter().any(|prefix| path.starts_with(prefix));
     let is_write = !matches!(*request.method(), Method::GET | Method::HEAD) && !is_exempt;
     let (applied_index, is_demoted) = (standby.applied_index(), standby.is_demoted());
     let mut response = if is_demoted { not_active(&standby, &path) } else { next.run(request).await };
