@@ -3,6 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+/// The shell script with which the CLI and the node start JupyterLab in a run. No API.
+#[doc(hidden)]
+pub const JUPYTERLAB_SCRIPT: &str = include_str!("jupyterlab.sh");
+
 /// A folder of a running task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]

@@ -53,7 +53,7 @@ pub(crate) struct Launched {
 pub(crate) async fn launch(exec: RunStream, app: App, folder: &str) -> Result<Launched, ApiError> {
     let name = app.name();
     let script = match app {
-        App::JupyterLab => include_str!("jupyterlab.sh"),
+        App::JupyterLab => node_api::streams::JUPYTERLAB_SCRIPT,
         App::TensorBoard => include_str!("tensorboard.sh"),
     };
     let command = ["sh", "-c", script, name, folder, &secret()].map(str::to_owned);
