@@ -20,6 +20,8 @@ from ._http import Connection
 from .errors import CausewayError, Unreachable, WaitTimeout
 
 PIECE_BYTES = 64 << 10
+# The node sends a ping after 20 s without data, so it has missed three.
+SILENCE_SECONDS = 65.0
 BINARY, CLOSE = 2, 8
 STDIN, STDOUT, STDERR, EXIT, START = 0, 1, 2, 3, 6
 WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
@@ -32,6 +34,7 @@ class Stream:
         link.setblocking(False)
         self.link, self.has_ended = link, False
         self._received, self.unsent = bytearray(received), bytearray()
+        self._heard = time.monotonic()
 
     def send(self, data: bytes) -> None:
         """Queues at most 64 KiB. No data ends this direction."""
@@ -61,12 +64,15 @@ class Stream:
             try:
                 piece = self.link.recv(PIECE_BYTES)
             except WOULD_BLOCK:
+                if time.monotonic() - self._heard >= SILENCE_SECONDS:
+                    raise Unreachable("the node has not responded for a minute") from None
                 break
             except OSError as error:
                 raise Unreachable(f"the stream broke: {error}") from error
             if not piece:
                 raise Unreachable("the node has closed the stream")
             self._received += piece
+            self._heard = time.monotonic()
         return b""
 
     def _message(self) -> tuple[int, bytes] | None:
@@ -126,7 +132,8 @@ def execute(
             if left is not None and left <= 0:
                 raise WaitTimeout(f"the command did not end within {timeout} s, and was sent SIGHUP")
             if not piece and not stream.has_ended:
-                _wait({stream.link: (True, bool(frames or stream.unsent))}, left)
+                pause = min(left or SILENCE_SECONDS, SILENCE_SECONDS)
+                _wait({stream.link: (True, bool(frames or stream.unsent))}, pause)
     raise CausewayError("the run has ended before the command")
 
 
@@ -203,7 +210,7 @@ class Forward:
                 return
             of_local = (has_input and not stream.unsent, bool(output))
             of_run = (has_output and not output, bool(stream.unsent))
-            _wait({local: of_local, stream.link: of_run, self._closed: (True, False)}, None)
+            _wait({local: of_local, stream.link: of_run, self._closed: (True, False)}, SILENCE_SECONDS)
 
 
 def _spawn(work: Callable[..., None], *arguments: object) -> threading.Thread:
