@@ -30,6 +30,6 @@ done
 grep -q 'the volume at home (16 MiB) is full' terminal
 grep -q 'the scratch storage with /tmp .* is full' terminal
 
-eventually eval '((SECONDS > began + 36))'
+sleep $((began + 36 > SECONDS ? began + 36 - SECONDS : 0))
 kill -0 $terminal
 causeway workspace delete lab --yes
