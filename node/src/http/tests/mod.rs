@@ -333,6 +333,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/workers/{worker}/network",
     "/v1/pool-definitions/{pool}",
     "/v1/pool-definitions/{pool}/settings",
+    "/v1/pool-definitions/{pool}/software",
     "/v1/pool-definitions/{pool}/activate",
     "/v1/pool-definitions/{pool}/deactivate",
     "/v1/pool-definitions/{pool}/retire",

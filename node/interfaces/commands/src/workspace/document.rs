@@ -79,7 +79,7 @@ impl<'a> Draft<'a> {
 fn remove_nones(fields: &mut Value, document: &mut Value) {
     let (Value::Object(fields), Value::Object(document)) = (fields, document) else { return };
     fields.retain(|name, value| {
-        if matches!(name.as_str(), "resources" | "placement") {
+        if matches!(name.as_str(), "resources" | "placement" | "environment") {
             remove_nones(value, document.entry(name).or_insert_with(|| json!({})));
         }
 
