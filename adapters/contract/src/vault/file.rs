@@ -342,7 +342,7 @@ mod tests {
         for file in [&path, &key] {
             let bytes = std::fs::read(file).unwrap();
             assert!(!bytes.windows(CANARY.len()).any(|window| window == CANARY.as_bytes()));
-            assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
+            assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         }
         drop(vault);
         let vault = Vault::open(&path, &key).unwrap();

@@ -183,7 +183,8 @@ async fn a_login_is_renewed_by_use_up_to_its_bound_and_can_be_revoked() {
     let access = region().await;
     access.user_with("ann", "submitter", Some("a")).await;
     let log_in = async || {
-        let begun = access.change(&Caller::operator(), |directory| Ok(directory.begin_session("ann", "password")));
+        let operator = Caller::operator();
+        let begun = access.change(&operator, |directory| Ok(directory.begin_session("ann", "password")));
         access.make_renewing(begun.await.unwrap()).await.unwrap().token
     };
     let works_on = |token: &str, day: i64| {
