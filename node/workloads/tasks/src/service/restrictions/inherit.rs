@@ -138,9 +138,7 @@ impl TaskService {
             // A file that a user has uploaded stays free even if a restricted task returns it too.
             let uploaders = uploads.uploaders(digest).map_err(unreadable_owners)?;
             if uploaders.is_empty() {
-                for writer in self.writers_of(digest)? {
-                    all = self.and_results(all, writer)?;
-                }
+                all = self.and_writers(all, digest)?;
             } else {
                 projects.extend(uploaders);
                 uploaded.insert(*digest);
@@ -157,19 +155,24 @@ impl TaskService {
         Ok(all)
     }
 
-    /// The tasks that returned `digest`. Once those are gone, the tasks that have read it stand in for them.
-    fn writers_of(&self, digest: &ContentDigest) -> Result<BTreeSet<TaskId>, TaskError> {
-        let users = self.parts.store.tasks_with(digest);
+    /// Adds the restrictions of the tasks that wrote `digest`. Once those are gone, its readers show what they inherited.
+    fn and_writers(&self, mut all: Restrictions, digest: &ContentDigest) -> Result<Restrictions, TaskError> {
         let text = digest.to_string();
+        let mut writers = Vec::new();
+        let mut readers = Vec::new();
+        for id in self.parts.store.tasks_with(digest) {
+            let Some(task) = self.read_model().task(id)? else { continue };
+            let data = data_of(&task, &document(&task));
+            let is_written = data.outputs.contains(&text) || !data.inputs.contains(&text);
+            if is_written { writers.push(id) } else { readers.push(id) }
+        }
 
-        let mut writers = BTreeSet::new();
-        for id in &users {
-            if let Some(task) = self.read_model().task(*id)? {
-                let data = data_of(&task, &document(&task));
-                writers.extend((data.outputs.contains(&text) || data.logs.contains(&text)).then_some(*id));
+        if writers.is_empty() {
+            for reader in readers {
+                all = all.and(&self.inherited_at_submission(reader)?).map_err(no_place)?;
             }
         }
-        Ok(if writers.is_empty() { users } else { writers })
+        writers.into_iter().try_fold(all, |all, writer| self.and_results(all, writer))
     }
 
     /// Stores what a new array or waiting task inherits, since its sources may be gone before its elements are created.
