@@ -26,8 +26,9 @@ pub use provider::Provider;
 /// Plumbing for the node's program. This is no API: any release may change it.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::apps::{Apps, serve_apps};
+    pub use crate::apps::Apps;
     pub use crate::extending::{ExtendError, RunClock};
+    pub use crate::routes::app_proxy::serve_apps;
 }
 
 /// What an origin sends at the beginning of a stream. It grows by fields with `#[serde(default)]`.

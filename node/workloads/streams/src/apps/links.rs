@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The beginning of an app's host name.
-pub(super) const HOST_PREFIX: &str = "causeway-app-";
+pub(crate) const HOST_PREFIX: &str = "causeway-app-";
 /// The path at which a browser exchanges the code in the query for the cookie.
-pub(super) const SIGN_IN_PATH: &str = "/.causeway/sign-in";
+pub(crate) const SIGN_IN_PATH: &str = "/.causeway/sign-in";
 
 const CODE_LIFETIME: Duration = Duration::from_secs(300);
 /// A user's oldest link is closed to make room for a further one.
@@ -25,7 +25,7 @@ const LINKS_PER_USER: usize = 16;
 const STREAMS_PER_LINK: usize = 64;
 
 /// 128 random bits in hexadecimal.
-pub(super) fn secret() -> String {
+pub(crate) fn secret() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct Destination {
 }
 
 /// One app in one browser.
-pub(super) struct Link {
+pub(crate) struct Link {
     pub destination: Destination,
     /// As browsers send it in `Origin`.
     pub origin: String,
@@ -74,7 +74,7 @@ impl Link {
 
 /// By the first label of the host name.
 #[derive(Clone, Default)]
-pub(super) struct Links(Arc<Mutex<BTreeMap<String, Arc<Link>>>>);
+pub(crate) struct Links(Arc<Mutex<BTreeMap<String, Arc<Link>>>>);
 
 impl Links {
     /// Returns the URL at which a browser signs in.
@@ -126,7 +126,7 @@ impl Links {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
     use futures::FutureExt as _;
 

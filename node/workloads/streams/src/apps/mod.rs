@@ -4,16 +4,14 @@
 //! user opens gets a random host name of its own below `apps.domain`, which the node's HTTP listener proxies into the run.
 
 mod launch;
-mod links;
-mod proxy;
+pub(crate) mod links;
 
 pub(crate) use launch::{App, launch};
 pub(crate) use links::Destination;
-pub use proxy::serve_apps;
 
 use crate::Streams;
-use axum::http::uri::Authority;
 use futures::future::BoxFuture;
+use hyper::http::uri::Authority;
 use links::Links;
 use node_api::problem::{ApiError, Code};
 use std::net::IpAddr;
@@ -21,9 +19,9 @@ use std::net::IpAddr;
 /// The open apps of this node's users.
 #[derive(Clone)]
 pub struct Apps {
-    streams: Streams,
+    pub(crate) streams: Streams,
     domain: String,
-    links: Links,
+    pub(crate) links: Links,
 }
 
 /// Where browsers reach the apps: an origin without its first label.

@@ -1,5 +1,6 @@
 //! The routes that enter a run, and the one with which a pool refuses that.
 
+pub(crate) mod app_proxy;
 mod apps;
 mod files;
 mod pools;

@@ -1,7 +1,7 @@
 //! The reverse proxy from an app's host name into its run, for HTTP and WebSocket.
 
-use super::Apps;
-use super::links::{HOST_PREFIX, Link, SIGN_IN_PATH};
+use crate::apps::Apps;
+use crate::apps::links::{HOST_PREFIX, Link, SIGN_IN_PATH};
 use adapter_contract::attach::{RunStream, Target};
 use axum::Router;
 use axum::body::Body;
@@ -142,9 +142,9 @@ async fn forward(
 
 #[cfg(test)]
 mod tests {
-    use super::super::links::Links;
-    use super::super::links::tests::{never, open};
     use super::*;
+    use crate::apps::links::Links;
+    use crate::apps::links::tests::{never, open};
 
     fn headers(lines: &[(header::HeaderName, &str)]) -> HeaderMap {
         lines.iter().map(|(name, value)| (name.clone(), value.parse().unwrap())).collect()
