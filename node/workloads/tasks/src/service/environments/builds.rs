@@ -54,7 +54,7 @@ pub(super) struct BuildResult {
 /// The state of a build that has not failed.
 pub(super) enum BuildState {
     Running,
-    Ready(BuildResult, DatasetInput),
+    Ready(BuildResult, Box<DatasetInput>),
 }
 
 /// The contents of [`FACTS_FILE`].

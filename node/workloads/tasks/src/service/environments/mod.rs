@@ -99,7 +99,7 @@ impl TaskService {
         if let Some((base, build, state)) = found {
             attachment::await_build(spec, base, &build);
             if let BuildState::Ready(result, dataset) = state {
-                attachment::attach(spec, &result, dataset)?;
+                attachment::attach(spec, &result, *dataset)?;
                 self.note_use(project, build).await?;
             } else if spec.job.array.is_none() {
                 replace_key(spec, idempotency_key.map(str::to_owned));
@@ -128,7 +128,7 @@ impl TaskService {
         match self.find_build(project, &recipe, &bases).await? {
             Some((base, build, BuildState::Ready(result, dataset))) => {
                 attachment::await_build(spec, base, &build);
-                attachment::attach(spec, &result, dataset)
+                attachment::attach(spec, &result, *dataset)
             }
             Some((base, ..)) => {
                 attachment::narrow(spec, base);
@@ -156,7 +156,7 @@ impl TaskService {
             let why = format!("the environment {name} was deleted or lost; `causeway task retry` builds it again");
             return Err(TaskError::Refused(Reason::new(ReasonCode::InputLost, why)));
         };
-        attachment::attach(spec, &result, dataset)?;
+        attachment::attach(spec, &result, *dataset)?;
         self.note_use(project, build).await?;
         Ok(true)
     }
@@ -176,7 +176,7 @@ impl TaskService {
             Some((_, BuildState::Ready(result, dataset))) => {
                 // The task of the build may have been forgotten since.
                 if earlier.stage == EnvironmentStage::Awaited {
-                    attachment::attach(spec, &result, dataset)?;
+                    attachment::attach(spec, &result, *dataset)?;
                 }
                 Ok(false)
             }
