@@ -14,6 +14,7 @@ use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::places::{DatumPlacesView, PlacesView};
 use node_api::tasks::purchase::PricedPlanView;
+use node_api::tasks::table::{DIRTY_SUFFIX, GIT_COMMIT_HEADER};
 use node_api::tasks::ticket::{TICKET_HEADER, TicketView};
 use node_api::tasks::{ArtifactView, ExplainView, Submitted, TaskView};
 use node_artifacts::projects::may_read;
@@ -94,7 +95,7 @@ pub async fn submit(
     let slot = if query.dry_run { None } else { admit(&service, &owner).await.inspect_err(refused)? };
     let mut spec = body.parse(&state)?;
     let key = key_of(&headers)?;
-    let git_commit = crate::table::git_commit_of(&headers)?;
+    let git_commit = git_commit_of(&headers)?;
     let plan: Option<PlanId> = query
         .plan
         .map(|text| {
@@ -334,4 +335,19 @@ pub async fn artifacts(
     }
     let total = Some(task.artifacts.len() as u64);
     Ok(Json(Page { items: task.artifacts, next_page_token: None, total }))
+}
+
+/// The commit that a submission names.
+fn git_commit_of(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
+    let Some(value) = headers.get(GIT_COMMIT_HEADER) else { return Ok(None) };
+    let text = value.to_str().unwrap_or_default();
+    let digits = text.strip_suffix(DIRTY_SUFFIX).unwrap_or(text);
+
+    if !(7..=64).contains(&digits.len()) || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(ApiError::parameter(
+            "X-Git-Commit",
+            "expected 7 to 64 hexadecimal digits, and optionally `-dirty`",
+        ));
+    }
+    Ok(Some(text.to_ascii_lowercase()))
 }

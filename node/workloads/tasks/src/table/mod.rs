@@ -12,7 +12,6 @@ pub use crate::routes::list::TableQuery;
 use crate::negotiation::TaskEntry;
 use crate::service::list::Search;
 use crate::service::{TaskError, TaskService};
-use axum::http::HeaderMap;
 use consensus_core::negotiation::{ChipNeed, Need, read_document};
 use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
@@ -21,7 +20,7 @@ use node_api::access::Permission;
 use node_api::billing::{CostView, TaskCostView};
 use node_api::page::{LIMIT_MAX, PageRequest};
 use node_api::problem::{ApiError, Code};
-use node_api::tasks::table::{DIRTY_SUFFIX, GIT_COMMIT_HEADER, TaskRow, TaskSums, TaskTable, add_cost};
+use node_api::tasks::table::{TaskRow, TaskSums, TaskTable, add_cost};
 use node_api::tasks::{TaskQuery, TaskView};
 use node_api::time::{now_ms, rfc3339};
 use node_http::caller::Caller;
@@ -80,21 +79,6 @@ impl Selection {
         query.name = query.name.or_else(|| service.as_ref().map(|service| format!("{service}-")));
         Ok(Self { query, search, service, order_by, page })
     }
-}
-
-/// The commit that a submission names.
-pub(crate) fn git_commit_of(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
-    let Some(value) = headers.get(GIT_COMMIT_HEADER) else { return Ok(None) };
-    let text = value.to_str().unwrap_or_default();
-    let digits = text.strip_suffix(DIRTY_SUFFIX).unwrap_or(text);
-
-    if !(7..=64).contains(&digits.len()) || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err(ApiError::parameter(
-            "X-Git-Commit",
-            "expected 7 to 64 hexadecimal digits, and optionally `-dirty`",
-        ));
-    }
-    Ok(Some(text.to_ascii_lowercase()))
 }
 
 fn group_of(task: &TaskEntry, name: &str) -> Option<TaskGroup> {

@@ -1,11 +1,13 @@
-//! What money was spent on: the routes of the table of runs, and a month's costs by task, array, service and volume.
+//! What money was spent on: a task's charges, and a month's costs by task, array, service and volume.
+
+mod routes;
+
+pub(crate) use routes::router;
 
 use crate::inbox::now;
 use crate::index::state_of;
 use crate::labels;
-use crate::routes::task_id;
 use crate::service::{Accounts, Filter, SCAN_ROWS, bad_token, internal};
-use axum::extract::State;
 use consensus_billing::allocation::Subject;
 use consensus_billing::period::Period;
 use consensus_billing::rental::kind_of;
@@ -17,83 +19,16 @@ use node_api::billing::statement::saturate;
 use node_api::billing::{CostView, ReceiptSide, ReceiptState};
 use node_api::page::PageRequest;
 use node_api::problem::ApiError;
-use node_api::tasks::table::{SpendingItem, SpendingView, TaskRow, TaskTable, add_cost};
+use node_api::tasks::table::{SpendingItem, SpendingView, add_cost};
 use node_http::caller::Caller;
-use node_http::extract::{Json, Path, Query, Service};
-use node_http::state::AppState;
 use node_tasks::service::TaskService;
-use node_tasks::table::{Charges, Selection, TableQuery, TaskGroup};
-use serde::Deserialize;
+use node_tasks::table::{Charges, TaskGroup};
+use routes::SpendingQuery;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
 
 /// The states of runs that may have cost more than both parties have signed.
 const UNSETTLED: [ReceiptState; 4] =
     [ReceiptState::Running, ReceiptState::Interim, ReceiptState::Unconfirmed, ReceiptState::Disputed];
-
-pub(crate) fn router() -> OpenApiRouter<AppState> {
-    node_http::routes![task_table => AnyProject(View), task_row => Task(View), spending => AnyProject(Cost)]
-}
-
-/// Lists tasks with their chips, time, cost, Git commit, parameters and metrics.
-#[utoipa::path(get, path = "/v1/tasks:table", tag = "tasks", params(TableQuery),
-    responses((status = 200, description = "A page", body = TaskTable)))]
-async fn task_table(
-    State(state): State<AppState>,
-    Service(accounts): Service<Accounts>,
-    Service(tasks): Service<Arc<TaskService>>,
-    caller: Caller,
-    Query(query): Query<TableQuery>,
-) -> Result<Json<TaskTable>, ApiError> {
-    let selection = Selection::new(query, &state, &caller).await?;
-    accounts.query(move |accounts| tasks.table(selection, &caller, &|id| accounts.task_charges(id))).await.map(Json)
-}
-
-/// Returns a task's row of the table of runs.
-#[utoipa::path(get, path = "/v1/tasks/{id}/row", tag = "tasks",
-    params(("id" = String, Path, description = "The task's id")),
-    responses((status = 200, description = "The row", body = TaskRow)))]
-async fn task_row(
-    Service(accounts): Service<Accounts>,
-    Service(tasks): Service<Arc<TaskService>>,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<TaskRow>, ApiError> {
-    let id = task_id("id", &id)?;
-    accounts.query(move |accounts| tasks.row(tasks.get(id)?, &caller, &|id| accounts.task_charges(id))).await.map(Json)
-}
-
-/// Filters and paging for a month's spending.
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-#[serde(deny_unknown_fields)]
-struct SpendingQuery {
-    /// A month such as `2026-01`, in the region's time zone. Default: the current one.
-    month: Option<String>,
-    /// Only what this project pays for.
-    project: Option<String>,
-    /// Only what this user submitted or ordered.
-    user: Option<String>,
-    /// Items in the page, 1 to 1000. Default 50.
-    #[param(minimum = 1, maximum = 1000, default = 50)]
-    limit: Option<usize>,
-    /// `next_page_token` of the previous page.
-    page_token: Option<String>,
-}
-
-/// Lists what the caller's projects have spent in a month, the most expensive first. Open runs are included.
-#[utoipa::path(get, path = "/v1/costs", tag = "billing", params(SpendingQuery),
-    responses((status = 200, description = "A page", body = SpendingView)))]
-async fn spending(
-    Service(accounts): Service<Accounts>,
-    Service(tasks): Service<Arc<TaskService>>,
-    caller: Caller,
-    Query(query): Query<SpendingQuery>,
-) -> Result<Json<SpendingView>, ApiError> {
-    accounts.query(move |accounts| accounts.spending(&tasks, &caller, &query)).await.map(Json)
-}
 
 /// The part of a run that falls into one month.
 struct Share {
