@@ -17,7 +17,6 @@ mod owned;
 mod protocol;
 mod quotas;
 mod rent;
-mod restrictions;
 pub mod routes;
 #[doc(hidden)]
 pub mod snapshots;

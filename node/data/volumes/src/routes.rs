@@ -1,9 +1,11 @@
 //! `/v1/volumes`: the volumes of the project that `X-Project` names. `/v1/hosted-volumes` and `/v1/volume-quotas`: the
 //! operator's side.
 
+mod restrictions;
+
+use crate::Volumes;
 use crate::quotas::Holder;
 use crate::spending;
-use crate::{Volumes, restrictions};
 use axum::extract::State;
 use axum::http::StatusCode;
 use cpi::ids::TaskId;
