@@ -78,9 +78,9 @@ struct Streak {
 /// What brings a replica back.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Return {
-    ByTrials,
-    ByTrialsOrCheck,
-    ByCheck,
+    Trials,
+    TrialsOrCheck,
+    Check,
 }
 
 struct Out {
@@ -148,7 +148,7 @@ impl Health {
 
     /// Whether it is out, and may get one request that can be retried.
     pub fn takes_trial(&self, now: Instant) -> bool {
-        let by_trials = self.out.as_ref().is_some_and(|out| out.returns != Return::ByCheck);
+        let by_trials = self.out.as_ref().is_some_and(|out| out.returns != Return::Check);
         by_trials && !self.stays_out() && is_due(self.next_trial, now)
     }
 
@@ -221,7 +221,7 @@ impl Health {
         if let Some(out) = &mut self.out {
             out.served = 0;
         } else if self.blames.count_ones() >= BLAMES_MAX {
-            self.take_out(now, format!("it fails requests that can be served: {cause}"), Return::ByTrials);
+            self.take_out(now, format!("it fails requests that can be served: {cause}"), Return::Trials);
         }
     }
 
@@ -240,7 +240,7 @@ impl Health {
     pub fn review(&mut self, now: Instant, around: Surroundings) {
         if self.silence >= around.stall_timeout && self.unanswered >= UNANSWERED_MIN {
             let cause = format!("it has requests, and sent nothing for {} s (`stall_timeout`)", self.silence.as_secs());
-            return self.take_out(now, cause, Return::ByTrialsOrCheck);
+            return self.take_out(now, cause, Return::TrialsOrCheck);
         }
 
         let streak = &self.streak;
@@ -252,14 +252,14 @@ impl Health {
 
         if differs_from_others || fails_everything || fails_trial {
             let cause = format!("{} requests in a row failed: {}", streak.count, streak.cause);
-            self.take_out(now, cause, Return::ByTrials);
+            self.take_out(now, cause, Return::Trials);
         }
     }
 
     /// Returns whether to check it now. If so, report the outcome to [`Self::checked`].
     pub fn begins_check(&mut self, now: Instant, is_waited_for: bool) -> bool {
         let is_silent = is_waited_for && self.silence >= SILENCE / 2;
-        let may_return = self.out.as_ref().is_some_and(|out| out.returns != Return::ByTrials) && !self.stays_out();
+        let may_return = self.out.as_ref().is_some_and(|out| out.returns != Return::Trials) && !self.stays_out();
         let is_wanted = is_silent || may_return || (self.is_doubtful() && self.out.is_none());
 
         let begins = is_wanted && !self.is_checking && is_due(self.next_check, now);
@@ -277,12 +277,12 @@ impl Health {
             Checked::Passed => {
                 self.progressed();
                 self.streak.has_passed_check = true;
-                if self.out.as_ref().is_some_and(|out| out.returns != Return::ByTrials) && !self.stays_out() {
+                if self.out.as_ref().is_some_and(|out| out.returns != Return::Trials) && !self.stays_out() {
                     self.put_back();
                 }
             }
             Checked::Failed(cause) if was_doubtful => {
-                self.take_out(now, format!("its requests fail: {cause}"), Return::ByTrialsOrCheck);
+                self.take_out(now, format!("its requests fail: {cause}"), Return::TrialsOrCheck);
             }
             Checked::Failed(_) | Checked::Refused(_) | Checked::Unclear => {}
         }
@@ -290,7 +290,7 @@ impl Health {
 
     /// Takes out the replica of a new version, which has failed a check that an older version passes.
     pub fn failed_comparison(&mut self, now: Instant, cause: &str) {
-        self.take_out(now, format!("it fails a request that the previous version serves: {cause}"), Return::ByCheck);
+        self.take_out(now, format!("it fails a request that the previous version serves: {cause}"), Return::Check);
     }
 
     fn take_out(&mut self, now: Instant, cause: String, returns: Return) {
