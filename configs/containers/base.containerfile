@@ -1,4 +1,4 @@
-# A default image for a pool: Python, pip, uv, conda, compilers and the usual tools, on top of the toolkit for the pool's chips.
+# A default image for a pool: Python, pip, uv, conda, compilers, Open MPI and the usual tools, on top of the toolkit for the pool's chips.
 #
 #   podman build -f configs/containers/base.containerfile -t registry.example/causeway-base:cuda12.8 configs/containers
 #   podman push registry.example/causeway-base:cuda12.8
@@ -17,7 +17,7 @@ ARG CHANNEL=conda-forge
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
       build-essential ca-certificates cmake curl git git-lfs ibverbs-providers less libibverbs1 ninja-build \
-      openssh-client pkg-config procps rsync tmux unzip wget \
+      libopenmpi-dev openmpi-bin openssh-client pkg-config procps rsync tmux unzip wget \
  && rm -rf /var/lib/apt/lists/*
 
 COPY --from=micromamba /bin/micromamba /usr/local/bin/micromamba
