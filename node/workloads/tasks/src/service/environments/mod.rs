@@ -24,7 +24,7 @@ use super::{AcceptedTask, TaskError, TaskService, now_ms};
 use bases::Base;
 use builds::{Build, BuildState};
 use consensus_core::internal::SuitableClass;
-use consensus_core::negotiation::Scores;
+use consensus_core::negotiation::{Scores, TaskState};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{EnvironmentStage, ResolvedEnvironment};
@@ -189,14 +189,13 @@ impl TaskService {
 
     /// Rewords the reason of a task that waits for `build`, or that has failed with it.
     pub(super) fn explain_build(&self, reason: &mut ReasonView, build: TaskId) {
-        if !reason.detail.contains(&build.to_string()) {
-            return;
-        }
+        let Ok(Some(state)) = self.read_model().state(build) else { return };
+        let has_failed = state.is_ended() && state != TaskState::Succeeded;
 
-        if reason.code == ReasonCode::WaitingForTasks.code() {
+        if reason.code == ReasonCode::WaitingForTasks.code() && !state.is_ended() {
             reason.sentence = "The task waits for its environment to be built.".to_owned();
             reason.next_step = format!("No action needed; `causeway task logs -f {build}` follows the build.");
-        } else {
+        } else if reason.code == ReasonCode::DependencyFailed.code() && has_failed {
             reason.sentence = "The task's environment could not be built.".to_owned();
             reason.next_step =
                 format!("`causeway task logs {build}` shows why. Correct it, and submit the task again.");

@@ -1,3 +1,5 @@
+//! Tests the choice of bases, the keys of builds, and the documents that follow from them.
+
 use super::bases::{self, Base};
 use super::builds::{Build, BuildResult};
 use super::recipe::{Recipe, key_in};
