@@ -5,13 +5,13 @@ mod restrictions;
 
 use crate::Volumes;
 use crate::quotas::Holder;
-use crate::spending;
 use axum::extract::State;
 use axum::http::StatusCode;
 use cpi::ids::TaskId;
 use node_api::access::{DEFAULT_PROJECT, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
+use node_api::spending::EstimateView;
 use node_api::volumes::{NewVolume, VolumeQuotaChange, VolumeQuotaView, VolumeSize, VolumeView};
 use node_dependencies::internal::{Kind, Removal, RemovalQuery};
 use node_http::caller::{Caller, Creator};
@@ -27,7 +27,7 @@ pub fn router() -> OpenApiRouter<AppState> {
     node_http::routes![
         list => AnyProject(View),
         create => AnyProject(Submit),
-        spending::volume => AnyProject(Submit),
+        volume => AnyProject(Submit),
         get => AnyProject(View),
         resize => AnyProject(Submit),
         delete => AnyProject(Cancel),
@@ -242,4 +242,20 @@ async fn set_partner_quota(
     let member = volumes.member_named(&region).filter(|member| *member != volumes.parts.mesh.me());
     let member = member.ok_or_else(|| ApiError::not_found(format!("partner region {region:?}")))?;
     volumes.set_quota(Holder::Partner(member), change).await
+}
+
+/// Returns what a new volume costs each day, and whether the project's limits and rule for approvals allow it.
+#[utoipa::path(post, path = "/v1/volumes:estimate", tag = "estimates", request_body = NewVolume,
+    responses((status = 200, description = "The estimate", body = EstimateView)))]
+async fn volume(
+    State(state): State<AppState>,
+    volumes: Result<Service<Volumes>, ApiError>,
+    creator: Creator,
+    Json(new): Json<NewVolume>,
+) -> Result<Json<EstimateView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let Service(volumes) = volumes?;
+
+    let spend = volumes.price(&owner, &new).await?;
+    Ok(Json(volumes.parts.negotiation.estimate(&spend).await))
 }

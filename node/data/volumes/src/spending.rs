@@ -1,16 +1,12 @@
-//! What a volume commits its project to, and `/v1/volumes:estimate`.
+//! What a volume commits its project to.
 
 use crate::Volumes;
 use crate::protocol::Status;
-use axum::extract::State;
 use cpi::reason::{Reason, ReasonCode};
-use node_api::access::{Owner, Permission};
+use node_api::access::Owner;
 use node_api::problem::ApiError;
-use node_api::spending::{CostEstimate, EstimateView, SpendKind};
+use node_api::spending::{CostEstimate, SpendKind};
 use node_api::volumes::{NewVolume, VolumeView};
-use node_http::caller::Creator;
-use node_http::extract::{Json, Service};
-use node_http::state::AppState;
 use node_tasks::spending::{Payer, Spend};
 
 /// A new volume at the price that its region has named.
@@ -43,20 +39,4 @@ impl Volumes {
         let refusal = self.parts.negotiation.estimate(spend).await.refusal;
         refusal.map_or(Ok(()), |detail| Err(Reason::new(ReasonCode::BudgetExceeded, detail)))
     }
-}
-
-/// Returns what a new volume costs each day, and whether the project's limits and rule for approvals allow it.
-#[utoipa::path(post, path = "/v1/volumes:estimate", tag = "estimates", request_body = NewVolume,
-    responses((status = 200, description = "The estimate", body = EstimateView)))]
-pub(crate) async fn volume(
-    State(state): State<AppState>,
-    volumes: Result<Service<Volumes>, ApiError>,
-    creator: Creator,
-    Json(new): Json<NewVolume>,
-) -> Result<Json<EstimateView>, ApiError> {
-    let owner = creator.owner(&state, Permission::Submit)?;
-    let Service(volumes) = volumes?;
-
-    let spend = volumes.price(&owner, &new).await?;
-    Ok(Json(volumes.parts.negotiation.estimate(&spend).await))
 }

@@ -34,7 +34,6 @@ pub fn router() -> OpenApiRouter<AppState> {
     ]
     .merge(crate::approvals::routes::router())
     .merge(crate::bookings::routes::router())
-    .merge(crate::bookings::reserving::router())
     .merge(crate::credit_notes::routes::router())
     .merge(crate::settlement::routes::router())
     .merge(crate::costs::router())

@@ -2,14 +2,14 @@
 
 use crate::Services;
 use crate::controller::Controller;
-use crate::service::{Key, check_up};
-use crate::spending;
+use crate::service::{Key, absent, check_up};
 use axum::extract::State;
 use axum::http::StatusCode;
 use node_api::access::Permission;
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::services::{ParsedService, REPLICAS_MAX, RollbackService, ScaleService, ServiceView, parse_service};
+use node_api::spending::EstimateView;
 use node_api::tasks::DocumentText;
 use node_api::time::now_ms;
 use node_http::caller::Creator;
@@ -18,7 +18,7 @@ use node_http::state::AppState;
 use node_secrets::Secrets;
 use node_tasks::routes::{DocumentBody, check_inputs};
 use serde::Deserialize;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 
 /// The routes of this feature.
@@ -32,8 +32,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         rollback => AnyProject(Submit),
         restart => AnyProject(Submit),
         down => AnyProject(Cancel),
-        spending::service => AnyProject(Submit),
-        spending::estimate => AnyProject(View),
+        service => AnyProject(Submit),
+        estimate => AnyProject(View),
     ]
 }
 
@@ -220,4 +220,48 @@ async fn down(
         Ok(())
     };
     Ok((StatusCode::ACCEPTED, Json(services.change(&key, change).await?)))
+}
+
+/// Returns what a service document costs each day at its most replicas, and whether it needs approval. The inputs need
+/// not be uploaded.
+#[utoipa::path(post, path = "/v1/services:estimate", tag = "estimates", request_body = Object,
+    responses((status = 200, description = "The estimate", body = EstimateView)))]
+async fn service(
+    State(state): State<AppState>,
+    services: Result<Service<Services>, ApiError>,
+    creator: Creator,
+    body: DocumentBody,
+) -> Result<Json<EstimateView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let (task, spec) = body.parse_with(&state, parse_service)?;
+    let Service(services) = services?;
+
+    Ok(Json(services.estimate(&owner, &task, spec.max_replicas).await?))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct EstimateQuery {
+    /// The number of replicas. Default: the most that the service may have now.
+    replicas: Option<u32>,
+}
+
+/// Returns what an existing service costs each day with a number of replicas.
+#[utoipa::path(get, path = "/v1/services/{service}/estimate", tag = "services",
+    params(("service" = String, Path, description = "The service's name"), EstimateQuery),
+    responses((status = 200, description = "The estimate", body = EstimateView)))]
+async fn estimate(
+    State(state): State<AppState>,
+    services: Result<Service<Services>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Query(query): Query<EstimateQuery>,
+) -> Result<Json<EstimateView>, ApiError> {
+    let owner = creator.owner(&state, Permission::View)?;
+    let key = (owner.project.to_owned(), name);
+    let Service(services) = services?;
+
+    let (task, present) = services.stored_task(&key, None).await?.ok_or_else(|| absent(&key))?;
+    Ok(Json(services.estimate(&owner, &task, query.replicas.unwrap_or(present)).await?))
 }

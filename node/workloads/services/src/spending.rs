@@ -1,25 +1,21 @@
 //! What a service costs each day at its most replicas, and the approval of a change that raises that.
 
 use crate::Services;
-use crate::service::{Key, absent, failed};
-use axum::extract::State;
+use crate::service::{Key, failed};
 use cpi::task::TaskDocument;
-use node_api::access::{Owner, Permission};
+use node_api::access::Owner;
 use node_api::problem::ApiError;
-use node_api::services::parse_service;
 use node_api::spending::{EstimateView, SpendKind};
-use node_http::caller::Creator;
-use node_http::extract::{Json, Path, Query, Service};
-use node_http::state::AppState;
-use node_tasks::routes::DocumentBody;
 use node_tasks::service::TaskError;
 use node_tasks::spending::Reservation;
-use serde::Deserialize;
-use utoipa::IntoParams;
 
 impl Services {
     /// The task of a version, by default the current one, and the most replicas that the service may have now.
-    async fn stored_task(&self, key: &Key, version: Option<u32>) -> Result<Option<(TaskDocument, u32)>, ApiError> {
+    pub(crate) async fn stored_task(
+        &self,
+        key: &Key,
+        version: Option<u32>,
+    ) -> Result<Option<(TaskDocument, u32)>, ApiError> {
         let all = self.all.lock().await;
         let Some(entry) = all.get(key) else { return Ok(None) };
         let state = entry.controller.state();
@@ -71,52 +67,13 @@ impl Services {
         self.all.lock().await.get(key)?.controller.previous()
     }
 
-    async fn estimate(&self, owner: &Owner<'_>, task: &TaskDocument, replicas: u32) -> Result<EstimateView, ApiError> {
+    pub(crate) async fn estimate(
+        &self,
+        owner: &Owner<'_>,
+        task: &TaskDocument,
+        replicas: u32,
+    ) -> Result<EstimateView, ApiError> {
         let spend = self.tasks.price(owner, SpendKind::Service, task, replicas.into()).await?;
         Ok(self.tasks.spending().estimate(&spend).await)
     }
-}
-
-/// Returns what a service document costs each day at its most replicas, and whether it needs approval. The inputs need
-/// not be uploaded.
-#[utoipa::path(post, path = "/v1/services:estimate", tag = "estimates", request_body = Object,
-    responses((status = 200, description = "The estimate", body = EstimateView)))]
-pub(crate) async fn service(
-    State(state): State<AppState>,
-    services: Result<Service<Services>, ApiError>,
-    creator: Creator,
-    body: DocumentBody,
-) -> Result<Json<EstimateView>, ApiError> {
-    let owner = creator.owner(&state, Permission::Submit)?;
-    let (task, spec) = body.parse_with(&state, parse_service)?;
-    let Service(services) = services?;
-
-    Ok(Json(services.estimate(&owner, &task, spec.max_replicas).await?))
-}
-
-#[derive(Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub(crate) struct EstimateQuery {
-    /// The number of replicas. Default: the most that the service may have now.
-    replicas: Option<u32>,
-}
-
-/// Returns what an existing service costs each day with a number of replicas.
-#[utoipa::path(get, path = "/v1/services/{service}/estimate", tag = "services",
-    params(("service" = String, Path, description = "The service's name"), EstimateQuery),
-    responses((status = 200, description = "The estimate", body = EstimateView)))]
-pub(crate) async fn estimate(
-    State(state): State<AppState>,
-    services: Result<Service<Services>, ApiError>,
-    creator: Creator,
-    Path(name): Path<String>,
-    Query(query): Query<EstimateQuery>,
-) -> Result<Json<EstimateView>, ApiError> {
-    let owner = creator.owner(&state, Permission::View)?;
-    let key = (owner.project.to_owned(), name);
-    let Service(services) = services?;
-
-    let (task, present) = services.stored_task(&key, None).await?.ok_or_else(|| absent(&key))?;
-    Ok(Json(services.estimate(&owner, &task, query.replicas.unwrap_or(present)).await?))
 }

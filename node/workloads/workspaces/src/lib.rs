@@ -16,7 +16,6 @@ mod orphans;
 pub mod routes;
 mod service;
 mod spec;
-mod spending;
 mod task;
 
 pub use service::Workspaces;

@@ -4,13 +4,13 @@ use crate::Workspaces;
 use crate::limit::Extension;
 use crate::service::{Definition, Key, state_of};
 use crate::spec::{self, Document};
-use crate::spending;
 use crate::task::{document_of, fields, validated, volume_of};
 use axum::extract::State;
 use axum::http::StatusCode;
 use node_api::access::{Owner, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
+use node_api::spending::{EstimateView, SpendKind};
 use node_api::volumes::NewVolume;
 use node_api::workspaces::{
     ExtendWorkspace, NewWorkspace, StartWorkspace, WorkspaceSpec, WorkspaceState, WorkspaceView,
@@ -41,7 +41,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         start => AnyProject(Submit),
         stop => AnyProject(Cancel),
         delete => AnyProject(Cancel),
-        spending::workspace => AnyProject(Submit),
+        workspace => AnyProject(Submit),
     ]
 }
 
@@ -99,6 +99,45 @@ async fn create(
     Ok((StatusCode::CREATED, Json(workspaces.get(&key)?)))
 }
 
+/// Returns what a new workspace costs: one start up to its time limit, and its home each day. Its inputs need not be
+/// uploaded.
+#[utoipa::path(post, path = "/v1/workspaces:estimate", tag = "estimates", request_body = NewWorkspace,
+    responses((status = 200, description = "The estimate", body = EstimateView)))]
+async fn workspace(
+    State(state): State<AppState>,
+    workspaces: Result<Service<Workspaces>, ApiError>,
+    creator: Creator,
+    Json(new): Json<NewWorkspace>,
+) -> Result<Json<EstimateView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    check(&new)?;
+    let document = document_of(&new);
+    validated(&state, &new.name, &document, false)?;
+
+    let (mut fields, is_choosy) = placing_fields(&new, &document);
+    if !is_choosy && new.region.is_none() {
+        fields["placement"]["regions"] = json!([state.region().as_str()]);
+    }
+    let task = DocumentBody::json(&fields).parse(&state)?;
+    let Service(workspaces) = workspaces?;
+    let spending = workspaces.tasks.spending();
+
+    let mut spend = workspaces.tasks.price(&owner, SpendKind::Workspace, &task, 1).await?;
+    let mut estimate = spending.estimate(&spend).await;
+
+    // Otherwise only the offers at its creation decide where the home is.
+    let has_place = new.region.is_some() || !is_choosy;
+    if has_place && let Ok(home) = workspaces.volumes.price(&owner, &home_of(&new)).await {
+        let of_home = spending.estimate(&home).await;
+        home.costs.into_iter().for_each(|cost| spend.add_cost(cost));
+
+        estimate.costs = spend.costs;
+        estimate.needs_approval |= of_home.needs_approval;
+        estimate.refusal = estimate.refusal.or(of_home.refusal);
+    }
+    Ok(Json(estimate))
+}
+
 fn define(state: &AppState, name: &str, document: Document, idle_after_s: Option<u64>) -> Result<Definition, ApiError> {
     Ok(Definition { task: validated(state, name, &document, false)?, document, idle_after_s })
 }
@@ -124,7 +163,7 @@ fn check_idle(spec: &WorkspaceSpec, field: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-pub(crate) fn home_of(new: &NewWorkspace) -> NewVolume {
+fn home_of(new: &NewWorkspace) -> NewVolume {
     let mut volume = NewVolume::new(volume_of(&new.name), new.size_bytes.unwrap_or(SIZE_BYTES));
     (volume.region, volume.pool) = (new.region.clone(), new.pool.clone());
     volume
@@ -135,7 +174,7 @@ fn has_chips(task: &Value) -> bool {
 }
 
 /// The task of a workspace that has no home yet, and whether it can rule out a pool.
-pub(crate) fn placing_fields(new: &NewWorkspace, document: &Document) -> (Value, bool) {
+fn placing_fields(new: &NewWorkspace, document: &Document) -> (Value, bool) {
     let mut task = fields(&new.name, document, false);
     if let Some(region) = &new.region {
         task["placement"]["regions"] = json!([region]);

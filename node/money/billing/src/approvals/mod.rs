@@ -26,7 +26,7 @@ use node_api::spending::{
 use node_api::time::rfc3339;
 use node_storage::{Table, tables};
 use node_tasks::spending::{Payer, Reservation, Spend};
-use node_telemetry::internal::spawn_task;
+use node_telemetry::background;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -229,7 +229,8 @@ impl Approvals {
         // It is used up first, so that no crash lets it serve twice.
         self.store(&mut rows, &id, Approval { state: ApprovalState::Used, ..row.clone() }).await.map_err(not_stored)?;
         let this = self.clone();
-        let give_back = move || drop(spawn_task(async move { this.give_back(&id, row).await }));
+        let give_back =
+            move || drop(background::spawn_finite("approval_return", async move { this.give_back(&id, row).await }));
         Ok(Reservation { hold: None, return_approval: Some(Box::new(give_back)) })
     }
 

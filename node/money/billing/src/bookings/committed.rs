@@ -5,7 +5,7 @@ use super::selling::SOLD;
 use consensus_billing::allocation::Subject;
 use consensus_billing::commitment::{Commitment, Obligation};
 use consensus_core::negotiation::Booking;
-use consensus_store::{Records, StoreError, TableWatch};
+use consensus_store::{Records, StoreError};
 use cpi::ids::{Epoch, Fence, MemberId};
 use cpi::run::RunId;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ pub(crate) struct Booked {
 
 /// Reads the bookings again whenever they have changed.
 pub(crate) struct BookedCache {
-    watches: [Arc<TableWatch>; 2],
+    /// Whether a row has changed since its last call.
+    take_change: Box<dyn Fn() -> bool + Send + Sync>,
     booked: Option<Arc<Booked>>,
 }
 
@@ -74,15 +75,15 @@ impl Booked {
 
 impl BookedCache {
     pub fn new(records: &Records) -> Self {
-        Self { watches: [BOUGHT.watch(records), SOLD.watch(records)], booked: None }
+        let watches = [BOUGHT.watch(records), SOLD.watch(records)];
+        let take_change = move || watches.iter().map(|watch| watch.take().len()).sum::<usize>() > 0;
+        Self { take_change: Box::new(take_change), booked: None }
     }
 
     /// Whether a booking has changed since the last [`Self::get`].
     pub fn is_stale(&mut self) -> bool {
-        for watch in &self.watches {
-            if !watch.take().is_empty() {
-                self.booked = None;
-            }
+        if (self.take_change)() {
+            self.booked = None;
         }
         self.booked.is_none()
     }

@@ -15,7 +15,7 @@ mod delivery;
 mod dependants;
 mod deposit;
 mod recovery;
-pub(crate) mod reserving;
+mod reserving;
 pub(crate) mod routes;
 mod selling;
 mod views;

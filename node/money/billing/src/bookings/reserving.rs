@@ -3,25 +3,15 @@
 use super::buying::Bought;
 use super::{Bookings, Rows};
 use crate::inbox::now;
-use axum::extract::State;
 use consensus_billing::commitment::Commitment;
 use consensus_core::negotiation::{Booking, BookingOrder};
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::reason::Reason;
-use node_api::access::{Owner, Permission};
-use node_api::bookings::NewBooking;
+use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
-use node_api::spending::{EstimateView, SpendKind};
-use node_http::caller::Creator;
-use node_http::extract::{Json, Service};
-use node_http::state::AppState;
+use node_api::spending::SpendKind;
 use node_tasks::spending::{Payer, Reservation, Spend};
-use utoipa_axum::router::OpenApiRouter;
-
-pub(crate) fn router() -> OpenApiRouter<AppState> {
-    node_http::routes![booking => AnyProject(Machines)]
-}
 
 impl Bought {
     /// Its servers and the time for which it has, or may yet get, them.
@@ -77,23 +67,4 @@ impl Bookings {
         Commitment::of_booking(sold).skip(known).for_each(|period| spend.commit(period));
         self.negotiation.reserve(&spend).await
     }
-}
-
-/// Returns the most that a booking costs, and whether the project's limits and rule for approvals allow it. The
-/// provider is not asked.
-#[utoipa::path(post, path = "/v1/bookings:estimate", tag = "estimates", request_body = NewBooking,
-    responses((status = 200, description = "The estimate", body = EstimateView)))]
-async fn booking(
-    State(state): State<AppState>,
-    bookings: Result<Service<Bookings>, ApiError>,
-    creator: Creator,
-    Json(new): Json<NewBooking>,
-) -> Result<Json<EstimateView>, ApiError> {
-    let owner = creator.owner(&state, Permission::Machines)?;
-    let (from, until) = super::routes::span_of(&new)?;
-    let Service(bookings) = bookings?;
-
-    let mut spend = Spend::of(&owner, SpendKind::Booking, &new.name);
-    spend.commit(Commitment::hourly(&new.currency, new.price_hour_micro_max, from, until));
-    Ok(Json(bookings.negotiation.estimate(&spend).await))
 }

@@ -6,6 +6,7 @@ use super::selling::OFFERS;
 use crate::inbox::now;
 use crate::rows::{detached, quoted};
 use axum::extract::State;
+use consensus_billing::commitment::Commitment;
 use consensus_core::internal::CancellationTerms;
 use consensus_core::negotiation::{Booking, BookingOrder, BookingQuery};
 use consensus_core::time::Timestamp;
@@ -17,10 +18,12 @@ use node_api::access::Permission;
 use node_api::bookings::{BookingExtension, BookingOffers, BookingView, NewBooking};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, FieldError};
+use node_api::spending::{EstimateView, SpendKind};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use node_mesh::CallError;
+use node_tasks::spending::Spend;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
@@ -31,6 +34,7 @@ pub(crate) fn router() -> OpenApiRouter<AppState> {
         list => AnyProject(View),
         get => AnyProject(View),
         create => AnyProject(Machines),
+        booking => AnyProject(Machines),
         extend => AnyProject(Machines),
         cancel => AnyProject(Machines),
     ]
@@ -81,7 +85,7 @@ fn wrong(field: &str, message: &str) -> ApiError {
 }
 
 /// Checks a request, and returns its start and end.
-pub(super) fn span_of(new: &NewBooking) -> Result<(Timestamp, Timestamp), ApiError> {
+fn span_of(new: &NewBooking) -> Result<(Timestamp, Timestamp), ApiError> {
     let checks = [
         (is_booking_name(&new.name), "name", "expected 1 to 63 lower-case letters, digits and hyphens"),
         (DURATION_S.contains(&new.duration_s), "duration_s", DURATION),
@@ -293,4 +297,23 @@ async fn cancel(
 
     let cancel = async move { Ok(bookings.purchase_view(&bookings.cancel(&project, &name, Some(&user)).await?)) };
     detached(cancel).await.map(Json)
+}
+
+/// Returns the most that a booking costs, and whether the project's limits and rule for approvals allow it. The
+/// provider is not asked.
+#[utoipa::path(post, path = "/v1/bookings:estimate", tag = "estimates", request_body = NewBooking,
+    responses((status = 200, description = "The estimate", body = EstimateView)))]
+async fn booking(
+    State(state): State<AppState>,
+    bookings: Result<Service<Bookings>, ApiError>,
+    creator: Creator,
+    Json(new): Json<NewBooking>,
+) -> Result<Json<EstimateView>, ApiError> {
+    let owner = creator.owner(&state, Permission::Machines)?;
+    let (from, until) = span_of(&new)?;
+    let Service(bookings) = bookings?;
+
+    let mut spend = Spend::of(&owner, SpendKind::Booking, &new.name);
+    spend.commit(Commitment::hourly(&new.currency, new.price_hour_micro_max, from, until));
+    Ok(Json(bookings.negotiation.estimate(&spend).await))
 }
