@@ -28,12 +28,16 @@ impl Provider {
         order: &Extensions,
     ) {
         let Some(lease) = self.leases.get_mut(&run) else { return };
-        let is_first = lease.extensions.get(tags::STOP_DELAY).is_none();
-
-        if is_first && lease.record.origin == from && lease.record.phase != LeasePhase::Ended {
-            let delay_ms = order.get(tags::CANCELLED_MS_AGO).unwrap_or(0).min(STOP_DELAY_MS_MAX);
-            lease.extensions.set(tags::STOP_DELAY, &(Timestamp(now.wall.0.saturating_sub(delay_ms)), now.wall));
+        if lease.record.origin != from || lease.record.phase == LeasePhase::Ended {
+            return;
         }
+
+        // Orders that waited in the sender's queue arrive together, and all but the last understate the delay.
+        let delay_ms = order.get(tags::CANCELLED_MS_AGO).unwrap_or(0).min(STOP_DELAY_MS_MAX);
+        let (known_at, arrived_at) = lease.extensions.get(tags::STOP_DELAY).unwrap_or((now.wall, now.wall));
+        let cancelled_at = known_at.min(Timestamp(now.wall.0.saturating_sub(delay_ms)));
+
+        lease.extensions.set(tags::STOP_DELAY, &(cancelled_at, arrived_at));
     }
 
     /// The terms for `holder` of a run in `fit`. `None` if the run is free and has no declared chips, or the holder's
