@@ -72,13 +72,24 @@ impl Purchase {
         Some(rates.amount(sum, ms, egress_bytes))
     }
 
+    /// For a run that was given up because its provider did not answer a cancellation, the time from its award to that.
+    fn ms_until_cancellation(&self, tolerance_ms: u64) -> Option<u64> {
+        let (award, charged) = self.charged()?;
+        let (at, end) = charged.end?;
+        let is_unanswered = end == RunEnding::ByBuyer && at.0.saturating_add(tolerance_ms) < self.ending?.at.0;
+
+        is_unanswered.then(|| at.0.saturating_sub(award.at.0))
+    }
+
     /// For a lost run with charging terms, how much of it may be charged: up to `at` by the provider's clock, and for at
     /// most `wall_ms`. An objection states it.
     pub(crate) fn chargeable(&self, span_ms: u64, tolerance_ms: u64) -> Option<Ending> {
         let (ending, charged) = self.ending.filter(|ending| ending.is_lost).zip(self.charging.as_ref())?;
         let from = charged.terms.offered_at().0;
         let (at, ms) = match charged.checkpoint {
-            _ if !self.is_interrupted() => (Timestamp(from.saturating_add(span_ms)), span_ms),
+            _ if !self.is_interrupted() => {
+                (Timestamp(from.saturating_add(span_ms)), self.ms_until_cancellation(tolerance_ms).unwrap_or(span_ms))
+            }
             Some(last) => (last.at, last.at.0.saturating_sub(from).saturating_add(tolerance_ms).min(span_ms)),
             None => (ending.at, 0),
         };

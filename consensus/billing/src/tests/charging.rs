@@ -316,6 +316,22 @@ fn the_time_until_a_cancellation_arrives_is_free() {
 }
 
 #[test]
+fn a_run_that_is_given_up_after_an_unanswered_cancellation_is_charged_until_that() {
+    let mut world = World::new(0);
+    let deal = start(&mut world, &[]);
+    world.pass(8_000);
+
+    let cancelled_at = world.now;
+    world.pass(30_000);
+    world.nodes[0].disk.charged_runs().get_mut(&deal.run).unwrap().end = Some((cancelled_at, RunEnding::ByBuyer));
+    world.end_at_buyer(deal, None, true);
+    world.end_at_provider(deal, None);
+    world.pass(5_000);
+
+    assert_eq!(world.agreed(deal), 8_000);
+}
+
+#[test]
 fn a_transfer_of_a_stored_output_is_charged_once() {
     let (mut world, volume, mut period) = (World::new(0), cpi::ids::TaskId([7; 16]), RentalPeriod::default());
     (period.number, period.size_bytes, period.egress_gib_micro) = (1, 3 * GIB, 1_000);

@@ -185,7 +185,7 @@ pub struct ChargedRun {
     pub terms: ChargingTerms,
     /// Its last checkpoint that a custodian stored.
     pub checkpoint: Option<CheckpointMark>,
-    /// When and how it ended.
+    /// When and how it ended. For a run that was given up after its cancellation, the time is that of the cancellation.
     pub end: Option<(Timestamp, RunEnding)>,
 }
 

@@ -475,7 +475,8 @@ impl Origin {
         }
         // A run that is cancelled after its provider became unreachable is the provider's loss.
         if task.is_stopping() && bound.silent_since.is_none() && bound.fetches_failed == 0 {
-            task.end_charged(now, bound.fence, RunEnding::ByBuyer);
+            let wall = task.custody.cancel.as_ref().map_or(now.wall, |cancel| cancel.at.min(now.wall));
+            task.end_charged(Now { wall, ..now }, bound.fence, RunEnding::ByBuyer);
         }
         task.note_run(now, why.clone(), false);
         if task.is_stopping() {
