@@ -81,6 +81,11 @@ impl From<Vec<cpi::task::FieldError>> for ApiError {
 
 impl From<Reason> for ApiError {
     fn from(reason: Reason) -> Self {
+        // Its general sentence and next step speak of the federation, but a project's own rule refuses with it too.
+        if reason.code == ReasonCode::NotPermitted && !reason.detail.is_empty() {
+            return Self::new(Code::Denied, reason.detail).reason(reason.code).hint("Ask someone who can allow it.");
+        }
+
         let code = match reason.code {
             ReasonCode::InvalidTask => Code::Invalid,
             ReasonCode::NotPermitted | ReasonCode::MemberSuspended => Code::Denied,
