@@ -11,4 +11,5 @@ member() {
   causeway user create "$1"
   causeway role grant submitter --user "$1" --project "$2"
   causeway token create --user "$1" -o json | field token > "$1.key"
+  chmod 600 "$1.key"
 }

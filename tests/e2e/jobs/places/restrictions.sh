@@ -10,10 +10,10 @@ causeway volume create far --size 10MiB --in r1
 task prep 'cp records/r out; cp out work/' 'inputs: [data:records]\noutputs: [out]\nvolumes: ["work:work"]'
 
 # Each copy is bound, however it is named.
-fails 1 "$bound" task direct 'cat out' "inputs: [task:prep/out]\n$away"
-fails 1 "$bound" task sweep 'cat out' "inputs: [task:prep/out]\narray: 0-1\n$away"
-fails 1 "$bound" task again 'cat r' "inputs: [{ path: r, from: export/r }]\n$away"
-fails 1 "$bound" task spill true 'inputs: [data:records]\nvolumes: ["far:far"]'
+fails 2 "$bound" task direct 'cat out' "inputs: [task:prep/out]\n$away"
+fails 2 "$bound" task sweep 'cat out' "inputs: [task:prep/out]\narray: 0-1\n$away"
+fails 2 "$bound" task again 'cat r' "inputs: [{ path: r, from: export/r }]\n$away"
+fails 2 "$bound" task spill true 'inputs: [data:records]\nvolumes: ["far:far"]'
 task second 'cp work/out .' 'outputs: [out]\nvolumes: ["work:work"]'
 task third 'cp in copy' 'inputs: [{ path: in, from: task:second/out }]\noutputs: [copy]'
 prints "$bound" causeway data restrictions task:third
