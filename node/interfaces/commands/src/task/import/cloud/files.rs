@@ -110,6 +110,7 @@ impl Files {
             self.add(line, target, Source::Empty);
         } else if SYSTEM_FOLDERS.iter().any(|folder| is_below(source, folder)) {
             draft.block(Some(line), source, "a run cannot mount its machine's software: put it into the image");
+            self.add(line, target, Source::Empty);
         } else if has(&["checkpoint", "ckpt", "output", "result"]) && draft.service.is_empty() {
             draft.note(line, target, "starts empty, and is returned as an output");
             self.add(line, target, Source::Results);
@@ -194,7 +195,13 @@ impl Files {
         steps.commands.append(&mut later);
 
         if draft.ranks > 1 && self.mounts.iter().any(|mount| matches!(mount.source, Source::Volume(_))) {
-            draft.remark("several ranks can share a lasting volume only on Slurm and Kubernetes");
+            if draft.is_root {
+                let why = "several ranks share one only on Slurm and Kubernetes, which offer no root: use one rank, or \
+                    name an image that has the packages and remove `user`";
+                draft.block(None, "a lasting volume", why);
+            } else {
+                draft.remark("several ranks can share a lasting volume only on Slurm and Kubernetes");
+            }
         }
         steps
     }

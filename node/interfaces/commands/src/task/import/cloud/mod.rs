@@ -52,7 +52,8 @@ pub(super) fn convert(text: &str, arguments: &[String]) -> Option<Result<Draft, 
 
     let mut draft = Draft::default();
     documents.warnings.iter().for_each(|warning| draft.remark(warning));
-    if let Some(range) = root.get("resources").and_then(amounts::find_range) {
+    let first_group = root.get("groups").and_then(|groups| groups.items().first());
+    if let Some(range) = first_group.unwrap_or(root).get("resources").and_then(amounts::find_range) {
         draft.remark(&format!("a range such as {range} became its least value, which is also the run's limit"));
     }
 

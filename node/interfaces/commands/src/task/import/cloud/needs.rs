@@ -31,7 +31,7 @@ const OWN_FOLDERS: [&str; 14] = [
     "/app",
 ];
 /// Folders in which the tools' providers put drivers and settings.
-const PROVIDER_FOLDERS: [&str; 4] = ["/var/lib/tcpx", "/usr/local/tcpx", "/usr/local/gib", "/opt/amazon"];
+const PROVIDER_FOLDERS: [&str; 3] = ["/var/lib/tcpx", "/usr/local/tcpx", "/usr/local/gib"];
 /// Every run can write here.
 const TEMPORARY_FOLDERS: [&str; 3] = ["/tmp", "/var/tmp", "/dev"];
 
@@ -171,13 +171,20 @@ impl Needs {
         }
 
         if let Some(folder) = PROVIDER_FOLDERS.iter().find(|folder| self.mentions(folder)) {
-            draft.remark(&format!("{folder}: only one cloud's machines have these files; remove what depends on them"));
+            draft.block(None, folder, "only one cloud's machines have these files: remove what depends on them");
         }
         if words(&self.text).any(|word| is_network_setting(word) || word.ends_with("_if_include")) {
             draft.remark("it names addresses or network devices, which differ in each region: the pool sets its own");
         }
         if self.mentions("_VISIBLE_DEVICES=") {
             draft.remark("it names device numbers: choose only among those that the run's own variable lists");
+        }
+        if draft.chips.is_none()
+            && ["DSTACK_GPUS_", "NUM_GPUS_PER_NODE", "nvidia-smi"].iter().any(|it| self.mentions(it))
+        {
+            draft.remark(
+                "it counts GPUs but asks for none, so it gets none, whatever the machine has: set resources.gpus",
+            );
         }
         if self.mentions("/proc/cpuinfo") {
             draft.remark("/proc/cpuinfo lists the whole machine's cores; the run has $CAUSEWAY_CPUS of them");

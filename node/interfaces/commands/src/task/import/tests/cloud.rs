@@ -130,6 +130,7 @@ fn a_job_that_cannot_work_gives_a_document_that_does_not_run() {
     for (text, obstacle) in [
         ("run: ls\nfile_mounts: { /out: { source: 's3://b' } }", "line 2: /out: writable bucket mounts"),
         ("run: ls\nfile_mounts: { ~/x: 'gs://b' }", "line 2: ~/x: an input's URL"),
+        ("num_nodes: 2\nrun: sudo cp a /mnt/shared", "a lasting volume: several ranks"),
         ("run: sudo docker run x", "docker: a run cannot start containers"),
         ("run: echo $SKYPILOT_CLUSTER_INFO", "SKYPILOT_CLUSTER_INFO: is not set"),
         ("type: task\ncommands: [ls]\nvolumes: ['/opt/hpcx:/opt/hpcx']", "line 3: /opt/hpcx: a run cannot mount"),

@@ -79,8 +79,7 @@ impl Resources {
         let mut requests: Vec<String> = gpu.names.iter().take(64).flat_map(|name| gpu.requests_for(name)).collect();
 
         if gpu.names.is_empty() {
-            // dstack's own image has CUDA.
-            let vendor = gpu.vendor.or(draft.image.is_none().then_some(0)).map(|index| VENDORS[index]);
+            let vendor = gpu.vendor.or(vendor_of_image(draft.image.as_deref())).map(|index| VENDORS[index]);
             match vendor {
                 Some((_, name, _)) => draft.filter = Some(format!("vendor = {name}")),
                 None => draft.note(self.line, "gpu", "any vendor's may be chosen; for CUDA, name a model or `nvidia`"),
@@ -95,6 +94,15 @@ impl Resources {
 
 fn vendor(name: &str) -> Option<usize> {
     VENDORS.iter().position(|(known, ..)| known.eq_ignore_ascii_case(name))
+}
+
+/// The vendor whose toolkit an image's name shows. dstack's own image has CUDA.
+fn vendor_of_image(image: Option<&str>) -> Option<usize> {
+    match image {
+        Some(name) if name.contains("rocm") => vendor("amd"),
+        Some(name) if !["nvidia", "nvcr.io", "cuda", "-cu1"].iter().any(|part| name.contains(part)) => None,
+        _ => vendor("nvidia"),
+    }
 }
 
 fn gigabytes(size: &str) -> String {
