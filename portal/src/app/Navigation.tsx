@@ -12,7 +12,7 @@ const t = texts({ menu: ['Main menu', '主菜单'] });
 
 /** The pages of a section that this user's menu lists. */
 export function listed(section: Section, access: Access): PageRoute[] {
-  return section.pages.filter((page) => page.label && page.allowed(access));
+  return section.pages.filter((page) => page.label && page.allowed(access) && (page.isListed?.(access) ?? true));
 }
 
 export function Navigation({ onNavigate }: { onNavigate?: () => void }): ReactNode {

@@ -10,6 +10,8 @@ export interface PageRoute {
   label?: Pair;
   /** Whether the user may open it. Otherwise it is left out of the menu, and its address shows why. */
   allowed: (access: Access) => boolean;
+  /** Whether the menu lists it for a user who may open it. By default it does. */
+  isListed?: (access: Access) => boolean;
   component: ComponentType;
 }
 

@@ -55,13 +55,12 @@ export function flops(value: Maybe<number>): string {
   return value == null ? MISSING : scaled(value, 1000, units);
 }
 
-/** Millionths of a currency's unit. An amount below one unit keeps all its decimals, so that it is not shown as 0. */
+/** Millionths of a currency's unit. A small amount keeps three significant digits, so that it is not shown as 0. */
 export function money(micro: Maybe<number>, currency: Maybe<string>): string {
   if (micro == null) return MISSING;
-  const amount = format(micro / 1e6, {
-    minimumFractionDigits: 2,
-    maximumFractionDigits: Math.abs(micro) < 1e6 ? 6 : 2,
-  });
+  const digits = `${Math.round(Math.abs(micro))}`.length;
+  const decimals = digits > 6 ? 2 : Math.min(6, 9 - digits);
+  const amount = format(micro / 1e6, { minimumFractionDigits: 2, maximumFractionDigits: decimals });
   return currency && currency !== 'XXX' ? `${amount} ${currency}` : amount;
 }
 

@@ -71,7 +71,8 @@ function Precisions({ pools, chips }: { pools: Pool[]; chips: Entry[] }): ReactN
   );
 }
 
-export function Capacity(): ReactNode {
+/** `brief` leaves out the peak figures. */
+export function Capacity({ brief }: { brief?: boolean }): ReactNode {
   const chips = useTable('chips').data ?? [];
   return (
     <Panel title={t.title} actions={<Link to="/resources?tab=pools">{t.all}</Link>}>
@@ -85,7 +86,7 @@ export function Capacity(): ReactNode {
                 <h3>{t.byClass}</h3>
                 <Classes pools={pools} />
               </section>
-              <Precisions pools={pools} chips={chips} />
+              {!brief && <Precisions pools={pools} chips={chips} />}
             </div>
           )
         }

@@ -14,6 +14,7 @@ import { Attention } from './Attention';
 import { Capacity } from './Capacity';
 import { Federation, Legend } from './Federation';
 import { Figures } from './Figures';
+import { Guests } from './Guests';
 import './overview.css';
 import { Projects } from './Projects';
 
@@ -70,7 +71,7 @@ export default function Overview(): ReactNode {
         <Projects />
         <div className="overview-row">
           <RecentTasks />
-          <Capacity />
+          <Capacity brief />
         </div>
       </Page>
     );
@@ -79,6 +80,7 @@ export default function Overview(): ReactNode {
     <Page title={t.title} actions={create}>
       <Attention />
       <Figures />
+      <Guests />
       <div className="overview-row">
         <FederationPanel />
         <Capacity />

@@ -22,6 +22,9 @@ import './resources.css';
 import { acceptsWork, amount, poolPath, PoolState, sum, Usage, words, type Pool } from './usage';
 
 const t = texts({
+  more: ['In more detail:', '更多信息：'],
+  identifiers: ['Identifiers of the machines', '机器的算力标识'],
+  dictionary: ['Dictionary of codes', '代码字典'],
   title: ['Capacity', '算力容量'],
   description: ['What you can run on, when it can start, and what it costs.', '可用的算力、启动时间及价格。'],
   prices: ['Prices', '价格'],
@@ -170,6 +173,10 @@ export default function Capacity(): ReactNode {
           }
         </Loaded>
       </Panel>
+      <small className="row muted">
+        {t.more} <Link to="/resources/identifiers">{t.identifiers}</Link>
+        <Link to="/resources/dictionary">{t.dictionary}</Link>
+      </small>
     </Page>
   );
 }

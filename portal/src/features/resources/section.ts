@@ -5,6 +5,8 @@ import type { Section } from '@/app/section';
 
 const reads = (access: Access): boolean => access.can('catalog');
 const writes = (access: Access): boolean => access.can('identifiers');
+/** Others find the identifiers and the dictionary through a link on the page of capacity. */
+const manages = (access: Access): boolean => writes(access) || access.can('inspect');
 const form = lazy(() => import('./identifiers/IdentifierForm'));
 
 export const resources: Section = {
@@ -28,6 +30,7 @@ export const resources: Section = {
       path: '/resources/identifiers',
       label: ['Identifiers', '算力标识'],
       allowed: reads,
+      isListed: manages,
       component: lazy(() => import('./identifiers/Identifiers')),
     },
     { path: '/resources/identifiers/decode', allowed: reads, component: lazy(() => import('./identifiers/Decode')) },
@@ -38,6 +41,7 @@ export const resources: Section = {
       path: '/resources/dictionary',
       label: ['Dictionary', '数据字典'],
       allowed: reads,
+      isListed: manages,
       component: lazy(() => import('./Dictionary')),
     },
   ],

@@ -9,6 +9,10 @@ export function mayCancel(access: Access, task: Task): boolean {
   return !hasEnded(task) && access.can('cancel', task.project);
 }
 
+export function mayEnter(access: Access, task: Task): boolean {
+  return task.state === 'running' && !task.array && task.origin === access.region && access.can('submit', task.project);
+}
+
 /** Another region's task belongs to no project here, and an element runs again through its array. */
 export function mayRerun(access: Access, task: Task): boolean {
   return !task.element && task.origin === access.region && access.can('submit', task.project);

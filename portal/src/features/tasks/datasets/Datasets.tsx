@@ -21,6 +21,7 @@ import { useRegions } from '../choices';
 import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 import { taskPath } from '../task';
 import { Cache } from './Cache';
+import { UploadDataset } from './UploadDataset';
 
 type Dataset = Schema['DatasetView'];
 
@@ -156,6 +157,7 @@ function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
 }
 
 function DatasetList({ project }: InProject): ReactNode {
+  const { can } = useAccess();
   const [{ name }, change] = useQueryParams();
   const paging = usePaging();
   const query = { ...paging.query, name };
@@ -165,8 +167,14 @@ function DatasetList({ project }: InProject): ReactNode {
     ...POLL,
   });
   const versions = (of: string): string => `?${new URLSearchParams({ project, name: of }).toString()}`;
+  const actions = (
+    <>
+      {name && <Button onClick={() => change({ name: null })}>{t.all}</Button>}
+      {can('submit', project) && <UploadDataset project={project} />}
+    </>
+  );
   return (
-    <ProjectPanel project={project} actions={name && <Button onClick={() => change({ name: null })}>{t.all}</Button>}>
+    <ProjectPanel project={project} actions={actions}>
       <DataTable<Dataset>
         label={t.title}
         query={datasets}

@@ -10,8 +10,9 @@ import { Page } from '@/ui/Page';
 import { Loaded, NotFound } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { UrlTabs } from '@/ui/UrlTabs';
-import { cancel, mayCancel, mayRerun } from '../commands';
+import { cancel, mayCancel, mayEnter, mayRerun } from '../commands';
 import { Logs } from '../logs/Logs';
+import { OpenApp } from '../OpenApp';
 import { Placement } from '../placement/Placement';
 import { ReasonAlert } from '../ReasonAlert';
 import { DeleteResults } from '../storage/DeleteResults';
@@ -55,6 +56,8 @@ function Actions({ task }: { task: Task }): ReactNode {
   const hasResults = hasEnded(task) && (task.runs > 0 || Boolean(task.array)) && task.origin === access.region;
   return (
     <>
+      {mayEnter(access, task) && <OpenApp task={task.id} app="tensorboard" />}
+      {mayEnter(access, task) && <OpenApp task={task.id} app="jupyterlab" />}
       {mayRerun(access, task) && <RunAgain task={task} />}
       {hasResults && access.can('cancel', task.project) && <DeleteResults id={task.id} name={nameOf(task)} />}
       {mayCancel(access, task) && (
@@ -72,8 +75,9 @@ function Actions({ task }: { task: Task }): ReactNode {
 }
 
 function Details({ task }: { task: Task }): ReactNode {
-  const { can, region } = useAccess();
-  const mayEnter = task.state === 'running' && !task.array && task.origin === region && can('submit', task.project);
+  const access = useAccess();
+  const { can } = access;
+  const isOpen = mayEnter(access, task);
   const [{ tab }] = useQueryParams();
   // A task that waits for its project's quota has not been offered to any region.
   const isUnplaced =
@@ -120,8 +124,8 @@ function Details({ task }: { task: Task }): ReactNode {
           { key: 'summary', label: t.summary, children: summary },
           !task.array && can('logs', task.project) && { key: 'logs', label: t.logs, children: <Logs task={task} /> },
           !task.array && task.runs > 0 && { key: 'usage', label: t.usage, children: <Usage task={task} /> },
-          mayEnter && { key: 'terminal', label: t.terminal, children: <RunTerminal task={task} /> },
-          mayEnter && { key: 'files', label: t.files, children: <RunFiles task={task} /> },
+          isOpen && { key: 'terminal', label: t.terminal, children: <RunTerminal task={task} /> },
+          isOpen && { key: 'files', label: t.files, children: <RunFiles task={task} /> },
           !isDeferred(task) && { key: 'placement', label: t.placement, children: <Placement task={task} /> },
           { key: 'document', label: t.document, children: <TaskDocument task={task} /> },
           !neverLeft && { key: 'residency', label: t.residency, children: <Residency task={task} /> },

@@ -1,8 +1,9 @@
 /** The form's fields for what a task needs, and where it may run. */
 
 import { Input, Select } from 'antd';
-import type { ReactNode } from 'react';
+import { useState, type ReactNode } from 'react';
 import { usePools } from '@/api/lists';
+import { useAccess } from '@/api/session';
 import { useNames } from '@/features/resources/codes';
 import { offersOf, priceRange, startOf } from '@/features/resources/offers';
 import { labels, texts } from '@/i18n';
@@ -59,8 +60,8 @@ const t = texts({
   budget: ['Budget', '预算'],
   currency: ['Currency of the budget', '预算币种'],
   more: [
-    'Arrays, secrets and the other fields are set in YAML. The form keeps them.',
-    '任务数组、密钥等其他字段请在 YAML 中设置，表单会保留这些字段。',
+    'Arrays and the other fields are set in YAML. The form keeps them.',
+    '任务数组等其他字段请在 YAML 中设置，表单会保留这些字段。',
   ],
 });
 
@@ -253,6 +254,10 @@ function Budget(): ReactNode {
 }
 
 export function Constraints(): ReactNode {
+  const { draft } = useEditor();
+  const { can } = useAccess();
+  // Once shown, it stays while it is emptied and typed again.
+  const [showsFilter] = useState(can('identifiers') || draft.string(['placement', 'filter']) !== '');
   const regions = useRegions();
   const countries = [...new Set(useMembers().data?.map((member) => member.country))].sort();
   const objectives = ['balanced', 'cost', 'start', 'carbon'].map((value) => ({ value, label: objectiveLabel(value) }));
@@ -275,7 +280,7 @@ export function Constraints(): ReactNode {
         <ListField field="placement.regions" label={t.regions} placeholder={t.any} options={regions} />
         <ListField field="placement.exclude_regions" label={t.excluded} placeholder={t.none} options={regions} />
         <ListField field="placement.residency" label={t.residency} placeholder={t.any} options={countries} />
-        <TextField field="placement.filter" label={t.filter} placeholder={t.none} />
+        {showsFilter && <TextField field="placement.filter" label={t.filter} placeholder={t.none} />}
         <TextField numeric field="priority" label={t.priority} placeholder="50" />
         <TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
         <TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />

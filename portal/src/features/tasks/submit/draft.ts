@@ -20,6 +20,8 @@ export function pathOf(field: string): Path {
 const LISTS: [field: string, key?: string][] = [
   ['inputs', 'from'],
   ['outputs', 'path'],
+  ['volumes'],
+  ['secrets'],
   ['notify.to'],
   ['placement.regions'],
   ['placement.exclude_regions'],
@@ -53,6 +55,17 @@ function expand(document: Document): void {
       detach(document, [...path, index]);
       if (isScalar(list.items[index])) wrap([...path, index], (node) => ({ [key]: node }));
     }
+  }
+  expandVolumes(document);
+}
+
+/** A lasting volume can be written as `NAME:PATH`. */
+function expandVolumes(document: Document): void {
+  const volumes = document.get('volumes', true);
+  if (!isSeq(volumes)) return;
+  for (const [index, item] of volumes.items.entries()) {
+    const [, name, path] = (isScalar(item) && /^([^:]+):(.+)$/.exec(`${item.value}`)) || [];
+    if (name) volumes.set(index, document.createNode({ name, path }));
   }
 }
 

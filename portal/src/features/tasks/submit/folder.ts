@@ -90,17 +90,34 @@ async function entry(path: string, file: File): Promise<BlobPart[]> {
   return [header('pax', 'x', records.length), records, padding(records.length), ...plain];
 }
 
-/**
- * The archive refers to the files, so they are not held in memory. Ignore files have no effect on a data folder of
- * which they would leave nothing.
- */
-export async function packFolder(chosen: File[], isData: boolean): Promise<{ archive: Blob; ignored: string[] }> {
+export interface Packed {
+  archive: Blob;
+  /** The number of files in it. */
+  count: number;
+  ignored: string[];
+}
+
+function byPath(chosen: File[]): Files {
   const paths = chosen.map((file) => [file.webkitRelativePath.replace(/^[^/]*\//, ''), file] as const);
-  const files = new Map(paths.sort(([a], [b]) => (a < b ? -1 : 1)));
-  const selected = await select(files, IGNORE_FILES);
-  const isEmptied = [...selected.sent.values()].every(({ name }) => name.startsWith('.'));
-  const { sent, ignored } = isData && isEmptied ? await select(files, []) : selected;
+  return new Map(paths.sort(([a], [b]) => (a < b ? -1 : 1)));
+}
+
+/** The archive refers to the files, so they are not held in memory. */
+async function pack({ sent, ignored }: { sent: Files; ignored: string[] }): Promise<Packed> {
   const parts: BlobPart[] = [];
   for (const [path, file] of sent) parts.push(...(await entry(path, file)));
-  return { archive: new Blob([...parts, new Uint8Array(2 * BLOCK_BYTES)]), ignored };
+  return { archive: new Blob([...parts, new Uint8Array(2 * BLOCK_BYTES)]), count: sent.size, ignored };
+}
+
+/** Ignore files have no effect on a data folder of which they would leave nothing. */
+export async function packFolder(chosen: File[], isData: boolean): Promise<Packed> {
+  const files = byPath(chosen);
+  const selected = await select(files, IGNORE_FILES);
+  const isEmptied = [...selected.sent.values()].every(({ name }) => name.startsWith('.'));
+  return pack(isData && isEmptied ? await select(files, []) : selected);
+}
+
+/** What Git ignores in a dataset is usually the data itself, as with DVC, so only `.causewayignore` applies. */
+export async function packDataset(chosen: File[]): Promise<Packed> {
+  return pack(await select(byPath(chosen), ['.causewayignore']));
 }

@@ -1,14 +1,11 @@
 /** Uploads input files and folders, and enters them in the document. */
 
 import { useEffect, useRef, useState } from 'react';
-import { identity, type Schema } from '@/api/client';
-import { ApiError } from '@/api/error';
+import { uploadArtifact, type Stored } from '@/api/upload';
 import type { Draft } from './draft';
 import { packFolder } from './folder';
 
 const REMOTE = /^(task:|data:|\w+:\/\/)/;
-
-type Stored = Pick<Schema['ArtifactView'], 'digest' | 'size_bytes'>;
 
 export interface Upload {
   file: File;
@@ -16,26 +13,6 @@ export interface Upload {
   bytesPerSecond?: number;
   error?: unknown;
   stop: AbortController;
-}
-
-/** `fetch` does not report an upload's progress. */
-function post(file: File, project: string, signal: AbortSignal, onProgress: (sent: number) => void): Promise<Stored> {
-  return new Promise((resolve, reject) => {
-    const request = new XMLHttpRequest();
-    request.open('POST', '/v1/artifacts');
-    request.responseType = 'json';
-    request.setRequestHeader('Content-Type', 'application/octet-stream');
-    request.setRequestHeader('X-Project', project);
-    request.setRequestHeader('X-CSRF-Token', identity.get()?.csrf_token ?? '');
-    request.upload.onprogress = ({ loaded }) => onProgress(loaded);
-    request.onloadend = () => {
-      const { status, response } = request as { status: number; response: unknown };
-      if (status >= 200 && status < 300) resolve(response as Stored);
-      else reject(new ApiError(status, response ?? (status === 413 ? { code: 'too_large' } : {})));
-    };
-    signal.addEventListener('abort', () => request.abort());
-    request.send(file);
-  });
 }
 
 /** Completes the input that names this file, or else adds one. */
@@ -118,7 +95,7 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
       stop.signal.throwIfAborted();
       update({ file });
       const began = performance.now();
-      const result = await post(file, to, stop.signal, (sent) =>
+      const result = await uploadArtifact(file, to, stop.signal, (sent) =>
         update({ sent, bytesPerSecond: Math.round((sent * 1000) / Math.max(performance.now() - began, 1)) }),
       );
       stored.current.set(result.digest, file);

@@ -1,0 +1,130 @@
+/** Uploads a folder as a new version of a dataset. */
+
+import { FolderOutlined } from '@ant-design/icons';
+import { Form, Input, Select } from 'antd';
+import { useEffect, useRef, useState, type ReactNode } from 'react';
+import { http } from '@/api/client';
+import { uploadArtifact } from '@/api/upload';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { DialogButton } from '@/ui/Dialog';
+import { bytes, number } from '@/ui/format';
+import { required } from '@/ui/forms';
+import { Meter } from '@/ui/Page';
+import { useMembers } from '../choices';
+import type { InProject } from '../ProjectList';
+import { packDataset } from '../submit/folder';
+
+const t = texts({
+  upload: ['Upload dataset', '上传数据集'],
+  effect: [
+    'The folder becomes a new version of the dataset. Keep this window open until it is sent. For hundreds of gigabytes, use causeway data put, which continues after an interruption.',
+    '该文件夹将成为数据集的一个新版本。上传完成前请勿关闭此窗口。数百 GB 的数据请使用 causeway data put，中断后可以续传。',
+  ],
+  folder: ['Folder', '文件夹'],
+  choose: ['Choose a folder', '选择文件夹'],
+  chosen: [
+    (name: string, files: string, size: string) => `${name}: ${files} files, ${size}`,
+    (name: string, files: string, size: string) => `${name}：${files} 个文件，${size}`,
+  ],
+  residency: ['Keep it in', '数据驻留范围'],
+  residencyHint: [
+    'Everything that is computed from it stays there too. Empty: as its previous version, or anywhere.',
+    '由其计算得到的数据也将留在该范围内。留空表示沿用上一版本，或不作限制。',
+  ],
+  done: [(reference: string) => `Stored as ${reference}.`, (reference: string) => `已保存为 ${reference}。`],
+  ignored: ['Left out:', '已排除：'],
+});
+
+interface Values {
+  name: string;
+  files: File[];
+  residency?: string[];
+}
+
+interface Stored {
+  reference: string;
+  ignored: string[];
+}
+
+function folderName(files: File[]): string {
+  return files[0]?.webkitRelativePath.split('/')[0] ?? '';
+}
+
+function FolderPicker(props: { id?: string; value?: File[]; onChange?: (files: File[]) => void }): ReactNode {
+  const { id, value, onChange } = props;
+  const size = value?.reduce((sum, file) => sum + file.size, 0);
+  return (
+    <span className="file-picker">
+      <FolderOutlined aria-hidden />
+      <span>{value ? t.chosen(folderName(value), number(value.length), bytes(size)) : t.choose}</span>
+      <input
+        id={id}
+        type="file"
+        title=""
+        {...{ webkitdirectory: '' }}
+        onChange={({ target }) => target.files?.length && onChange?.([...target.files])}
+      />
+    </span>
+  );
+}
+
+/** `onClose` runs when the dialog closes. */
+function Fields({ share, onClose }: { share?: number; onClose: { current?: () => void } }): ReactNode {
+  useEffect(() => () => onClose.current?.(), [onClose]);
+  const countries = [...new Set(useMembers().data?.map((member) => member.country))].sort();
+  return (
+    <>
+      <Form.Item name="name" label={common.name} rules={required()}>
+        <Input autoComplete="off" spellCheck={false} />
+      </Form.Item>
+      <Form.Item name="files" label={t.folder} rules={required()}>
+        <FolderPicker />
+      </Form.Item>
+      <Form.Item name="residency" label={t.residency} extra={t.residencyHint}>
+        <Select mode="tags" options={countries.map((value) => ({ value }))} />
+      </Form.Item>
+      {share !== undefined && <Meter share={share} label={t.upload} />}
+    </>
+  );
+}
+
+function outcome({ reference, ignored }: Stored): ReactNode {
+  return (
+    <div className="stack dialog">
+      <div>{t.done(reference)}</div>
+      {ignored.length > 0 && (
+        <small className="muted error-detail">
+          {t.ignored} {ignored.join(', ')}
+        </small>
+      )}
+    </div>
+  );
+}
+
+export function UploadDataset({ project }: InProject): ReactNode {
+  const [share, setShare] = useState<number>();
+  const abort = useRef<() => void>(undefined);
+
+  const upload = async ({ name, files, residency }: Values): Promise<Stored> => {
+    const stop = new AbortController();
+    abort.current = () => stop.abort();
+
+    const { archive, count, ignored } = await packDataset(files);
+    const sending = uploadArtifact(archive, project, stop.signal, (sent) => setShare(sent / archive.size));
+    const { digest, size_bytes } = await sending.finally(() => setShare(undefined));
+
+    const { data } = await http.PUT('/v1/datasets/{dataset}', {
+      headers: { 'X-Project': project },
+      params: { path: { dataset: name.trim() } },
+      body: { digest, size_bytes, files: count, residency: residency?.length ? residency : undefined },
+    });
+    return { reference: data?.reference ?? name, ignored };
+  };
+
+  return (
+    <DialogButton label={t.upload} title={t.upload} description={t.effect} onSubmit={upload} result={outcome}>
+      <Fields share={share} onClose={abort} />
+    </DialogButton>
+  );
+}
