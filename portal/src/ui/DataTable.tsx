@@ -3,7 +3,7 @@ import { Button, Select, Table, type TableColumnType, type TableProps } from 'an
 import type { ReactNode } from 'react';
 import { texts } from '@/i18n';
 import { Loaded, type Query } from './states';
-import { PAGE_SIZES, type Paging } from './url';
+import { PAGE_SIZES, useQueryParams, type Paging } from './url';
 
 const t = texts({
   previous: ['Previous', '上一页'],
@@ -17,6 +17,8 @@ export interface Column<Row> extends Pick<TableColumnType<Row>, 'align' | 'width
   cell: (row: Row) => ReactNode;
   /** Lets the text wrap. Other cells stay on one line. */
   wrap?: boolean;
+  /** Lets the user sort by it. The key is kept in the address as `order`, with a leading `-` if descending. */
+  orderBy?: string;
   /** Left out on a phone. */
   secondary?: boolean;
 }
@@ -31,9 +33,15 @@ interface RowsProps<Row> extends Pick<TableProps<Row>, 'rowSelection' | 'expanda
   empty: ReactNode;
 }
 
+function directionOf(key: string, order?: string): 'ascend' | 'descend' | null {
+  if (order === key) return 'ascend';
+  return order === `-${key}` ? 'descend' : null;
+}
+
 /** A table of rows that are already loaded. On a narrow screen it scrolls sideways, also by keyboard. */
 export function Rows<Row extends object>(props: RowsProps<Row> & { rows: readonly Row[] }): ReactNode {
   const { label, columns, rows, empty, ...table } = props;
+  const [{ order }, change] = useQueryParams();
   if (rows.length === 0) return empty;
   const shown = columns.filter((column) => column !== false);
   return (
@@ -44,9 +52,14 @@ export function Rows<Row extends object>(props: RowsProps<Row> & { rows: readonl
         dataSource={rows}
         pagination={rows.length > 200 && { defaultPageSize: 100, showSizeChanger: false }}
         showSorterTooltip={false}
-        columns={shown.map(({ cell, wrap, secondary, ...column }, index) => ({
+        onChange={(_page, _filters, sorted, { action }) => {
+          if (action !== 'sort' || Array.isArray(sorted) || typeof sorted.columnKey !== 'string') return;
+          change({ order: sorted.order ? `${sorted.order === 'descend' ? '-' : ''}${sorted.columnKey}` : null });
+        }}
+        columns={shown.map(({ cell, wrap, secondary, orderBy, ...column }, index) => ({
           ...column,
-          key: index,
+          ...(orderBy && { sorter: true, sortOrder: directionOf(orderBy, order) }),
+          key: orderBy ?? index,
           className: `${wrap ? 'wrap' : ''} ${secondary ? 'wide-only' : ''}`,
           render: (_value: unknown, row: Row) => cell(row),
         }))}

@@ -5,7 +5,7 @@ import { Link } from 'react-router';
 import type { Schema } from '@/api/client';
 import { poolPath } from '@/features/resources/usage';
 import { labels } from '@/i18n';
-import { duration, MISSING, number } from '@/ui/format';
+import { number } from '@/ui/format';
 import { Status, type Tone } from '@/ui/Status';
 
 export type Task = Schema['TaskView'];
@@ -92,15 +92,4 @@ export function useNow(ticking: boolean): number {
     return () => clearInterval(timer);
   }, [ticking]);
   return Date.now();
-}
-
-/** The time from the start of a task's first run to the end of its last. It stands still while the task waits. */
-export function Elapsed({ task }: { task: Task }): ReactNode {
-  const lastRun = task.ended_runs?.find(({ run }) => run === task.runs);
-  const isWaiting = ['pending', 'placing', 'staging'].includes(task.state);
-  const to = (isWaiting ? task.ended_runs?.at(-1) : lastRun)?.ended_at ?? task.ended_at;
-  const now = useNow(Boolean(task.started_at) && !to);
-  if (!task.started_at) return MISSING;
-  const from = Date.parse(task.started_at);
-  return duration(Math.max(0, to ? Date.parse(to) - from : Math.round((now - from) / 1000) * 1000));
 }

@@ -4,16 +4,18 @@ import { keepPreviousData } from '@tanstack/react-query';
 import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { api, type Schema } from '@/api/client';
+import { useNames } from '@/features/resources/codes';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { reasonTitle } from '@/i18n/reasons';
 import { DataTable } from '@/ui/DataTable';
 import { SelectFilter } from '@/ui/filters';
-import { MISSING, number } from '@/ui/format';
+import { number } from '@/ui/format';
 import { Panel, Stat } from '@/ui/Page';
 import { Notice } from '@/ui/states';
 import { usePaging, useQueryParams } from '@/ui/url';
-import { Elapsed, nameOf, stateLabel, taskPath, TaskStatus, type Task } from '../task';
+import { costColumns, resultColumns, Sums, whileRunning, type Run } from '../list/runs';
+import { nameOf, stateLabel, taskPath, TaskStatus, type Task } from '../task';
 import { About, Program } from './Summary';
 import { Timeline } from './Timeline';
 
@@ -21,7 +23,6 @@ const t = texts({
   elements: ['Elements', '子任务'],
   atOnce: [(count: number) => `At most ${count} at once`, (count: number) => `最多同时运行 ${count} 个`],
   own: ['Each has its own logs, outputs and cost.', '每个子任务有各自的日志、输出和费用。'],
-  runTime: ['Duration', '运行时长'],
   none: ['No such element has been submitted', '没有符合条件的已提交子任务'],
 });
 
@@ -31,10 +32,12 @@ interface ArrayProps {
 }
 
 function Elements({ task, array }: ArrayProps): ReactNode {
-  const [{ state }] = useQueryParams();
+  const [{ state, order }] = useQueryParams();
+  const chipName = useNames('chips');
   const paging = usePaging();
-  const query = { array: task.id, state, ...paging.query };
-  const list = api.useQuery('get', '/v1/tasks', { params: { query } }, { placeholderData: keepPreviousData });
+  const query = { array: task.id, state, order_by: order, ...paging.query };
+  const options = { placeholderData: keepPreviousData, ...whileRunning };
+  const list = api.useQuery('get', '/v1/tasks:table', { params: { query } }, options);
   const states = Object.keys(array.states).map((value) => ({ value, label: stateLabel(value) }));
   return (
     <Panel
@@ -43,14 +46,14 @@ function Elements({ task, array }: ArrayProps): ReactNode {
       description={t.own}
       actions={<SelectFilter name="state" label={common.state} options={states} />}
     >
-      <DataTable<Task>
+      <DataTable<Run>
         label={t.elements}
         query={list}
         paging={paging}
         rowKey={({ id }) => id}
         empty={<Notice title={t.none} />}
         columns={[
-          { title: common.name, cell: (element) => <Link to={taskPath(element.id)}>{nameOf(element)}</Link> },
+          { title: common.name, orderBy: 'index', cell: (element) => <Link to={taskPath(element.id)}>{nameOf(element)}</Link> },
           {
             title: common.state,
             wrap: true,
@@ -61,15 +64,11 @@ function Elements({ task, array }: ArrayProps): ReactNode {
               </>
             ),
           },
-          { title: common.region, secondary: true, cell: ({ place }) => place?.region ?? MISSING },
-          {
-            title: t.runTime,
-            align: 'right',
-            secondary: true,
-            cell: (element) => <Elapsed task={element} />,
-          },
+          ...resultColumns(list.data?.items ?? []),
+          ...costColumns(chipName),
         ]}
       />
+      <Sums table={list.data} />
     </Panel>
   );
 }
@@ -83,10 +82,10 @@ export function ArraySummary({ task, array }: ArrayProps): ReactNode {
           <Stat key={state} label={stateLabel(state)} value={number(count)} />
         ))}
       </div>
+      <Elements task={task} array={array} />
       <div className="with-aside">
         <div className="stack">
           <Program task={task} />
-          <Elements task={task} array={array} />
           <Timeline task={task} />
         </div>
         <About task={task} />

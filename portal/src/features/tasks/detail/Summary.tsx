@@ -13,6 +13,7 @@ import { Facts, Panel, Stat } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import { Reason } from '@/ui/Status';
 import { scriptOf, usePurchase, useSpec } from '../document';
+import { commitText, metricText, type Run } from '../list/runs';
 import { LogTail } from '../logs/LogTail';
 import { Purchase } from '../Purchase';
 import { hasEnded, isDeferred, isUnreachable, PoolLink, taskPath, useNow, type Task } from '../task';
@@ -23,6 +24,9 @@ import { Reports } from './Reports';
 import { Timeline, useEvents } from './Timeline';
 
 const t = texts({
+  metrics: ['Metrics', '指标'],
+  expire: ['Results expire', '结果过期时间'],
+  commit: ['Commit', '代码版本'],
   notPlaced: ['Not placed', '未调度'],
   wait: ['Wait', '等待时间'],
   program: ['Program', '程序'],
@@ -163,8 +167,23 @@ function Figures({ task }: { task: Task }): ReactNode {
   );
 }
 
+function useRow({ id }: Task): Run | undefined {
+  return api.useQuery('get', '/v1/tasks/{id}/row', { params: { path: { id } } }).data;
+}
+
+function Metrics({ task }: { task: Task }): ReactNode {
+  const metrics = Object.entries(useRow(task)?.metrics ?? {});
+  if (metrics.length === 0) return null;
+  return (
+    <Panel title={t.metrics} description="metrics.json">
+      <Facts items={metrics.map(([name, value]) => [name, metricText(value)])} />
+    </Panel>
+  );
+}
+
 export function About({ task }: { task: Task }): ReactNode {
   const { place, project = '' } = task;
+  const row = useRow(task);
   return (
     <Panel title={common.details}>
       <Facts
@@ -174,6 +193,8 @@ export function About({ task }: { task: Task }): ReactNode {
           [t.submitted, dateTime(task.submitted_at)],
           [t.started, task.started_at && dateTime(task.started_at)],
           [t.ended, task.ended_at && dateTime(task.ended_at)],
+          [t.expire, row?.results_expire_at && dateTime(row.results_expire_at)],
+          [t.commit, row?.git_commit && <code title={row.git_commit}>{commitText(row.git_commit)}</code>],
           [t.origin, task.origin],
           [t.serverClass, place?.class],
           [t.variant, place?.variant || null],
@@ -238,6 +259,7 @@ export function Summary({ task }: { task: Task }): ReactNode {
       <Figures task={task} />
       <div className="with-aside">
         <div className="stack">
+          <Metrics task={task} />
           <Outputs task={task} />
           {hasResults && Boolean(task.ended_runs?.length) && <Reports task={task} />}
           {task.runs > 0 && can('logs', task.project) && (

@@ -5,6 +5,7 @@ import { useMemo, useState, type ReactNode } from 'react';
 import { Link, useNavigate } from 'react-router';
 import { api } from '@/api/client';
 import { useAccess } from '@/api/session';
+import { useNames } from '@/features/resources/codes';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { reasonTitle } from '@/i18n/reasons';
@@ -17,11 +18,12 @@ import { Time } from '@/ui/Time';
 import { usePaging, useQueryParams } from '@/ui/url';
 import { detailOf } from '../advice';
 import { mayCancel, mayRerun } from '../commands';
-import { Elapsed, elementCounts, nameOf, taskPath, TaskStatus, type Task } from '../task';
+import { elementCounts, nameOf, taskPath, TaskStatus, type Task } from '../task';
 import { useProjects, useRegions } from '../choices';
 import { BulkButton, BulkDialog, type Verb } from './BulkAction';
 import './list.css';
 import { ReasonDrawer } from './ReasonDrawer';
+import { costColumns, resultColumns, Sums, whileRunning, type Run } from './runs';
 import { StateFilter } from './StateFilter';
 
 const t = texts({
@@ -29,7 +31,7 @@ const t = texts({
   create: ['New task', '新建任务'],
   search: ['Search by name or id', '按名称或 ID 搜索'],
   submitted: ['Submitted', '提交时间'],
-  runTime: ['Duration', '运行时长'],
+  compare: ['Compare results', '对比结果'],
   none: ['No tasks yet', '还没有任务'],
   noneHint: ['Tasks that are submitted to this region appear here.', '提交到本区域的任务将显示在这里。'],
   noMatch: ['No task matches these filters', '没有符合条件的任务'],
@@ -54,10 +56,11 @@ const periodLabel = labels({
   '30d': ['Last 30 days', '最近 30 天'],
 });
 
-function columns(explain: (task: Task) => void): Column<Task>[] {
+function leadingColumns(explain: (task: Task) => void): Column<Run>[] {
   return [
     {
       title: common.name,
+      orderBy: 'name',
       cell: (task) => (
         <Link className="truncate task-name" to={taskPath(task.id)} title={task.name}>
           {nameOf(task)}
@@ -66,6 +69,7 @@ function columns(explain: (task: Task) => void): Column<Task>[] {
     },
     {
       title: common.state,
+      orderBy: 'state',
       cell: (task) => (
         <span className="task-state">
           <TaskStatus task={task} />
@@ -84,24 +88,37 @@ function columns(explain: (task: Task) => void): Column<Task>[] {
         </span>
       ),
     },
+  ];
+}
+
+function originColumns(): Column<Run>[] {
+  return [
     { title: common.region, secondary: true, cell: (task) => task.place?.region ?? MISSING },
-    { title: common.project, secondary: true, cell: (task) => task.project },
-    { title: common.user, secondary: true, cell: (task) => task.principal },
     {
-      title: t.runTime,
+      title: common.user,
+      secondary: true,
+      cell: (task) => (
+        <span className="two-lines">
+          {task.principal} <small className="muted">{task.project}</small>
+        </span>
+      ),
+    },
+    {
+      title: t.submitted,
+      orderBy: 'submitted',
       align: 'right',
       secondary: true,
-      cell: (task) => <Elapsed task={task} />,
+      cell: (task) => <Time value={task.submitted_at} />,
     },
-    { title: t.submitted, align: 'right', secondary: true, cell: (task) => <Time value={task.submitted_at} /> },
   ];
 }
 
 export default function TaskList(): ReactNode {
   const access = useAccess();
   const navigate = useNavigate();
-  const [{ q, project, region, user, since, state }, change] = useQueryParams();
+  const [{ q, project, region, user, since, state, order, compare }, change] = useQueryParams();
   const paging = usePaging();
+  const chipName = useNames('chips');
   const [projects, regions] = [useProjects('view'), useRegions()];
   const [explained, setExplained] = useState<string>();
   const [selection, setSelection] = useState<Task[]>([]);
@@ -113,7 +130,8 @@ export default function TaskList(): ReactNode {
   }, [since]);
   const filter = { q: q?.trim() || undefined, project, region, principal: user, submitted_after: after };
   const options = { placeholderData: keepPreviousData };
-  const list = api.useQuery('get', '/v1/tasks', { params: { query: { ...filter, state, ...paging.query } } }, options);
+  const query = { ...filter, state, order_by: order, ...paging.query };
+  const list = api.useQuery('get', '/v1/tasks:table', { params: { query } }, { ...options, ...whileRunning });
   const counts = api.useQuery('get', '/v1/tasks:counts', { params: { query: filter } }, options);
 
   // A selected task stays selected when newer ones push it off the page.
@@ -162,13 +180,25 @@ export default function TaskList(): ReactNode {
           >
             {user && user !== access.user ? user : t.mine}
           </Button>
+          <Button
+            color={compare ? 'primary' : 'default'}
+            variant={compare ? 'filled' : 'outlined'}
+            aria-pressed={Boolean(compare)}
+            onClick={() => change({ compare: compare ? null : 'yes' })}
+          >
+            {t.compare}
+          </Button>
         </div>
-        <DataTable
+        <DataTable<Run>
           label={t.title}
           query={list}
           paging={paging}
           rowKey={(task) => task.id}
-          columns={columns((task) => setExplained(task.id))}
+          columns={[
+            ...leadingColumns((task) => setExplained(task.id)),
+            ...costColumns(chipName),
+            ...(compare ? resultColumns(list.data?.items ?? []) : originColumns()),
+          ]}
           empty={empty}
           rowSelection={
             access.canAnywhere('cancel') || access.canAnywhere('submit')
@@ -183,6 +213,7 @@ export default function TaskList(): ReactNode {
               : undefined
           }
         />
+        <Sums table={list.data} />
       </Panel>
       {selected.length > 0 && (
         <div className="row selection-bar">
