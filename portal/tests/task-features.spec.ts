@@ -62,9 +62,11 @@ test('a workspace is created, stopped, changed and removed', async ({ page }) =>
   const dialog = page.getByRole('dialog');
   const row = page.getByRole('row', { name: /notebook/ });
   await page.getByRole('button', { name: 'Create workspace' }).click();
-  await dialog.getByLabel('Name').fill('notebook');
+  await page.getByLabel('Name', { exact: true }).fill('notebook');
+  await page.getByLabel('Memory').fill('256 MiB');
+  await page.getByRole('button', { name: 'See the price' }).click();
   await dialog.getByLabel('Size of the home').fill('0.1');
-  await dialog.getByLabel('Memory').fill('256 MiB');
+  await expect(dialog).toContainText(/Costs at most .* a day/);
   await dialog.getByRole('button', { name: 'Create workspace' }).click();
   await expect(row.getByRole('link', { name: 'Terminal' })).toHaveAttribute('href', /tab=terminal/);
   await expectAccessible(page);

@@ -27,6 +27,7 @@ const TOPICS: Record<string, string> = {
   '/admin/scheduling': 'docs/operate/members.md#placement-policy',
   '/analysis': 'docs/sell/reports.md',
   '/billing': 'docs/sell/billing.md',
+  '/billing/approvals': 'docs/jobs/costs.md#approval-of-large-sums',
   '/billing/bookings': 'docs/jobs/capacity.md#bookings',
   '/billing/budgets': 'docs/jobs/costs.md',
   '/billing/credit-notes': 'docs/sell/invoices.md#credit-notes',

@@ -5,10 +5,13 @@ import { labels, type Pair } from '.';
 
 export const ALERT_KINDS: Record<string, Pair> = {
   adapter_down: ['An adapter is down', '适配器不可用'],
+  approval_requested: ['A large sum awaits approval', '大额支出待审批'],
   background_task_failed: ['A background task has failed', '后台任务异常'],
   balance_low: ['A prepaid balance is running low', '预付余额即将用尽'],
   balance_used_up: ['A prepaid balance is used up', '预付余额已用尽'],
-  booking_cancelled: ['A provider has ended a booking', '预订被提供方终止'],
+  booking_cancelled: ['A booking was ended', '预订被终止'],
+  booking_sold: ['Another region has booked servers', '其他区域预订了服务器'],
+  booking_withdrawn: ['A buyer has cancelled a booking', '购买方取消了预订'],
   booking_unserved: ['A booking lacks servers', '预订缺少服务器'],
   budget_currency: ['A cost is in a currency without a budget', '费用币种没有对应预算'],
   budget_used_up: ['A budget is used up', '预算已用尽'],

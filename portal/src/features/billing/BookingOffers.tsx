@@ -9,7 +9,7 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable, type Column } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
-import { dateTime, milli, MISSING } from '@/ui/format';
+import { dateTime, duration, milli, MISSING } from '@/ui/format';
 import { required } from '@/ui/forms';
 import { Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
@@ -27,8 +27,13 @@ const t = texts({
   hourly: ['Per hour', '每小时'],
   book: ['Book', '预订'],
   effect: [
-    (total: string) => `The whole time is charged, used or not: ${total}. Cancelling is free until it begins.`,
-    (total: string) => `无论是否使用，整个时段都将计费：${total}。开始前可免费取消。`,
+    (total: string) => `The whole time is charged, used or not: ${total}.`,
+    (total: string) => `无论是否使用，整个时段都将计费：${total}。`,
+  ],
+  free: ['Cancelling is free.', '可免费取消。'],
+  fees: [
+    (notice: string, late: number, rest: number) => `Cancelling costs ${late}% of the booked time within the next ${notice}, and ${rest}% of the time after that.`,
+    (notice: string, late: number, rest: number) => `取消时，此后 ${notice}内的预订时间收取 ${late}%，其余时间收取 ${rest}%。`,
   ],
   nameRule: ['Use up to 63 lower-case letters, digits and hyphens.', '最多 63 个小写字母、数字或连字符。'],
   none: ['No region offers such servers', '没有区域提供此类服务器'],
@@ -67,12 +72,17 @@ export function termColumns<Row>(of: (row: Row) => Terms): Column<Row>[] {
   ];
 }
 
+function cancellationTerms({ cancellation }: Terms): string {
+  if (!cancellation || cancellation.late_fee_percent + cancellation.fee_percent === 0) return t.free;
+  return t.fees(duration(cancellation.notice_s * 1000), cancellation.late_fee_percent, cancellation.fee_percent);
+}
+
 function book(offer: Terms, name: string, project: string): Promise<unknown> {
-  const { region, pool, servers, currency, price_hour_micro: price_hour_micro_max } = offer;
+  const { region, pool, servers, currency, cancellation, price_hour_micro: price_hour_micro_max } = offer;
   const start = Date.parse(offer.from);
   const from = start > Date.now() ? offer.from : undefined;
   const duration_s = Math.round((Date.parse(offer.until) - start) / 1000);
-  const body = { name, region, pool, class: offer.class, servers, from, duration_s, price_hour_micro_max, currency };
+  const body = { name, region, pool, class: offer.class, servers, from, duration_s, price_hour_micro_max, currency, cancellation };
   return http.POST('/v1/bookings', { headers: { 'X-Project': project }, body });
 }
 
@@ -91,7 +101,7 @@ function Offers({ search }: { search: Search }): ReactNode {
     <DialogButton<{ name: string; project: string }, unknown>
       label={t.book}
       title={`${t.book}: ${offer.region} / ${offer.pool}`}
-      description={t.effect(price(offer.total_micro, offer.currency))}
+      description={`${t.effect(price(offer.total_micro, offer.currency))} ${cancellationTerms(offer)}`}
       button={IN_ROW}
       initialValues={{ project: projects.includes('default') ? 'default' : projects[0] }}
       onSubmit={({ name, project }) => book(offer, name, project)}

@@ -14,6 +14,7 @@ import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { usePaging } from '@/ui/url';
 import { BookingOffers, termColumns } from './BookingOffers';
+import { rounded } from './currency';
 
 const t = texts({
   title: ['Bookings', '算力预订'],
@@ -30,9 +31,11 @@ const t = texts({
   until: ['New end', '新的结束时间'],
   cancel: ['End now', '立即结束'],
   cancelEffect: [
-    'Its runs are stopped and the servers are released. Only the time so far is charged.',
-    '其上运行的任务将被停止，服务器将被释放。仅对已过去的时间计费。',
+    'Its runs are stopped and the servers are released. The time so far is charged.',
+    '其上运行的任务将被停止，服务器将被释放。已过去的时间照常计费。',
   ],
+  fee: [(fee: string) => `The fee for cancelling now is ${fee}.`, (fee: string) => `现在取消的费用为 ${fee}。`],
+  cancelledBy: [(who: string) => `by ${who}`, (who: string) => `由 ${who} 取消`],
   empty: ['No bookings', '暂无预订'],
   emptyHint: [
     'A task runs on a booking by giving its name in booking.',
@@ -51,7 +54,8 @@ const states = enumeration({
 
 type Booking = Schema['BookingView'];
 
-function Actions({ booking: { id, name, project, state } }: { booking: Booking }): ReactNode {
+function Actions({ booking }: { booking: Booking }): ReactNode {
+  const { id, name, project, state, terms, cancellation_fee_micro: fee } = booking;
   const { can } = useAccess();
   const isOpen = ['requested', 'confirmed', 'active'].includes(state);
   if (!isOpen || !(project ? can('machines', project) : can('pools'))) return null;
@@ -77,7 +81,7 @@ function Actions({ booking: { id, name, project, state } }: { booking: Booking }
         danger
         label={t.cancel}
         title={`${t.cancel}: ${name ?? id}`}
-        description={t.cancelEffect}
+        description={`${t.cancelEffect} ${project && fee ? t.fee(rounded(fee, terms.currency)) : ''}`}
         button={IN_ROW}
         onSubmit={() => http.POST('/v1/bookings/{booking}/cancel', target)}
       />
@@ -85,10 +89,12 @@ function Actions({ booking: { id, name, project, state } }: { booking: Booking }
   );
 }
 
-function stateOf({ state, problem }: Booking): ReactNode {
+function stateOf({ state, problem, cancelled, buyer, terms }: Booking): ReactNode {
+  const canceller = cancelled && (cancelled.user ?? (cancelled.by === 'buyer' ? buyer : terms.region));
   return (
     <>
       {states.status(state)}
+      {canceller && <div className="muted">{t.cancelledBy(canceller)}</div>}
       {problem && <div className="muted">{problem}</div>}
     </>
   );

@@ -41,6 +41,7 @@ const t = texts({
   kind: ['At the limit', '达到上限时'],
   limit: ['Limit', '上限'],
   spent: ['Spent', '已用'],
+  committed: ['Committed', '已预留'],
   use: ['Use', '使用率'],
   soft: ['Alerts are raised at 50%, 80% and 100%. Work continues.', '在 50%、80% 和 100% 时告警，任务不受影响。'],
   hard: [
@@ -160,7 +161,7 @@ export function BudgetTable({ project }: { project?: string }): ReactNode {
     { placeholderData: keepPreviousData, ...POLL },
   );
   return (
-    <DataTable<Budget>
+    <DataTable<Schema['CommittedBudget']>
       label={t.title}
       query={budgets}
       paging={paging}
@@ -174,6 +175,7 @@ export function BudgetTable({ project }: { project?: string }): ReactNode {
         { title: t.span, cell: (row) => (row.month ? monthName(row.month) : spans.label(row.span)) },
         { title: t.use, width: '22%', cell: usage },
         { title: t.spent, secondary: true, align: 'right', cell: (row) => rounded(row.spent_micro, row.currency) },
+        { title: t.committed, secondary: true, align: 'right', cell: (row) => rounded(row.committed_micro, row.currency) },
         { title: t.limit, align: 'right', cell: (row) => exact(row.limit_micro, row.currency) },
         { title: common.state, secondary: true, cell: (row) => states.status(row.state) },
         { title: t.kind, cell: (row) => <Chip>{kinds.label(row.hard ? 'hard' : 'soft')}</Chip> },

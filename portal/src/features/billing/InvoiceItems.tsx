@@ -16,6 +16,7 @@ const t = texts({
   quantity: ['Quantity', '数量'],
   price: ['Unit price', '单价'],
   discount: ['Discount', '优惠'],
+  credit: ['Credit', '减免'],
   correction: ['Correction of a closed month', '已结账期更正'],
   adjustment: ['Adjustment to the statement', '对账差额调整'],
   prices: [
@@ -36,6 +37,23 @@ const unitName = labels({
   chip_hour: ['chip-hours', '卡时'],
   core_hour: ['core-hours', '核时'],
   hour: ['hours', '小时'],
+  gib_hour: ['GiB-hours', 'GiB·小时'],
+  gib: ['GiB', 'GiB'],
+  fee: ['fees', '笔'],
+});
+
+const productName = labels({
+  compute: ['Compute', '计算'],
+  spot: ['Spot compute', '抢占式计算'],
+  service: ['Service', '服务'],
+  workspace: ['Workspace', '工作空间'],
+  booking: ['Booking', '预订'],
+  booked_run: ['Runs on a booking', '预订上的运行'],
+  cancellation_fee: ['Cancellation fee', '取消费用'],
+  machine: ['Machine', '主机'],
+  reservation: ['Reservation', '预留'],
+  storage: ['Storage', '存储'],
+  egress: ['Egress', '出网流量'],
 });
 
 type Item = Schema['InvoiceItem'];
@@ -55,8 +73,9 @@ export function InvoiceItems({ label, invoice }: { label: string; invoice: Schem
   const name = (item: Item): ReactNode => (
     <span className="two-lines">
       {item.kind !== 'usage' && <span>{t[item.kind]}</span>}
+      {item.kind === 'usage' && item.product && <span>{productName(item.product)}</span>}
       {item.chip_name && <span>{item.chip_name}</span>}
-      {item.pool && <small className="muted">{`${item.pool} / ${item.class}`}</small>}
+      {item.pool && <small className="muted">{[item.pool, item.class].filter(Boolean).join(' / ')}</small>}
       {item.unit_price_micro != null && (
         <small className="phone-only">
           {quantity(item)} × {price(item)} {item.discount_percent_micro > 0 && `− ${discount(item)}`}
@@ -77,6 +96,7 @@ export function InvoiceItems({ label, invoice }: { label: string; invoice: Schem
           { title: t.quantity, align: 'right', secondary: true, cell: quantity },
           { title: t.price, align: 'right', secondary: true, cell: price },
           { title: t.discount, align: 'right', secondary: true, cell: discount },
+          detail.items.some((item) => item.credit_micro) && { title: t.credit, align: 'right', secondary: true, cell: ({ credit_micro }) => (credit_micro ? figure(credit_micro, currency) : MISSING) },
           { title: w.amount, align: 'right', cell: (item) => figure(item.amount_micro, currency) },
         ]}
       />

@@ -23,6 +23,12 @@ export const billing: Section = {
       component: lazy(() => import('./Budgets')),
     },
     {
+      path: '/billing/approvals',
+      label: ['Approvals', '审批'],
+      allowed: (access) => inAnyProject(access) || access.canAnywhere('submit'),
+      component: lazy(() => import('./Approvals')),
+    },
+    {
       path: '/billing/bookings',
       label: ['Bookings', '算力预订'],
       allowed: (access) => access.canAnywhere('view'),

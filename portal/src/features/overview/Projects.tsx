@@ -34,7 +34,7 @@ function Project({ project }: { project: string }): ReactNode {
   const left = (span: 'month' | 'total'): string | undefined =>
     budgets?.items
       .filter((budget) => budget.span === span)
-      .map(({ limit_micro, spent_micro, currency }) => rounded(Math.max(0, limit_micro - spent_micro), currency))
+      .map(({ available_micro, currency }) => rounded(available_micro, currency))
       .join(', ');
   return (
     <div className="own-project">

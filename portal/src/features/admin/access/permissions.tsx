@@ -175,6 +175,7 @@ export function PermissionPicker({ offered, value, onChange }: PickerProps): Rea
 export const roleName = labels({
   admin: ['Administrator', '管理员'],
   auditor: ['Auditor', '审计员'],
+  declassifier: ['Declassifier', '限制解除人'],
   finance: ['Finance', '财务'],
   operator: ['Operator', '运维'],
   'run-exec': ['Enters runs', '进入运行环境'],
@@ -186,6 +187,7 @@ export const roleName = labels({
 const builtInPurpose = labels({
   admin: ['Everything; in a project, its owner', '拥有全部权限；在项目中即为项目所有者'],
   auditor: ['Reads the audit log, alerts, accounts, tasks and cost', '查看审计日志、告警、账号、任务和费用'],
+  declassifier: ['Lifts the restrictions of datasets, volumes and results', '解除数据集、存储卷和结果的限制'],
   finance: ['Reads tasks, usage and cost, and settles disputes', '查看任务、用量和费用，并负责结算'],
   operator: ["Runs the region's pools, adapters and machines", '运维本区域的资源池、适配器和主机'],
   'run-exec': ['Enters running tasks with a terminal, ssh and ports', '通过终端、ssh 和端口转发进入运行中的任务'],

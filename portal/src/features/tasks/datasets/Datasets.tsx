@@ -6,6 +6,7 @@ import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { body, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
+import { Estimate } from '@/features/billing/Estimate';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { CodeBlock, CopyButton } from '@/ui/Copy';
@@ -103,6 +104,17 @@ function Details({ dataset: { project, reference } }: { dataset: Dataset }): Rea
   );
 }
 
+function CopyPrice({ dataset: { project, reference } }: { dataset: Dataset }): ReactNode {
+  const region = Form.useWatch<string | undefined>('region');
+  const request = { headers: { 'X-Project': project }, params: { path: { dataset: reference }, query: { region } } };
+  const estimate = useQuery({
+    queryKey: ['dataset-estimate', project, reference, region],
+    queryFn: () => body(http.GET('/v1/datasets/{dataset}/estimate', request)),
+    enabled: Boolean(region),
+  });
+  return region && <Estimate query={estimate} />;
+}
+
 function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
   const { can } = useAccess();
   const { project, reference: dataset, stored_in } = found;
@@ -124,6 +136,7 @@ function Actions({ dataset: found }: { dataset: Dataset }): ReactNode {
           <Form.Item name="region" label={common.region} rules={[{ required: true }]}>
             <Select options={targets.map((value) => ({ value }))} />
           </Form.Item>
+          <CopyPrice dataset={found} />
         </DialogButton>
       )}
       {can('cancel', project) && (

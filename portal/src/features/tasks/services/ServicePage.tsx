@@ -1,11 +1,12 @@
 /** One service: its replicas and traffic, and a box to try its model. */
 
-import { useQuery } from '@tanstack/react-query';
+import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { Alert, Form, InputNumber } from 'antd';
 import type { ReactNode } from 'react';
 import { Link, useNavigate, useParams } from 'react-router';
-import { body, http, POLL, type Schema } from '@/api/client';
+import { api, body, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
+import { Estimate } from '@/features/billing/Estimate';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Rows } from '@/ui/DataTable';
@@ -17,7 +18,9 @@ import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { useQueryParams } from '@/ui/url';
-import { serviceStates, target, withDetail, words, type Service } from './service';
+import { costText } from '../list/runs';
+import { Keys } from './Keys';
+import { addressOf, serviceStates, target, withDetail, words, type Service } from './service';
 import { Traffic } from './Traffic';
 import { TryModel } from './TryModel';
 
@@ -40,6 +43,10 @@ const t = texts({
     (version: number) => `Its replicas are replaced, a few at a time, by those of version ${version}.`,
     (version: number) => `副本将分批替换为版本 ${version}。`,
   ],
+  restart: ['Restart', '重启'],
+  restartEffect: ['New replicas start first, and then take over from the present ones.', '先启动新副本，再由其接替现有副本。'],
+  cost: ['Cost so far', '累计费用'],
+  stops: ['Stops', '停止时间'],
   down: ['Take down', '下线'],
   downEffect: [
     'Its replicas finish their requests and stop. The service and its keys are then removed.',
@@ -68,6 +75,17 @@ function listOf({ project }: Service): string {
   return `/tasks/services?project=${encodeURIComponent(project)}`;
 }
 
+function ScaledPrice({ service }: { service: Service }): ReactNode {
+  const replicas = Form.useWatch<number | null>('max_replicas') ?? service.spec.max_replicas;
+  const { headers, params } = target(service);
+  const estimate = useQuery({
+    queryKey: ['service-estimate', service.project, service.name, replicas],
+    queryFn: () => body(http.GET('/v1/services/{service}/estimate', { headers, params: { ...params, query: { replicas } } })),
+    placeholderData: keepPreviousData,
+  });
+  return <Estimate query={estimate} />;
+}
+
 function Actions({ service }: { service: Service }): ReactNode {
   const { can } = useAccess();
   const navigate = useNavigate();
@@ -89,7 +107,16 @@ function Actions({ service }: { service: Service }): ReactNode {
           <Form.Item name="max_replicas" label={t.max} rules={required()}>
             <InputNumber min={0} max={REPLICAS_MAX} precision={0} />
           </Form.Item>
+          <ScaledPrice service={service} />
         </DialogButton>
+      )}
+      {can('submit', project) && (
+        <DialogButton
+          label={t.restart}
+          title={`${t.restart} ${name}`}
+          description={t.restartEffect}
+          onSubmit={() => http.POST('/v1/services/{service}/restart', { ...target(service), body: {} })}
+        />
       )}
       {can('submit', project) && version != null && (
         <DialogButton
@@ -143,6 +170,8 @@ function Replicas({ replicas }: { replicas: Schema['ServiceReplica'][] }): React
 function Details({ service }: { service: Service }): ReactNode {
   const { can } = useAccess();
   const { name, project, spec, state, detail, failed_task: failed } = service;
+  const query = { project, service: name, limit: 1 };
+  const runs = api.useQuery('get', '/v1/tasks:table', { params: { query } }, { refetchInterval: 30_000 }).data;
   return (
     <Page
       title={name}
@@ -165,9 +194,11 @@ function Details({ service }: { service: Service }): ReactNode {
       <Panel>
         <Facts
           items={[
-            [words.model, spec.model],
-            [t.address, spec.model ? `${location.origin}/openai/v1` : service.url],
+            [words.model, service.models?.join(', ') || spec.model],
+            [t.address, addressOf(service)],
             [words.version, service.version],
+            [t.cost, costText(runs?.sums.cost)],
+            [t.stops, service.stops_at && <Time value={service.stops_at} />],
             [common.project, project],
             [t.failedTask, failed && <Link to={`/tasks/${failed}`}>{failed.slice(-8)}</Link>],
           ]}
@@ -175,6 +206,7 @@ function Details({ service }: { service: Service }): ReactNode {
       </Panel>
       {spec.model && can('submit', project) && <TryModel project={project} service={name} />}
       <Replicas replicas={service.replicas} />
+      {can('submit', project) && <Keys service={service} />}
       <Traffic service={service} />
     </Page>
   );

@@ -1,9 +1,11 @@
 /** A project's services. */
 
 import { useQuery } from '@tanstack/react-query';
+import { Button } from 'antd';
 import type { ReactNode } from 'react';
-import { Link } from 'react-router';
+import { Link, useNavigate } from 'react-router';
 import { body, http, POLL } from '@/api/client';
+import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DataTable } from '@/ui/DataTable';
@@ -13,6 +15,7 @@ import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging } from '@/ui/url';
 import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
+import { formPath } from '../submit/kinds';
 import { serviceStates, withDetail, words, type Service } from './service';
 
 const t = texts({
@@ -21,10 +24,12 @@ const t = texts({
     '模型及其他 HTTP 服务：副本可位于任意区域，共用一个访问入口。',
   ],
   none: ['This project has no services', '该项目没有服务'],
-  start: ['Start one with causeway service up FILE.', '使用 causeway service up FILE 启动服务。'],
+  create: ['New service', '新建服务'],
 });
 
 function ServiceList({ project }: InProject): ReactNode {
+  const { can } = useAccess();
+  const navigate = useNavigate();
   const paging = usePaging();
   const services = useQuery({
     queryKey: ['services', project, paging.query],
@@ -33,14 +38,15 @@ function ServiceList({ project }: InProject): ReactNode {
     ...POLL,
   });
   const address = (name: string): string => `/tasks/services/${name}?project=${encodeURIComponent(project)}`;
+  const create = <Button onClick={() => void navigate(formPath('service', project))}>{t.create}</Button>;
   return (
-    <ProjectPanel project={project}>
+    <ProjectPanel project={project} actions={can('submit', project) && create}>
       <DataTable<Service>
         label={words.services}
         query={services}
         paging={paging}
         rowKey={({ name }) => name}
-        empty={<Notice title={t.none}>{t.start}</Notice>}
+        empty={<Notice title={t.none} />}
         columns={[
           { title: common.name, cell: ({ name }) => <Link to={address(name)}>{name}</Link> },
           { title: common.state, wrap: true, cell: (one) => withDetail(serviceStates.status(one.state), one.detail) },

@@ -40,6 +40,10 @@ export function withDetail(status: ReactNode, detail?: string | null): ReactNode
   );
 }
 
+export function addressOf({ url, path }: Service): string {
+  return url ?? `${location.origin}${path ?? ''}`;
+}
+
 /** The options of a call about one service. */
 export function target({ project, name }: { project: string; name: string }): {
   headers: { 'X-Project': string };

@@ -24,7 +24,7 @@ const t = texts({
   manage: ['Upload a dataset', '上传数据集'],
   dataset: ['Add a dataset', '添加数据集'],
   model: ['Add a model', '添加模型'],
-  modelHint: ['OWNER/NAME on Hugging Face, or modelscope://OWNER/NAME.', 'Hugging Face 上的 所有者/名称，或 modelscope://所有者/名称。'],
+  modelHint: ['OWNER/NAME on Hugging Face, modelscope://OWNER/NAME, or the output of a task as task:NAME/FOLDER/.', 'Hugging Face 上的 所有者/名称、modelscope://所有者/名称，或任务的输出 task:任务名/文件夹/。'],
   add: ['Add', '添加'],
   volume: ['Add a volume', '添加存储卷'],
   volumeHint: ['The work then runs where the volume is.', '添加后将在存储卷所在位置运行。'],
@@ -59,7 +59,7 @@ function useStored({ project }: InProject) {
 /** Also reads the address of a model's page on Hugging Face. */
 function modelSource(typed: string): string {
   const reference = typed.trim().replace(/^https:\/\/huggingface\.co\//, '');
-  return reference.includes('://') ? reference : `hf://${reference}`;
+  return /^(task:|\w+:\/\/)/.test(reference) ? reference : `hf://${reference}`;
 }
 
 function Volumes(): ReactNode {

@@ -10,7 +10,7 @@ import { Meter, Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
 import { progressText } from '../detail/Transfer';
 import { Problems, TextField, useEditor } from './fields';
-import type { Uploads } from './useUploads';
+import { ENVIRONMENT_FOLDER, type Uploads } from './useUploads';
 
 const t = texts({
   inputs: ['Input files', '输入文件'],
@@ -57,6 +57,7 @@ function Entries({ list, label, flag }: EntriesProps): ReactNode {
     const field = `${list}[${index}]`;
     const [path, size] = [draft.string([list, index, 'path']), draft.string([list, index, 'size_bytes'])];
     const remote = draft.string([list, index, list === 'inputs' ? 'from' : 'to']);
+    if (path.startsWith(ENVIRONMENT_FOLDER)) return null;
     return (
       <div key={index} data-field={field}>
         <div className="entry">

@@ -1,11 +1,11 @@
 /**
- * Writes a task by form or as YAML. `?from=ID` starts from another task's document, and `?chip=MODEL&regions=A,B` enters
+ * Writes a task, or with `?kind=` a workspace or a service, by form or as YAML. `?from=ID` starts from another task's document, and `?chip=MODEL&regions=A,B` enters
  * a choice from the price list.
  */
 
 import { FolderOpenOutlined } from '@ant-design/icons';
 import { Alert, App, Button, Segmented } from 'antd';
-import { useEffect, useRef, useState, type ReactNode } from 'react';
+import { useEffect, useMemo, useRef, useState, type ReactNode } from 'react';
 import { useNavigate } from 'react-router';
 import { api } from '@/api/client';
 import { useAccess } from '@/api/session';
@@ -19,12 +19,16 @@ import { canResume, type Submitted } from '../commands';
 import { toYaml, useSpec } from '../document';
 import { FullStore } from '../storage/FullStore';
 import { taskPath, type Task } from '../task';
+import { Data } from './Data';
 import { DOCUMENT_BYTES_MAX, Draft, readText } from './draft';
+import { Environment } from './Environment';
 import { EditorContext, isWithin } from './fields';
 import { Checkpoint, Inputs, Outputs } from './Files';
+import { asTask, firstText, kindLabel, KINDS, LISTS, type Kind } from './kinds';
 import { Program } from './Program';
 import { CHIP_KEYS, Constraints, Resources } from './Requirements';
 import { Review } from './Review';
+import { ServiceFields } from './ServiceFields';
 import './submit.css';
 import { TemplateMenu } from './TemplateMenu';
 import { TEMPLATES } from './templates';
@@ -33,8 +37,13 @@ import { documentTexts, useValidation, type Problem } from './useValidation';
 import { selectLine, YamlEditor } from './YamlEditor';
 
 const t = texts({
-  title: ['New task', '新建任务'],
+  task: ['New task', '新建任务'],
+  workspace: ['New workspace', '新建工作空间'],
+  service: ['New service', '新建服务'],
   tasks: ['Tasks', '任务'],
+  workspaces: ['Workspaces', '工作空间'],
+  services: ['Services', '服务'],
+  kind: ['Kind of work', '类型'],
   editor: ['Editor', '编辑方式'],
   form: ['Form', '表单'],
   open: ['Open file', '打开文件'],
@@ -68,17 +77,19 @@ function withChip(draft: Draft, model?: string, regions?: string): Draft {
 }
 
 interface ComposerProps {
+  kind: Kind;
   initial: string;
   projects: string[];
   /** The task from whose checkpoint the new one can start. */
   earlier?: Task;
 }
 
-function Composer({ initial, projects, earlier }: ComposerProps): ReactNode {
+function Composer({ kind, projects, earlier, ...props }: ComposerProps): ReactNode {
+  const [initial] = useState(props.initial);
   const navigate = useNavigate();
   const { message, notification } = App.useApp();
   const [params, change] = useQueryParams();
-  const key = `causeway.draft ${useAccess().user} ${params.from ?? ''}`;
+  const key = `causeway.draft ${useAccess().user} ${params.from ?? kind}`;
   const [draft, setDraft] = useState(() => {
     const text = drafts.get(key) ?? withStorage('sessionStorage', (storage) => storage.getItem(key)) ?? initial;
     return withChip(new Draft(text), params.chip, params.regions);
@@ -92,7 +103,7 @@ function Composer({ initial, projects, earlier }: ComposerProps): ReactNode {
   });
 
   const project = [params.project, 'default'].find((name) => name && projects.includes(name)) ?? projects[0] ?? '';
-  const validation = useValidation(draft);
+  const validation = useValidation(useMemo(() => asTask(draft, kind), [draft, kind]));
   const uploads = useUploads(project, draft, setDraft);
   const asYaml = params.mode === 'yaml' || !draft.editable;
   // Otherwise the form would appear as soon as the text is repaired.
@@ -120,11 +131,14 @@ function Composer({ initial, projects, earlier }: ComposerProps): ReactNode {
     change({ project: name });
     uploads.moveTo(name);
   };
-  const show = (task: Submitted): void => {
+  const leave = (path: string): void => {
     keep(key, undefined);
+    void navigate(path);
+  };
+  const show = (task: Submitted): void => {
     for (const title of task.warnings ?? [])
       if (!validation.warnings.includes(title)) notification.warning({ title, duration: 0 });
-    void navigate(taskPath(task.id));
+    leave(taskPath(task.id));
   };
   const undo = (before: Draft): void => {
     setDraft(before);
@@ -137,13 +151,21 @@ function Composer({ initial, projects, earlier }: ComposerProps): ReactNode {
   ];
   const actions = (
     <>
+      {!params.from && (
+        <Segmented
+          aria-label={t.kind}
+          options={KINDS.map((value) => ({ value, label: kindLabel(value) }))}
+          value={kind}
+          onChange={(chosen) => change({ kind: chosen })}
+        />
+      )}
       <Segmented
         aria-label={t.editor}
         options={modes}
         value={asYaml ? 'yaml' : 'form'}
         onChange={(mode) => change({ mode: mode === 'yaml' ? mode : null })}
       />
-      <TemplateMenu draft={draft} onChoose={replace} />
+      {kind === 'task' && <TemplateMenu draft={draft} onChoose={replace} />}
       <Button icon={<FolderOpenOutlined aria-hidden />} onClick={() => picker.current?.click()}>
         {t.open}
       </Button>
@@ -160,7 +182,7 @@ function Composer({ initial, projects, earlier }: ComposerProps): ReactNode {
     </>
   );
   return (
-    <Page title={t.title} back={{ to: '/tasks', label: t.tasks }} actions={actions}>
+    <Page title={t[kind]} back={{ to: LISTS[kind], label: t[`${kind}s`] }} actions={actions}>
       <FullStore />
       {replaced && (
         <Alert
@@ -178,15 +200,21 @@ function Composer({ initial, projects, earlier }: ComposerProps): ReactNode {
       <div className="with-aside composer">
         <EditorContext value={{ draft, problems: validation.problems, edit: setDraft }}>
           <div className="stack">
-            {asYaml ? <YamlEditor /> : <Program />}
-            {!asYaml && <Resources />}
+            {asYaml ? <YamlEditor /> : <Program hasCommand={kind !== 'workspace'} />}
+            {!asYaml && kind === 'service' && <ServiceFields />}
+            {!asYaml && <Resources kind={kind} />}
             <Inputs uploads={uploads} />
-            {!asYaml && <Outputs />}
-            {!asYaml && <Checkpoint />}
-            {!asYaml && <Constraints />}
+            {!asYaml && <Data project={project} />}
+            {!asYaml && <Environment uploads={uploads} />}
+            {!asYaml && kind === 'task' && <Outputs />}
+            {!asYaml && kind === 'task' && <Checkpoint />}
+            {!asYaml && <Constraints kind={kind} />}
           </div>
         </EditorContext>
         <Review
+          kind={kind}
+          draft={draft}
+          onStarted={leave}
           projects={projects}
           project={project}
           onProject={chooseProject}
@@ -209,6 +237,7 @@ function Copy({ from, projects }: { from: string; projects: string[] }): ReactNo
         <Loaded query={task}>
           {(earlier) => (
             <Composer
+              kind="task"
               initial={toYaml(spec)}
               projects={projects}
               earlier={canResume(earlier, spec) ? earlier : undefined}
@@ -221,7 +250,8 @@ function Copy({ from, projects }: { from: string; projects: string[] }): ReactNo
 }
 
 export default function NewTask(): ReactNode {
-  const [{ from }] = useQueryParams();
+  const [{ from, ...params }] = useQueryParams();
+  const kind = KINDS.find((name) => name === params.kind) ?? 'task';
   return (
     <Loaded query={useProjects('submit')}>
       {(projects) => {
@@ -229,7 +259,7 @@ export default function NewTask(): ReactNode {
         return from ? (
           <Copy key={from} from={from} projects={projects} />
         ) : (
-          <Composer initial={TEMPLATES[0]?.text ?? ''} projects={projects} />
+          <Composer key={kind} kind={kind} initial={firstText(kind)} projects={projects} />
         );
       }}
     </Loaded>

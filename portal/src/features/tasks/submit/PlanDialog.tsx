@@ -6,6 +6,7 @@ import { useRef, type ReactNode } from 'react';
 import type { Schema } from '@/api/client';
 import { ApiError } from '@/api/error';
 import { roundedUp } from '@/features/billing/currency';
+import { costsInWords, Obstacles } from '@/features/billing/Estimate';
 import { texts } from '@/i18n';
 import { bytes, duration, number } from '@/ui/format';
 import { Facts } from '@/ui/Page';
@@ -36,10 +37,10 @@ const t = texts({
   runAtMost: ['One run costs at most', '单次运行最高费用'],
   taskAtMost: ['With all retries, at most', '含全部重试的最高费用'],
   elementAtMost: ['Each element with all retries, at most', '每个子任务含全部重试的最高费用'],
-  runs: [
-    (count: number) => `with outages, up to ${count} runs`,
-    (count: number) => `计入故障中断，最多运行 ${count} 次`,
-  ],
+  arrayAtMost: [
+ (count: number, cost: string) => `All ${count} elements cost at most ${cost}.`,
+ (count: number, cost: string) => `全部 ${count} 个子任务的最高费用：${cost}。`],
+  runs: ['even after the most outages', '已计入最多次数的故障中断'],
   start: ['Expected start', '预计启动'],
   atOnce: ['At once', '立即'],
   all: ['All offers and refusals', '全部报价与拒绝原因'],
@@ -59,6 +60,7 @@ const t = texts({
 
 export interface Proposal {
   plan: Schema['PricedPlanView'];
+  estimate: Schema['EstimateView'];
   document: Schema['TaskSpec'];
   project: string;
   /** The task from whose checkpoint it starts. */
@@ -70,7 +72,7 @@ export interface Proposal {
   key: string;
 }
 
-function Offers({ proposal: { plan, document, warnings } }: { proposal: Proposal }): ReactNode {
+function Offers({ proposal: { plan, estimate, document, warnings } }: { proposal: Proposal }): ReactNode {
   const best = plan.feasible && plan.offers.find((offer) => offer.chosen);
   const price = plan.purchase?.price;
   const candidates = plan.offers.map((offer) => ({
@@ -98,7 +100,7 @@ function Offers({ proposal: { plan, document, warnings } }: { proposal: Proposal
               price?.runs_max && price.task_max_micro ? (
                 <>
                   {roundedUp(price.task_max_micro, price.currency)}{' '}
-                  <small className="muted">{t.runs(price.runs_max)}</small>
+                  <small className="muted">{t.runs}</small>
                 </>
               ) : null,
             ],
@@ -106,6 +108,9 @@ function Offers({ proposal: { plan, document, warnings } }: { proposal: Proposal
           ]}
         />
       )}
+      {document.array && estimate.costs.length > 0 && (
+<strong>{t.arrayAtMost(estimate.count, costsInWords(estimate.costs))}</strong>)}
+      <Obstacles estimate={estimate} />
       {plan.purchase && <Purchase purchase={plan.purchase} />}
       <Cautions document={document} warnings={warnings} />
       <details className="plan-details" open={!best}>
@@ -131,9 +136,10 @@ interface PlanDialogProps {
 
 export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose }: PlanDialogProps): ReactNode {
   const { plan, document, project, resume, key } = proposal;
-  // No offer is held for an array, or for a task that waits for others.
+  // No offer is held for an array, or for a task that waits for others or for its environment.
   const isDeferred = Boolean(
     document.array ||
+    document.environment ||
     document.after?.length ||
     document.after_any?.length ||
     document.inputs?.some(({ from }) => from?.startsWith('task:')),

@@ -74,7 +74,7 @@ function Command({ asScript, onType }: { asScript: boolean; onType: () => void }
 
 type Variable = [name: string, value: string];
 
-function Environment(): ReactNode {
+function Variables(): ReactNode {
   const { draft, set } = useEditor();
   const named = (all: Variable[]): Variable[] => [...new Map(all.filter(([name]) => name !== ''))];
   const [rows, setRows] = useTyped(
@@ -121,7 +121,8 @@ function Environment(): ReactNode {
   );
 }
 
-export function Program(): ReactNode {
+/** A workspace has no command. */
+export function Program({ hasCommand }: { hasCommand: boolean }): ReactNode {
   const { draft, edit } = useEditor();
   const words = draft.strings(['command']);
   const isScript = words.length === 0;
@@ -140,15 +141,15 @@ export function Program(): ReactNode {
   return (
     <Panel
       title={t.title}
-      actions={<Segmented size="small" aria-label={t.kind} options={kinds} value={asScript} onChange={choose} />}
+      actions={hasCommand && <Segmented size="small" aria-label={t.kind} options={kinds} value={asScript} onChange={choose} />}
     >
       <div className="stack">
         <div className="task-fields">
           <TextField field="name" label={common.name} />
           <TextField field="image" label={t.image} placeholder={t.optional} />
         </div>
-        <Command key={`${asScript}`} asScript={asScript} onType={() => setPrefersScript(asScript)} />
-        {draft.isFlat(['env']) ? <Environment /> : <small className="muted">{t.inYaml}</small>}
+        {hasCommand && <Command key={`${asScript}`} asScript={asScript} onType={() => setPrefersScript(asScript)} />}
+        {draft.isFlat(['env']) ? <Variables /> : <small className="muted">{t.inYaml}</small>}
       </div>
     </Panel>
   );

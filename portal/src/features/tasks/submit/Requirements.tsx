@@ -11,6 +11,7 @@ import { milli as chipCount } from '@/ui/format';
 import { Panel } from '@/ui/Page';
 import { useMembers, useRegions } from '../choices';
 import { Field, ListField, SelectField, TextField, useEditor, useTyped } from './fields';
+import type { Kind } from './kinds';
 
 const t = texts({
   resources: ['Resources', '资源'],
@@ -48,6 +49,8 @@ const t = texts({
   none: ['None', '无'],
   filter: ['Identifier filter', '算力标识筛选条件'],
   maxRuntime: ['Time limit of a run', '单次运行时限'],
+  array: ['Sweep over indexes', '任务数组'],
+  arrayHint: ['Such as 0-3. Each run gets its index in $CAUSEWAY_ARRAY_INDEX.', '例如 0-3。每次运行可从 $CAUSEWAY_ARRAY_INDEX 读取序号。'],
   deadline: ['Deadline after submission', '提交后的完成期限'],
   priority: ['Priority, 0 to 100', '优先级（0 至 100）'],
   attempts: ['Attempts', '最多尝试次数'],
@@ -60,8 +63,8 @@ const t = texts({
   budget: ['Budget', '预算'],
   currency: ['Currency of the budget', '预算币种'],
   more: [
-    'Arrays and the other fields are set in YAML. The form keeps them.',
-    '任务数组等其他字段请在 YAML 中设置，表单会保留这些字段。',
+    'The other fields are set in YAML. The form keeps them.',
+    '其他字段请在 YAML 中设置，表单会保留这些字段。',
   ],
 });
 
@@ -203,21 +206,24 @@ function Chips(): ReactNode {
   );
 }
 
-export function Resources(): ReactNode {
+export function Resources({ kind }: { kind: Kind }): ReactNode {
   const { draft } = useEditor();
   // As in `gpus: "A100:2"`.
   const short = CHIP_KEYS.find((key) => draft.string(['resources', key]));
   const hasChips = draft.keys(['resources']).some((key) => CHIP_KEYS.includes(`${key}`));
+  const isWorkspace = kind === 'workspace';
   const fallback = (amount: string): string => (hasChips ? t.automatic : amount);
   return (
     <Panel title={t.resources} description={hasChips ? t.byChips : t.perServer}>
       <div className="task-fields">
         {short ? <TextField field={`resources.${short}`} label={t.chip} /> : <Chips />}
-        <TextField numeric field="max_runtime" label={t.maxRuntime} placeholder="1h" hint={t.limitHint} />
+        {kind !== 'service' && (
+          <TextField numeric field="max_runtime" label={t.maxRuntime} placeholder={isWorkspace ? '7d' : '1h'} hint={t.limitHint} />
+        )}
         <TextField numeric field="resources.cpu" label={t.cpu} placeholder={fallback('1')} />
-        <TextField numeric field="resources.memory" label={t.memory} placeholder={fallback('256 MiB')} />
+        <TextField numeric field="resources.memory" label={t.memory} placeholder={fallback(isWorkspace ? '2 GiB' : '256 MiB')} />
         <TextField numeric field="resources.storage" label={t.storage} placeholder={fallback('1 GiB')} />
-        <TextField numeric field="ranks" label={t.ranks} placeholder="1" />
+        {!isWorkspace && <TextField numeric field="ranks" label={t.ranks} placeholder="1" />}
       </div>
     </Panel>
   );
@@ -253,7 +259,19 @@ function Budget(): ReactNode {
   );
 }
 
-export function Constraints(): ReactNode {
+function TaskLimits(): ReactNode {
+  return (
+    <>
+<TextField field="start" label={t.start} placeholder="now" hint={t.startHint} />
+<TextField field="array" label={t.array} placeholder={t.none} hint={t.arrayHint} />
+<TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
+<TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />
+<Budget />
+<ListField field="notify.to" label={t.notify} hint={t.notifyHint} placeholder={t.none} options={[]} />
+</>);
+}
+
+export function Constraints({ kind }: { kind: Kind }): ReactNode {
   const { draft } = useEditor();
   const { can } = useAccess();
   // Once shown, it stays while it is emptied and typed again.
@@ -276,16 +294,12 @@ export function Constraints(): ReactNode {
           placeholder={capacityLabel('guaranteed')}
           options={['guaranteed', 'spot', 'auto'].map((value) => ({ value, label: capacityLabel(value) }))}
         />
-        <TextField field="start" label={t.start} placeholder="now" hint={t.startHint} />
         <ListField field="placement.regions" label={t.regions} placeholder={t.any} options={regions} />
         <ListField field="placement.exclude_regions" label={t.excluded} placeholder={t.none} options={regions} />
         <ListField field="placement.residency" label={t.residency} placeholder={t.any} options={countries} />
         {showsFilter && <TextField field="placement.filter" label={t.filter} placeholder={t.none} />}
         <TextField numeric field="priority" label={t.priority} placeholder="50" />
-        <TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
-        <TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />
-        <Budget />
-        <ListField field="notify.to" label={t.notify} hint={t.notifyHint} placeholder={t.none} options={[]} />
+        {kind === 'task' && <TaskLimits />}
       </div>
     </Panel>
   );

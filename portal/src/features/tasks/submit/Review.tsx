@@ -14,6 +14,9 @@ import { useQueryParams } from '@/ui/url';
 import { defaultStart, type Submitted } from '../commands';
 import type { Task } from '../task';
 import { Cautions } from './Cautions';
+import type { Draft } from './draft';
+import type { Kind } from './kinds';
+import { LaunchService, LaunchWorkspace, type LaunchProps } from './Launch';
 import { PlanDialog, type Proposal } from './PlanDialog';
 import type { Problem, Validation } from './useValidation';
 
@@ -29,6 +32,8 @@ const t = texts({
 });
 
 interface ReviewProps {
+  kind: Kind;
+  draft: Draft;
   projects: string[];
   project: string;
   onProject: (project: string) => void;
@@ -37,9 +42,12 @@ interface ReviewProps {
   uploading: boolean;
   onLocate: (problem: Problem) => void;
   onSubmitted: (task: Submitted) => void;
+  onStarted: LaunchProps['onStarted'];
 }
 
 export function Review({
+  kind,
+  draft,
   projects,
   project,
   onProject,
@@ -48,6 +56,7 @@ export function Review({
   uploading,
   onLocate,
   onSubmitted,
+  onStarted,
 }: ReviewProps): ReactNode {
   const id = useId();
   const [params] = useQueryParams();
@@ -58,14 +67,18 @@ export function Review({
   const [proposal, setProposal] = useState<Proposal>();
   const asking = useMutation({
     mutationFn: async (spec: Schema['TaskSpec']): Promise<Proposal> => {
-      const plan = await body(http.POST('/v1/plans', { headers: { 'X-Project': project }, body: spec }));
-      return { plan, document: spec, project, resume, warnings, receivedAt: Date.now(), key: idempotencyKey() };
+      const request = { headers: { 'X-Project': project }, body: spec };
+      const plan = await body(http.POST('/v1/plans', request));
+      const estimate = await body(http.POST('/v1/tasks:estimate', request));
+      return { plan, estimate, document: spec, project, resume, warnings, receivedAt: Date.now(), key: idempotencyKey() };
     },
     onSuccess: setProposal,
   });
   const ask = (): void => {
     if (document && !asking.isPending) asking.mutate(document);
   };
+  const disabled = !document || uploading;
+  const launch = { draft, project, disabled, onStarted };
   return (
     <Panel title={t.title}>
       <div className="stack">
@@ -108,12 +121,16 @@ export function Review({
           )}
         </div>
         <ErrorAlert error={validation.error ?? (!proposal && asking.variables === document && asking.error)} />
-        <Button type="primary" size="large" disabled={!document || uploading} loading={asking.isPending} onClick={ask}>
+        {kind === 'workspace' && <LaunchWorkspace {...launch} />}
+        {kind === 'service' && <LaunchService {...launch} />}
+        {kind === 'task' && (<>
+        <Button type="primary" size="large" disabled={disabled} loading={asking.isPending} onClick={ask}>
           {t.offers}
         </Button>
         <small className="muted">{t.nothingYet}</small>
         {typeof document?.max_runtime === 'number' && <strong>{t.limit(duration(document.max_runtime * 1000))}</strong>}
         {document && <Cautions document={document} warnings={warnings} />}
+</>)}
       </div>
       {proposal && (
         <PlanDialog

@@ -22,6 +22,7 @@ const LISTS: [field: string, key?: string][] = [
   ['outputs', 'path'],
   ['volumes'],
   ['secrets'],
+  ['environment.packages'],
   ['notify.to'],
   ['placement.regions'],
   ['placement.exclude_regions'],
@@ -42,6 +43,7 @@ function expand(document: Document): void {
     if (!isNode(node) || (isScalar(node) && node.value === null)) return;
     document.setIn(path, Object.assign(document.createNode(around(node)), { range: node.range }));
   };
+  if (isScalar(document.get('environment', true))) wrap(['environment'], (file) => ({ file }));
   if (isScalar(document.get('checkpoint', true))) wrap(['checkpoint'], (path) => ({ path }));
   detach(document, ['notify']);
   if (!isMap(document.get('notify', true))) wrap(['notify'], (to) => ({ to }));
@@ -90,6 +92,14 @@ export class Draft {
     this.#document = parse(fits ? text : '', this.#lines);
     const { errors, contents } = this.#document;
     this.editable = fits && errors.length === 0 && (contents === null || isMap(contents));
+  }
+
+  /** The document as JSON. Variables and versions such as `3.10` stay as they are written. */
+  toJson(): object {
+    const document = this.#document.clone();
+    const texts = [...this.keys(['env']).map((name) => ['env', name]), ['environment', 'python']];
+    for (const path of texts) if (this.string(path)) document.setIn(path, this.string(path));
+    return (document.toJS() as object | null) ?? {};
   }
 
   /** A scalar as it is written, or `''`. */

@@ -43,12 +43,34 @@ function enterFolder(draft: Draft, path: string, { digest, size_bytes }: Stored)
   return path === '.' ? entered.with(['workdir'], undefined) : entered;
 }
 
+/** Where the files of an environment are among the inputs, as with the CLI. */
+export const ENVIRONMENT_FOLDER = '.causeway-requirements/';
+
+export function withoutEnvironmentFiles(draft: Draft): Draft {
+  return draft
+    .without('inputs', (value) => value('path').startsWith(ENVIRONMENT_FOLDER))
+    .with(['environment', 'file'], undefined);
+}
+
+/** The file that describes the environment. The others are those that it refers to. */
+function mainFile(files: File[]): File | undefined {
+  const patterns = [/^uv\.lock$/, /^pyproject\.toml$/, /\.ya?ml$/, /^requirements\.txt$/, /./];
+  return patterns.flatMap((pattern) => files.filter(({ name }) => pattern.test(name)))[0];
+}
+
+function enterEnvironment(draft: Draft, name: string, isMain: boolean, { digest, size_bytes }: Stored): Draft {
+  const path = ENVIRONMENT_FOLDER + name;
+  const entered = draft.with(['inputs', draft.keys(['inputs']).length], { path, digest, size_bytes });
+  return isMain ? entered.with(['environment', 'file'], path) : entered;
+}
+
 export interface Uploads {
   /** Those in flight, and those that failed. */
   open: Upload[];
   add: (files: File[]) => void;
   /** A code folder becomes the run's directory, and a data folder keeps its name. */
   addFolder: (files: File[], isData: boolean) => void;
+  addEnvironment: (files: File[]) => void;
   /** What ignore rules left out of the last folder. */
   ignored: string[];
   dismiss: (upload: Upload) => void;
@@ -115,8 +137,13 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
     };
     void start(new File([], name), project, (before, result) => enterFolder(before, isData ? name : '.', result), pack);
   };
+  const addEnvironment = (files: File[]): void => {
+    for (const file of files)
+      void start(file, project, (before, result) => enterEnvironment(before, file.name, file === mainFile(files), result));
+  };
   return {
     open,
+    addEnvironment,
     ignored,
     addFolder,
     dismiss,

@@ -1,9 +1,9 @@
 /** A project's workspaces. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Checkbox, Form, Input, InputNumber, Select } from 'antd';
+import { Button, Checkbox, Form, Input, InputNumber } from 'antd';
 import type { ReactNode } from 'react';
-import { Link } from 'react-router';
+import { Link, useNavigate } from 'react-router';
 import { body, http, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
@@ -18,12 +18,11 @@ import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { usePaging } from '@/ui/url';
-import { useRegions } from '../choices';
+import { OpenApp } from '../OpenApp';
 import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
+import { formPath } from '../submit/kinds';
 import { taskPath } from '../task';
 
-const GIB = 2 ** 30;
-const NAME = /^[a-z][a-z0-9-]{0,26}$/;
 const IDLE_S = 3600;
 
 const t = texts({
@@ -33,17 +32,12 @@ const t = texts({
     '用于交互式工作的任务，主目录在多次启动之间保留。',
   ],
   create: ['Create workspace', '创建工作空间'],
-  createEffect: [
-    'It starts at once. Its home volume is charged until the workspace is removed.',
-    '创建后立即启动。主目录存储卷持续计费，直至删除工作空间。',
-  ],
-  nameRule: [
-    'Use up to 27 of a-z, 0-9 and -, and begin with a letter.',
-    '最多 27 个小写字母、数字或连字符，以字母开头。',
-  ],
-  size: ['Size of the home', '主目录容量'],
-  chosen: ['Chosen for you', '自动选择'],
   gpus: ['Accelerators', '加速卡'],
+  gpusHint: ['Such as H800:1.', '例如 H800:1。'],
+  extend: ['Extend', '延长'],
+  extendEffect: [(time: string) => `Its time limit is ${time} away.`, (time: string) => `距离运行时限还有 ${time}。`],
+  by: ['More time', '延长时间'],
+  hours: ['h', '小时'],
   cpu: ['Cores', '核数'],
   memory: ['Memory', '内存'],
   image: ['Image', '镜像'],
@@ -59,11 +53,11 @@ const t = texts({
   stop: ['Stop', '停止'],
   stopEffect: ['Its programs end. Only the home folder is kept.', '其中的程序将结束，仅保留主目录。'],
   removeEffect: ['The files in its home are deleted, and cannot be restored.', '主目录中的文件将被删除，且无法恢复。'],
-  stopsIn: [(time: string) => `Idle: stops in ${time}`, (time: string) => `空闲中，将在 ${time} 后停止`],
+  stopsIn: [(time: string) => `Stops in ${time}`, (time: string) => `将在 ${time} 后停止`],
   none: ['This project has no workspaces', '该项目没有工作空间'],
   use: [
-    'Enter one here, with causeway ssh NAME, or in JupyterLab with causeway workspace open NAME.',
-    '可在此处进入，也可使用 causeway ssh 名称，或通过 causeway workspace open 名称 打开 JupyterLab。',
+    'Create one, and enter it here in a terminal or JupyterLab, or with causeway ssh NAME.',
+    '创建后可在此处通过终端或 JupyterLab 进入，也可使用 causeway ssh 名称。',
   ],
 });
 
@@ -77,19 +71,13 @@ const states = enumeration({
 type Workspace = Schema['WorkspaceView'];
 type Spec = Workspace['spec'];
 
-const TEXT_FIELDS = [
-  ['gpus', 'H800:1'],
-  ['cpu', '4'],
-  ['memory', '16 GiB'],
-  ['image', 'python:3.12'],
-] as const;
+const TEXT_FIELDS = ['gpus', 'cpu', 'memory', 'image'] as const;
 
-type Resources = Partial<Record<(typeof TEXT_FIELDS)[number][0], string | null>> & { idle: number };
-type Draft = Resources & { name: string; gib: number; region?: string };
+type Resources = Partial<Record<(typeof TEXT_FIELDS)[number], string | null>> & { idle: number };
 
 /** `spec` with the values of a form. An empty field restores its default. */
 function changed(spec: Partial<Spec>, values: Resources): Spec {
-  const given = TEXT_FIELDS.filter(([name]) => name in values).map(([name]) => [name, values[name]?.trim() || null]);
+  const given = TEXT_FIELDS.filter((name) => name in values).map((name) => [name, values[name]?.trim() || null]);
   return { ...spec, ...Object.fromEntries(given), idle_after_s: Math.round(values.idle * 60) } as Spec;
 }
 
@@ -98,9 +86,9 @@ function ResourceFields({ stopped }: { stopped: boolean }): ReactNode {
   return (
     <>
       {stopped &&
-        TEXT_FIELDS.map(([name, example]) => (
-          <Form.Item key={name} name={name} label={t[name]}>
-            <Input autoComplete="off" spellCheck={false} placeholder={example} />
+        TEXT_FIELDS.map((name) => (
+          <Form.Item key={name} name={name} label={t[name]} extra={name === 'gpus' && t.gpusHint}>
+            <Input autoComplete="off" spellCheck={false} />
           </Form.Item>
         ))}
       <Form.Item name="idle" label={t.idle} extra={t.never} rules={required()}>
@@ -110,26 +98,9 @@ function ResourceFields({ stopped }: { stopped: boolean }): ReactNode {
   );
 }
 
-function DraftFields(): ReactNode {
-  return (
-    <>
-      <Form.Item name="name" label={common.name} rules={[{ required: true, pattern: NAME, message: t.nameRule }]}>
-        <Input autoComplete="off" spellCheck={false} />
-      </Form.Item>
-      <Form.Item name="gib" label={t.size} rules={required()}>
-        <InputNumber min={0.001} suffix="GiB" />
-      </Form.Item>
-      <Form.Item name="region" label={common.region}>
-        <Select allowClear showSearch placeholder={t.chosen} options={useRegions().map((value) => ({ value }))} />
-      </Form.Item>
-      <ResourceFields stopped />
-    </>
-  );
-}
-
 function Actions({ workspace }: { workspace: Workspace }): ReactNode {
   const { can } = useAccess();
-  const { name, project, state, spec, task, stops_in_s, without_chips } = workspace;
+  const { name, project, state, spec, task, stops_in_s, time_left_s, without_chips } = workspace;
   const target = { headers: { 'X-Project': project }, params: { path: { workspace: name } } };
   const start = (without_chips: boolean): Promise<unknown> =>
     http.POST('/v1/workspaces/{workspace}/start', { ...target, body: { without_chips } });
@@ -138,7 +109,22 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
   return (
     <>
       {maySubmit && state === 'running' && task && <Link to={taskPath(task, 'tab=terminal')}>{t.terminal}</Link>}
-      {maySubmit && stops_in_s != null && (
+      {maySubmit && state === 'running' && task && <OpenApp task={task} app="jupyterlab" button={IN_ROW} />}
+      {maySubmit && time_left_s != null && (
+        <DialogButton<{ hours: number }, unknown>
+          {...named(t.extend)}
+          description={t.extendEffect(duration(time_left_s * 1000))}
+          initialValues={{ hours: 24 }}
+          onSubmit={({ hours }) =>
+            http.POST('/v1/workspaces/{workspace}/extend', { ...target, body: { by_s: Math.round(hours * 3600) } })
+          }
+        >
+          <Form.Item name="hours" label={t.by} rules={required()}>
+            <InputNumber min={0.01} suffix={t.hours} />
+          </Form.Item>
+        </DialogButton>
+      )}
+      {maySubmit && stops_in_s != null && stops_in_s !== time_left_s && (
         <DialogButton {...named(t.keep)} description={t.keepEffect} onSubmit={() => start(without_chips)} />
       )}
       {maySubmit && stopped && (
@@ -200,6 +186,7 @@ function chips({ spec, state, without_chips }: Workspace): string {
 
 function WorkspaceList({ project }: InProject): ReactNode {
   const { can } = useAccess();
+  const navigate = useNavigate();
   const paging = usePaging();
   const headers = { 'X-Project': project };
   const workspaces = useQuery({
@@ -207,25 +194,12 @@ function WorkspaceList({ project }: InProject): ReactNode {
     queryFn: () => body(http.GET('/v1/workspaces', { headers, params: { query: paging.query } })),
     ...POLL,
   });
-  const create = (draft: Draft): Promise<unknown> => {
-    const { name, gib, region } = draft;
-    const created = { name, region, size_bytes: Math.round(gib * GIB), spec: changed({}, draft) };
-    return http.POST('/v1/workspaces', { headers, body: created });
-  };
   return (
     <ProjectPanel
       project={project}
       actions={
         can('submit', project) && (
-          <DialogButton<Draft, unknown>
-            label={t.create}
-            title={t.create}
-            description={t.createEffect}
-            initialValues={{ gib: 20, idle: IDLE_S / 60 }}
-            onSubmit={create}
-          >
-            <DraftFields />
-          </DialogButton>
+<Button onClick={() => void navigate(formPath('workspace', project))}>{t.create}</Button>
         )
       }
     >
@@ -237,9 +211,9 @@ function WorkspaceList({ project }: InProject): ReactNode {
         empty={<Notice title={t.none}>{t.use}</Notice>}
         columns={[
           { title: common.name, cell: ({ name, task }) => (task ? <Link to={taskPath(task)}>{name}</Link> : name) },
-          { title: common.state, cell: (workspace) => <State workspace={workspace} /> },
-          { title: common.region, cell: ({ region }) => region },
-          { title: t.gpus, cell: chips },
+          { title: common.state, wrap: true, cell: (workspace) => <State workspace={workspace} /> },
+          { title: common.region, secondary: true, cell: ({ region }) => region },
+          { title: t.gpus, secondary: true, cell: chips },
           { title: common.user, secondary: true, cell: ({ created_by }) => created_by },
           { title: common.created, secondary: true, cell: ({ created_at }) => <Time value={created_at} /> },
           actionsColumn((workspace) => <Actions workspace={workspace} />),

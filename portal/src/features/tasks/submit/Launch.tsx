@@ -1,0 +1,137 @@
+/** The last step for a workspace or a service: its price, and the button that starts it. */
+
+import { keepPreviousData, useQuery } from '@tanstack/react-query';
+import { App, Form, InputNumber } from 'antd';
+import type { ReactNode } from 'react';
+import { body, http, send, type Schema } from '@/api/client';
+import { Estimate } from '@/features/billing/Estimate';
+import { texts } from '@/i18n';
+import { DialogButton } from '@/ui/Dialog';
+import { required } from '@/ui/forms';
+import type { Draft } from './draft';
+
+const GIB = 2 ** 30;
+
+const t = texts({
+  price: ['See the price', '查看价格'],
+  create: ['Create workspace', '创建工作空间'],
+  createEffect: [
+    'It starts at once, and is charged while it runs. Its home is charged until the workspace is removed.',
+    '创建后立即启动，运行期间计费。主目录持续计费，直至删除工作空间。',
+  ],
+  size: ['Size of the home', '主目录容量'],
+  idle: ['Stop when idle for', '空闲多久后停止'],
+  minutes: ['min', '分钟'],
+  never: ['0 for never', '0 表示永不停止'],
+  start: ['Start service', '启动服务'],
+  startEffect: ['Its replicas are charged until it is taken down.', '副本持续计费，直至服务下线。'],
+});
+
+export interface LaunchProps {
+  draft: Draft;
+  project: string;
+  disabled: boolean;
+  /** Gets the address of the page that shows the result. */
+  onStarted: (path: string) => void;
+}
+
+interface Home {
+  gib: number;
+  idle: number;
+}
+
+const HOME: Home = { gib: 20, idle: 60 };
+
+/** Creating the object refreshes all other queries, and would have these refused because its name is taken. */
+const QUOTE = { placeholderData: keepPreviousData, staleTime: 'static', gcTime: 0 } as const;
+
+function newWorkspace(draft: Draft, { gib, idle }: Home): Schema['NewWorkspace'] {
+  return {
+    name: draft.string(['name']),
+    size_bytes: Math.round(gib * GIB),
+    spec: { idle_after_s: Math.round(idle * 60) },
+    document: draft.toJson() as Schema['NewWorkspace']['document'],
+  };
+}
+
+function HomeFields({ draft, project }: Pick<LaunchProps, 'draft' | 'project'>): ReactNode {
+  const gib = Form.useWatch<number | null>('gib');
+  const request = newWorkspace(draft, { ...HOME, gib: gib || HOME.gib });
+  const estimate = useQuery({
+    queryKey: ['workspace-estimate', project, request],
+    queryFn: () => body(http.POST('/v1/workspaces:estimate', { headers: { 'X-Project': project }, body: request })),
+    ...QUOTE,
+  });
+  return (
+    <>
+      <Form.Item name="gib" label={t.size} rules={required()}>
+        <InputNumber min={0.001} suffix="GiB" />
+      </Form.Item>
+      <Form.Item name="idle" label={t.idle} extra={t.never} rules={required()}>
+        <InputNumber min={0} suffix={t.minutes} />
+      </Form.Item>
+      <Estimate query={estimate} />
+    </>
+  );
+}
+
+export function LaunchWorkspace({ draft, project, disabled, onStarted }: LaunchProps): ReactNode {
+  const create = async (home: Home): Promise<void> => {
+    await http.POST('/v1/workspaces', { headers: { 'X-Project': project }, body: newWorkspace(draft, home) });
+    onStarted(`/tasks/workspaces?${new URLSearchParams({ project })}`);
+  };
+  return (
+    <DialogButton
+      label={t.price}
+      title={`${t.create} ${draft.string(['name'])}`}
+      description={t.createEffect}
+      confirm={t.create}
+      button={{ type: 'primary', size: 'large', disabled }}
+      initialValues={HOME}
+      onSubmit={create}
+    >
+      <HomeFields draft={draft} project={project} />
+    </DialogButton>
+  );
+}
+
+/** Sends the text as it is written, so that the node reads it as it reads the CLI's. */
+async function sendService<T>(method: string, path: string, draft: Draft, project: string): Promise<T> {
+  // The form removes a block whose last field is emptied.
+  const document = draft.keys(['service']).length > 0 ? draft : draft.with(['service', 'replicas'], 1);
+  const headers = { 'Content-Type': 'application/yaml', 'X-Project': project };
+  const response = await send(path, { method, headers, body: document.text });
+  return response.json() as Promise<T>;
+}
+
+function ServicePrice({ draft, project }: Pick<LaunchProps, 'draft' | 'project'>): ReactNode {
+  const estimate = useQuery({
+    queryKey: ['service-estimate', project, { text: draft.text }],
+    queryFn: () => sendService<Schema['EstimateView']>('POST', '/v1/services:estimate', draft, project),
+    ...QUOTE,
+  });
+  return <Estimate query={estimate} />;
+}
+
+export function LaunchService({ draft, project, disabled, onStarted }: LaunchProps): ReactNode {
+  const { notification } = App.useApp();
+  const name = draft.string(['name']);
+  const start = async (): Promise<void> => {
+    const path = `/services/${encodeURIComponent(name)}`;
+    const { warnings = [] } = await sendService<Schema['ServiceView']>('PUT', `/v1${path}`, draft, project);
+    for (const title of warnings) notification.warning({ title, duration: 0 });
+    onStarted(`/tasks${path}?${new URLSearchParams({ project })}`);
+  };
+  return (
+    <DialogButton
+      label={t.price}
+      title={`${t.start} ${name}`}
+      description={t.startEffect}
+      confirm={t.start}
+      button={{ type: 'primary', size: 'large', disabled }}
+      onSubmit={start}
+    >
+      <ServicePrice draft={draft} project={project} />
+    </DialogButton>
+  );
+}

@@ -1,0 +1,40 @@
+/** The kinds of work that the form describes. All have a task document; a workspace's has no command. */
+
+import { labels } from '@/i18n';
+import type { Draft } from './draft';
+import { TEMPLATES } from './templates';
+
+export const KINDS = ['task', 'workspace', 'service'] as const;
+
+export type Kind = (typeof KINDS)[number];
+
+export const kindLabel = labels({
+  task: ['Task', '任务'],
+  workspace: ['Workspace', '工作空间'],
+  service: ['Service', '服务'],
+});
+
+export const LISTS: Record<Kind, string> = {
+  task: '/tasks',
+  workspace: '/tasks/workspaces',
+  service: '/tasks/services',
+};
+
+export function formPath(kind: Kind, project: string): string {
+  return `/tasks/new?${new URLSearchParams({ kind, project })}`;
+}
+
+/** The document with which the form opens. A task's name has a random end, as in the CLI, to tell runs apart. */
+export function firstText(kind: Kind): string {
+  if (kind === 'workspace') return 'name: lab\n';
+  if (kind === 'service') return 'name: web\nrun: exec python3 -m http.server "$PORT"\nservice:\n  ready: /\n';
+
+  const suffix = Math.random().toString(36).slice(2, 6);
+  return (TEMPLATES[0]?.text ?? '').replace(/^name: .*/, `$&~${suffix}`);
+}
+
+/** The task that the node can check in place of a workspace or a service. */
+export function asTask(draft: Draft, kind: Kind): Draft {
+  if (kind === 'task' || !draft.editable) return draft;
+  return kind === 'workspace' ? draft.with(['command'], ['sh']) : draft.with(['service'], undefined);
+}
