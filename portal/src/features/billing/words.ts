@@ -61,6 +61,7 @@ export const receiptKind = labels({
 
 export const freeReason = labels({
   staging: ['Queueing, fetching inputs and storing results', '排队、获取输入和保存结果'],
+  booked: ['Paid for by a booking', '已包含在预订费用中'],
   frozen: ['Frozen because the lease had expired', '租约到期，任务被冻结'],
   unmetered: ["Not metered while the provider's node was down", '服务方节点停机，未计量'],
   superseded: ['The run was given up or superseded', '该次运行已被放弃或取代'],
