@@ -16,7 +16,12 @@ export async function upload<T>(
 }
 
 /** Stores a file for a project. `fetch` would not report the progress. */
-export function uploadArtifact(file: Blob, project: string, signal: AbortSignal, onProgress: (sent: number) => void): Promise<Stored> {
+export function uploadArtifact(
+  file: Blob,
+  project: string,
+  signal: AbortSignal,
+  onProgress: (sent: number) => void,
+): Promise<Stored> {
   return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
     request.open('POST', '/v1/artifacts');

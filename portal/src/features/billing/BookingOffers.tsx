@@ -32,8 +32,10 @@ const t = texts({
   ],
   free: ['Cancelling is free.', '可免费取消。'],
   fees: [
-    (notice: string, late: number, rest: number) => `Cancelling costs ${late}% of the booked time within the next ${notice}, and ${rest}% of the time after that.`,
-    (notice: string, late: number, rest: number) => `取消时，此后 ${notice}内的预订时间收取 ${late}%，其余时间收取 ${rest}%。`,
+    (notice: string, late: number, rest: number) =>
+      `Cancelling costs ${late}% of the booked time within the next ${notice}, and ${rest}% of the time after that.`,
+    (notice: string, late: number, rest: number) =>
+      `取消时，此后 ${notice}内的预订时间收取 ${late}%，其余时间收取 ${rest}%。`,
   ],
   nameRule: ['Use up to 63 lower-case letters, digits and hyphens.', '最多 63 个小写字母、数字或连字符。'],
   none: ['No region offers such servers', '没有区域提供此类服务器'],
@@ -82,7 +84,18 @@ function book(offer: Terms, name: string, project: string): Promise<unknown> {
   const start = Date.parse(offer.from);
   const from = start > Date.now() ? offer.from : undefined;
   const duration_s = Math.round((Date.parse(offer.until) - start) / 1000);
-  const body = { name, region, pool, class: offer.class, servers, from, duration_s, price_hour_micro_max, currency, cancellation };
+  const body = {
+    name,
+    region,
+    pool,
+    class: offer.class,
+    servers,
+    from,
+    duration_s,
+    price_hour_micro_max,
+    currency,
+    cancellation,
+  };
   return http.POST('/v1/bookings', { headers: { 'X-Project': project }, body });
 }
 

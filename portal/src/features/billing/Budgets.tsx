@@ -175,7 +175,12 @@ export function BudgetTable({ project }: { project?: string }): ReactNode {
         { title: t.span, cell: (row) => (row.month ? monthName(row.month) : spans.label(row.span)) },
         { title: t.use, width: '22%', cell: usage },
         { title: t.spent, secondary: true, align: 'right', cell: (row) => rounded(row.spent_micro, row.currency) },
-        { title: t.committed, secondary: true, align: 'right', cell: (row) => rounded(row.committed_micro, row.currency) },
+        {
+          title: t.committed,
+          secondary: true,
+          align: 'right',
+          cell: (row) => rounded(row.committed_micro, row.currency),
+        },
         { title: t.limit, align: 'right', cell: (row) => exact(row.limit_micro, row.currency) },
         { title: common.state, secondary: true, cell: (row) => states.status(row.state) },
         { title: t.kind, cell: (row) => <Chip>{kinds.label(row.hard ? 'hard' : 'soft')}</Chip> },

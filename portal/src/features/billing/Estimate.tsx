@@ -24,7 +24,10 @@ const t = texts({
 
 export function costsInWords(costs: Schema['CostEstimate'][]): string {
   const inWords = ({ currency, total_micro, day_micro }: Schema['CostEstimate']): string =>
-    [total_micro > 0 && t.total(roundedUp(total_micro, currency)), day_micro > 0 && t.day(roundedUp(day_micro, currency))]
+    [
+      total_micro > 0 && t.total(roundedUp(total_micro, currency)),
+      day_micro > 0 && t.day(roundedUp(day_micro, currency)),
+    ]
       .filter(Boolean)
       .join(t.and);
   return costs.map(inWords).join('; ');

@@ -96,7 +96,12 @@ export function InvoiceItems({ label, invoice }: { label: string; invoice: Schem
           { title: t.quantity, align: 'right', secondary: true, cell: quantity },
           { title: t.price, align: 'right', secondary: true, cell: price },
           { title: t.discount, align: 'right', secondary: true, cell: discount },
-          detail.items.some((item) => item.credit_micro) && { title: t.credit, align: 'right', secondary: true, cell: ({ credit_micro }) => (credit_micro ? figure(credit_micro, currency) : MISSING) },
+          detail.items.some((item) => item.credit_micro) && {
+            title: t.credit,
+            align: 'right',
+            secondary: true,
+            cell: ({ credit_micro }) => (credit_micro ? figure(credit_micro, currency) : MISSING),
+          },
           { title: w.amount, align: 'right', cell: (item) => figure(item.amount_micro, currency) },
         ]}
       />

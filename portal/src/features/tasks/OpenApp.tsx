@@ -16,7 +16,10 @@ const t = texts({
   ],
   folder: ['Folder of the logs', '日志文件夹'],
   folderHint: ['Empty for the whole of the run’s directory.', '留空表示整个运行目录。'],
-  ready: ['It is ready. The link signs in one browser, within five minutes.', '已就绪。该链接 5 分钟内有效，仅供一个浏览器登录。'],
+  ready: [
+    'It is ready. The link signs in one browser, within five minutes.',
+    '已就绪。该链接 5 分钟内有效，仅供一个浏览器登录。',
+  ],
   open: [(name: string) => `Open ${name}`, (name: string) => `打开 ${name}`],
 });
 

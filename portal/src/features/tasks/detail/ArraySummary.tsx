@@ -53,7 +53,11 @@ function Elements({ task, array }: ArrayProps): ReactNode {
         rowKey={({ id }) => id}
         empty={<Notice title={t.none} />}
         columns={[
-          { title: common.name, orderBy: 'index', cell: (element) => <Link to={taskPath(element.id)}>{nameOf(element)}</Link> },
+          {
+            title: common.name,
+            orderBy: 'index',
+            cell: (element) => <Link to={taskPath(element.id)}>{nameOf(element)}</Link>,
+          },
           {
             title: common.state,
             wrap: true,

@@ -25,7 +25,10 @@ const t = texts({
   unit: ['days', '天'],
   never: ['Empty for never', '留空表示永不过期'],
   expires: ['Expires', '过期时间'],
-  once: ['The key is shown only now. This command calls the service with it:', '密钥仅显示这一次。可用以下命令调用服务：'],
+  once: [
+    'The key is shown only now. This command calls the service with it:',
+    '密钥仅显示这一次。可用以下命令调用服务：',
+  ],
   revoke: ['Revoke', '吊销'],
   none: ['No program can call it without a key', '程序需要密钥才能调用该服务'],
 });
@@ -37,7 +40,8 @@ export function Keys({ service }: { service: Service }): ReactNode {
   const { headers, params } = target(service);
   const keys = useQuery({
     queryKey: ['service-keys', service.project, service.name, paging.query],
-    queryFn: () => body(http.GET('/v1/services/{service}/keys', { headers, params: { ...params, query: paging.query } })),
+    queryFn: () =>
+      body(http.GET('/v1/services/{service}/keys', { headers, params: { ...params, query: paging.query } })),
   });
 
   const create = ({ name, days }: { name: string; days?: number | null }): Promise<Schema['CreatedServiceKey']> => {

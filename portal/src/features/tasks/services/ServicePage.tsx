@@ -44,7 +44,10 @@ const t = texts({
     (version: number) => `副本将分批替换为版本 ${version}。`,
   ],
   restart: ['Restart', '重启'],
-  restartEffect: ['New replicas start first, and then take over from the present ones.', '先启动新副本，再由其接替现有副本。'],
+  restartEffect: [
+    'New replicas start first, and then take over from the present ones.',
+    '先启动新副本，再由其接替现有副本。',
+  ],
   cost: ['Cost so far', '累计费用'],
   stops: ['Stops', '停止时间'],
   down: ['Take down', '下线'],
@@ -80,7 +83,8 @@ function ScaledPrice({ service }: { service: Service }): ReactNode {
   const { headers, params } = target(service);
   const estimate = useQuery({
     queryKey: ['service-estimate', service.project, service.name, replicas],
-    queryFn: () => body(http.GET('/v1/services/{service}/estimate', { headers, params: { ...params, query: { replicas } } })),
+    queryFn: () =>
+      body(http.GET('/v1/services/{service}/estimate', { headers, params: { ...params, query: { replicas } } })),
     placeholderData: keepPreviousData,
   });
   return <Estimate query={estimate} />;

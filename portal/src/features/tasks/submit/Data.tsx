@@ -24,7 +24,10 @@ const t = texts({
   manage: ['Upload a dataset', '上传数据集'],
   dataset: ['Add a dataset', '添加数据集'],
   model: ['Add a model', '添加模型'],
-  modelHint: ['OWNER/NAME on Hugging Face, modelscope://OWNER/NAME, or the output of a task as task:NAME/FOLDER/.', 'Hugging Face 上的 所有者/名称、modelscope://所有者/名称，或任务的输出 task:任务名/文件夹/。'],
+  modelHint: [
+    'OWNER/NAME on Hugging Face, modelscope://OWNER/NAME, or the output of a task as task:NAME/FOLDER/.',
+    'Hugging Face 上的 所有者/名称、modelscope://所有者/名称，或任务的输出 task:任务名/文件夹/。',
+  ],
   add: ['Add', '添加'],
   volume: ['Add a volume', '添加存储卷'],
   volumeHint: ['The work then runs where the volume is.', '添加后将在存储卷所在位置运行。'],
@@ -117,7 +120,10 @@ export function Data({ project }: InProject): ReactNode {
                 {...control}
                 showSearch
                 value={null}
-                options={datasets.map(({ name, size_bytes }) => ({ value: name, label: `${name} · ${bytes(size_bytes)}` }))}
+                options={datasets.map(({ name, size_bytes }) => ({
+                  value: name,
+                  label: `${name} · ${bytes(size_bytes)}`,
+                }))}
                 onChange={(name) => append('inputs', { from: `data:${name}`, path: name })}
               />
             )}

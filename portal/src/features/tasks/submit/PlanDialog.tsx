@@ -38,8 +38,9 @@ const t = texts({
   taskAtMost: ['With all retries, at most', '含全部重试的最高费用'],
   elementAtMost: ['Each element with all retries, at most', '每个子任务含全部重试的最高费用'],
   arrayAtMost: [
- (count: number, cost: string) => `All ${count} elements cost at most ${cost}.`,
- (count: number, cost: string) => `全部 ${count} 个子任务的最高费用：${cost}。`],
+    (count: number, cost: string) => `All ${count} elements cost at most ${cost}.`,
+    (count: number, cost: string) => `全部 ${count} 个子任务的最高费用：${cost}。`,
+  ],
   runs: ['even after the most outages', '已计入最多次数的故障中断'],
   start: ['Expected start', '预计启动'],
   atOnce: ['At once', '立即'],
@@ -99,8 +100,7 @@ function Offers({ proposal: { plan, estimate, document, warnings } }: { proposal
               document.array ? t.elementAtMost : t.taskAtMost,
               price?.runs_max && price.task_max_micro ? (
                 <>
-                  {roundedUp(price.task_max_micro, price.currency)}{' '}
-                  <small className="muted">{t.runs}</small>
+                  {roundedUp(price.task_max_micro, price.currency)} <small className="muted">{t.runs}</small>
                 </>
               ) : null,
             ],
@@ -109,7 +109,8 @@ function Offers({ proposal: { plan, estimate, document, warnings } }: { proposal
         />
       )}
       {document.array && estimate.costs.length > 0 && (
-<strong>{t.arrayAtMost(estimate.count, costsInWords(estimate.costs))}</strong>)}
+        <strong>{t.arrayAtMost(estimate.count, costsInWords(estimate.costs))}</strong>
+      )}
       <Obstacles estimate={estimate} />
       {plan.purchase && <Purchase purchase={plan.purchase} />}
       <Cautions document={document} warnings={warnings} />

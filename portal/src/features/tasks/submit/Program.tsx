@@ -141,7 +141,9 @@ export function Program({ hasCommand }: { hasCommand: boolean }): ReactNode {
   return (
     <Panel
       title={t.title}
-      actions={hasCommand && <Segmented size="small" aria-label={t.kind} options={kinds} value={asScript} onChange={choose} />}
+      actions={
+        hasCommand && <Segmented size="small" aria-label={t.kind} options={kinds} value={asScript} onChange={choose} />
+      }
     >
       <div className="stack">
         <div className="task-fields">

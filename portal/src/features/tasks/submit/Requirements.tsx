@@ -50,7 +50,10 @@ const t = texts({
   filter: ['Identifier filter', '算力标识筛选条件'],
   maxRuntime: ['Time limit of a run', '单次运行时限'],
   array: ['Sweep over indexes', '任务数组'],
-  arrayHint: ['Such as 0-3. Each run gets its index in $CAUSEWAY_ARRAY_INDEX.', '例如 0-3。每次运行可从 $CAUSEWAY_ARRAY_INDEX 读取序号。'],
+  arrayHint: [
+    'Such as 0-3. Each run gets its index in $CAUSEWAY_ARRAY_INDEX.',
+    '例如 0-3。每次运行可从 $CAUSEWAY_ARRAY_INDEX 读取序号。',
+  ],
   deadline: ['Deadline after submission', '提交后的完成期限'],
   priority: ['Priority, 0 to 100', '优先级（0 至 100）'],
   attempts: ['Attempts', '最多尝试次数'],
@@ -62,10 +65,7 @@ const t = texts({
   notifyHint: ['Mail addresses, or secrets with the URL of a chat robot.', '邮箱地址，或保存群机器人地址的密钥。'],
   budget: ['Budget', '预算'],
   currency: ['Currency of the budget', '预算币种'],
-  more: [
-    'The other fields are set in YAML. The form keeps them.',
-    '其他字段请在 YAML 中设置，表单会保留这些字段。',
-  ],
+  more: ['The other fields are set in YAML. The form keeps them.', '其他字段请在 YAML 中设置，表单会保留这些字段。'],
 });
 
 /** The chip kinds whose code is cut to three letters. */
@@ -218,10 +218,21 @@ export function Resources({ kind }: { kind: Kind }): ReactNode {
       <div className="task-fields">
         {short ? <TextField field={`resources.${short}`} label={t.chip} /> : <Chips />}
         {kind !== 'service' && (
-          <TextField numeric field="max_runtime" label={t.maxRuntime} placeholder={isWorkspace ? '7d' : '1h'} hint={t.limitHint} />
+          <TextField
+            numeric
+            field="max_runtime"
+            label={t.maxRuntime}
+            placeholder={isWorkspace ? '7d' : '1h'}
+            hint={t.limitHint}
+          />
         )}
         <TextField numeric field="resources.cpu" label={t.cpu} placeholder={fallback('1')} />
-        <TextField numeric field="resources.memory" label={t.memory} placeholder={fallback(isWorkspace ? '2 GiB' : '256 MiB')} />
+        <TextField
+          numeric
+          field="resources.memory"
+          label={t.memory}
+          placeholder={fallback(isWorkspace ? '2 GiB' : '256 MiB')}
+        />
         <TextField numeric field="resources.storage" label={t.storage} placeholder={fallback('1 GiB')} />
         {!isWorkspace && <TextField numeric field="ranks" label={t.ranks} placeholder="1" />}
       </div>
@@ -262,13 +273,14 @@ function Budget(): ReactNode {
 function TaskLimits(): ReactNode {
   return (
     <>
-<TextField field="start" label={t.start} placeholder="now" hint={t.startHint} />
-<TextField field="array" label={t.array} placeholder={t.none} hint={t.arrayHint} />
-<TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
-<TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />
-<Budget />
-<ListField field="notify.to" label={t.notify} hint={t.notifyHint} placeholder={t.none} options={[]} />
-</>);
+      <TextField field="start" label={t.start} placeholder="now" hint={t.startHint} />
+      <TextField field="array" label={t.array} placeholder={t.none} hint={t.arrayHint} />
+      <TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
+      <TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />
+      <Budget />
+      <ListField field="notify.to" label={t.notify} hint={t.notifyHint} placeholder={t.none} options={[]} />
+    </>
+  );
 }
 
 export function Constraints({ kind }: { kind: Kind }): ReactNode {

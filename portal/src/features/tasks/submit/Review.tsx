@@ -70,7 +70,16 @@ export function Review({
       const request = { headers: { 'X-Project': project }, body: spec };
       const plan = await body(http.POST('/v1/plans', request));
       const estimate = await body(http.POST('/v1/tasks:estimate', request));
-      return { plan, estimate, document: spec, project, resume, warnings, receivedAt: Date.now(), key: idempotencyKey() };
+      return {
+        plan,
+        estimate,
+        document: spec,
+        project,
+        resume,
+        warnings,
+        receivedAt: Date.now(),
+        key: idempotencyKey(),
+      };
     },
     onSuccess: setProposal,
   });
@@ -123,14 +132,18 @@ export function Review({
         <ErrorAlert error={validation.error ?? (!proposal && asking.variables === document && asking.error)} />
         {kind === 'workspace' && <LaunchWorkspace {...launch} />}
         {kind === 'service' && <LaunchService {...launch} />}
-        {kind === 'task' && (<>
-        <Button type="primary" size="large" disabled={disabled} loading={asking.isPending} onClick={ask}>
-          {t.offers}
-        </Button>
-        <small className="muted">{t.nothingYet}</small>
-        {typeof document?.max_runtime === 'number' && <strong>{t.limit(duration(document.max_runtime * 1000))}</strong>}
-        {document && <Cautions document={document} warnings={warnings} />}
-</>)}
+        {kind === 'task' && (
+          <>
+            <Button type="primary" size="large" disabled={disabled} loading={asking.isPending} onClick={ask}>
+              {t.offers}
+            </Button>
+            <small className="muted">{t.nothingYet}</small>
+            {typeof document?.max_runtime === 'number' && (
+              <strong>{t.limit(duration(document.max_runtime * 1000))}</strong>
+            )}
+            {document && <Cautions document={document} warnings={warnings} />}
+          </>
+        )}
       </div>
       {proposal && (
         <PlanDialog

@@ -139,7 +139,9 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
   };
   const addEnvironment = (files: File[]): void => {
     for (const file of files)
-      void start(file, project, (before, result) => enterEnvironment(before, file.name, file === mainFile(files), result));
+      void start(file, project, (before, result) =>
+        enterEnvironment(before, file.name, file === mainFile(files), result),
+      );
   };
   return {
     open,

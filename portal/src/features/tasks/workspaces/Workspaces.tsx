@@ -199,7 +199,7 @@ function WorkspaceList({ project }: InProject): ReactNode {
       project={project}
       actions={
         can('submit', project) && (
-<Button onClick={() => void navigate(formPath('workspace', project))}>{t.create}</Button>
+          <Button onClick={() => void navigate(formPath('workspace', project))}>{t.create}</Button>
         )
       }
     >
