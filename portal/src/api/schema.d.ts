@@ -142,6 +142,55 @@ export interface paths {
 		};
 		post: operations["alerts_test_webhook"];
 	};
+	"/v1/approval-thresholds": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["approvals_list_thresholds"];
+	};
+	"/v1/approval-thresholds/{project}/{currency}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		put: operations["approvals_set_threshold"];
+		delete: operations["approvals_delete_threshold"];
+	};
+	"/v1/approvals": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["approvals_list"];
+	};
+	"/v1/approvals/{approval}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["approvals_get"];
+	};
+	"/v1/approvals/{approval}/approve": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["approvals_approve"];
+	};
+	"/v1/approvals/{approval}/reject": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["approvals_reject"];
+	};
 	"/v1/artifacts": {
 		parameters: {
 			query?: never;
@@ -242,6 +291,14 @@ export interface paths {
 		};
 		get: operations["bookings_offers"];
 	};
+	"/v1/booking-terms": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_list_booking_terms"];
+	};
 	"/v1/bookings": {
 		parameters: {
 			query?: never;
@@ -274,6 +331,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["bookings_extend"];
+	};
+	"/v1/bookings:estimate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["estimates_booking"];
 	};
 	"/v1/budgets": {
 		parameters: {
@@ -316,6 +381,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["backups_create"];
+	};
+	"/v1/costs": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["billing_spending"];
 	};
 	"/v1/credit-notes": {
 		parameters: {
@@ -484,6 +557,22 @@ export interface paths {
 		put: operations["datasets_copy"];
 		delete: operations["datasets_delete_copy"];
 	};
+	"/v1/datasets/{dataset}/declassify": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["datasets_declassify"];
+	};
+	"/v1/datasets/{dataset}/estimate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["datasets_estimate"];
+	};
 	"/v1/datasets/{dataset}/fetch": {
 		parameters: {
 			query?: never;
@@ -491,6 +580,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["datasets_fetch"];
+	};
+	"/v1/datasets/{dataset}/restrictions": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["datasets_restrictions"];
 	};
 	"/v1/dependants": {
 		parameters: {
@@ -1241,6 +1338,14 @@ export interface paths {
 		};
 		put: operations["pools_set_settings"];
 	};
+	"/v1/pool-definitions/{pool}/software": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["pools_change_software"];
+	};
 	"/v1/pool-definitions:import": {
 		parameters: {
 			query?: never;
@@ -1315,6 +1420,15 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["pools_list"];
+	};
+	"/v1/pools/{pool}/booking-terms": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["pools_set_booking_terms"];
+		delete: operations["pools_remove_booking_terms"];
 	};
 	"/v1/pools/{pool}/cordon": {
 		parameters: {
@@ -1492,6 +1606,16 @@ export interface paths {
 		};
 		get: operations["projects_get"];
 		delete: operations["projects_remove"];
+	};
+	"/v1/projects/{project}/policy": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["projects_get_policy"];
+		put: operations["projects_set_policy"];
+		delete: operations["projects_remove_policy"];
 	};
 	"/v1/quotas": {
 		parameters: {
@@ -1752,6 +1876,14 @@ export interface paths {
 		put: operations["services_put"];
 		delete: operations["services_down"];
 	};
+	"/v1/services/{service}/estimate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["services_estimate"];
+	};
 	"/v1/services/{service}/keys": {
 		parameters: {
 			query?: never;
@@ -1768,6 +1900,14 @@ export interface paths {
 			path?: never;
 		};
 		delete: operations["services_revoke_key"];
+	};
+	"/v1/services/{service}/restart": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["services_restart"];
 	};
 	"/v1/services/{service}/rollback": {
 		parameters: {
@@ -1800,6 +1940,14 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["services_usage"];
+	};
+	"/v1/services:estimate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["estimates_service"];
 	};
 	"/v1/services:parse": {
 		parameters: {
@@ -1981,6 +2129,14 @@ export interface paths {
 		};
 		get: operations["tasks_get"];
 	};
+	"/v1/tasks/{id}/apps": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["tasks_open"];
+	};
 	"/v1/tasks/{id}/artifacts": {
 		parameters: {
 			query?: never;
@@ -2020,6 +2176,14 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["billing_cost"];
+	};
+	"/v1/tasks/{id}/declassify": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["tasks_declassify"];
 	};
 	"/v1/tasks/{id}/document": {
 		parameters: {
@@ -2109,6 +2273,14 @@ export interface paths {
 		};
 		get: operations["tasks_run_reports"];
 	};
+	"/v1/tasks/{id}/restrictions": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_restrictions"];
+	};
 	"/v1/tasks/{id}/results": {
 		parameters: {
 			query?: never;
@@ -2133,6 +2305,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["tasks_retry"];
+	};
+	"/v1/tasks/{id}/row": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_task_row"];
 	};
 	"/v1/tasks/{id}/stream": {
 		parameters: {
@@ -2174,6 +2354,14 @@ export interface paths {
 		};
 		get: operations["tasks_counts"];
 	};
+	"/v1/tasks:estimate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["estimates_task"];
+	};
 	"/v1/tasks:schema": {
 		parameters: {
 			query?: never;
@@ -2181,6 +2369,14 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["tasks_schema"];
+	};
+	"/v1/tasks:table": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_task_table"];
 	};
 	"/v1/tasks:validate": {
 		parameters: {
@@ -2286,6 +2482,14 @@ export interface paths {
 		delete: operations["volumes_delete"];
 		patch: operations["volumes_resize"];
 	};
+	"/v1/volumes/{volume}/declassify": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["volumes_declassify"];
+	};
 	"/v1/volumes/{volume}/move": {
 		parameters: {
 			query?: never;
@@ -2293,6 +2497,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["volumes_relocate"];
+	};
+	"/v1/volumes/{volume}/restrictions": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["volumes_restrictions"];
 	};
 	"/v1/volumes/{volume}/snapshot-settings": {
 		parameters: {
@@ -2310,6 +2522,14 @@ export interface paths {
 		};
 		get: operations["volumes_get_snapshots"];
 		post: operations["volumes_take_snapshot"];
+	};
+	"/v1/volumes:estimate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["estimates_volume"];
 	};
 	"/v1/vouchers": {
 		parameters: {
@@ -2411,6 +2631,22 @@ export interface paths {
 		get: operations["workspaces_get"];
 		delete: operations["workspaces_delete"];
 	};
+	"/v1/workspaces/{workspace}/document": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		put: operations["workspaces_replace_document"];
+	};
+	"/v1/workspaces/{workspace}/extend": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["workspaces_extend"];
+	};
 	"/v1/workspaces/{workspace}/spec": {
 		parameters: {
 			query?: never;
@@ -2434,6 +2670,14 @@ export interface paths {
 			path?: never;
 		};
 		post: operations["workspaces_stop"];
+	};
+	"/v1/workspaces:estimate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["estimates_workspace"];
 	};
 	"/version": {
 		parameters: {
@@ -2552,6 +2796,9 @@ export interface components {
 			token?: string | null;
 			user?: string | null;
 		};
+		AppLink: {
+			url: string;
+		};
 		AppealDecision: {
 			reason?: string | null;
 			uphold: boolean;
@@ -2571,6 +2818,24 @@ export interface components {
 			subject: string;
 		};
 		ApprovalRule: number | "majority";
+		ApprovalState: "pending" | "approved" | "rejected" | "used" | "expired";
+		ApprovalThreshold: {
+			above_micro: number;
+			currency: string;
+			project: string;
+		};
+		ApprovalView: {
+			costs: components["schemas"]["CostEstimate"][];
+			decided_by?: string | null;
+			expires_at: string;
+			id: string;
+			kind: components["schemas"]["SpendKind"];
+			name: string;
+			project: string;
+			requested_at: string;
+			requested_by: string;
+			state: components["schemas"]["ApprovalState"];
+		};
 		ApprovalsView: {
 			have: number;
 			need: number;
@@ -2731,6 +2996,7 @@ export interface components {
 			until: string;
 		};
 		BookingOfferView: {
+			cancellation?: components["schemas"]["CancellationTermsView"] | null;
 			chip_milli: number;
 			chip_model?: string | null;
 			class: string;
@@ -2750,13 +3016,26 @@ export interface components {
 			items: components["schemas"]["BookingOfferView"][];
 			unreachable: string[];
 		};
+		BookingParty: "buyer" | "provider";
 		BookingState: "requested" | "confirmed" | "active" | "ended" | "cancelled" | "refused";
+		BookingTermsView: {
+			allow_unpriced: boolean;
+			can_be_blocked_for_free: boolean;
+			cancellation: components["schemas"]["CancellationTermsView"];
+			is_bookable: boolean;
+			is_default: boolean;
+			pool: string;
+			share_percent: number;
+		};
 		BookingView: {
 			buyer: string;
+			cancellation_fee_micro?: number | null;
+			cancelled?: components["schemas"]["CancellationView"] | null;
 			id: string;
 			name?: string | null;
 			problem?: string | null;
 			project?: string | null;
+			signed_sale?: string | null;
 			state: components["schemas"]["BookingState"];
 			terms: components["schemas"]["BookingOfferView"];
 			unconfirmed: boolean;
@@ -2781,6 +3060,17 @@ export interface components {
 			state: string;
 		};
 		ByteSize: number | string;
+		CancellationTermsView: {
+			fee_percent: number;
+			late_fee_percent: number;
+			notice_s: number;
+		};
+		CancellationView: {
+			at: string;
+			by: components["schemas"]["BookingParty"];
+			fee_micro: number;
+			user?: string | null;
+		};
 		CandidateView: {
 			answer: string;
 			class: string;
@@ -2848,6 +3138,13 @@ export interface components {
 			failure?: string | null;
 			instead?: string | null;
 			state: string;
+		};
+		ChangeBookingTerms: {
+			allow_unpriced?: boolean | null;
+			fee_percent?: number | null;
+			late_fee_percent?: number | null;
+			notice_s?: number | null;
+			share_percent?: number | null;
 		};
 		ChangeElastic: {
 			address?: string | null;
@@ -3037,6 +3334,11 @@ export interface components {
 			enterprise: string;
 			regions: string[];
 		};
+		CommittedBudget: components["schemas"]["BudgetView"] & {
+			available_micro: number;
+			committed_micro: number;
+			later_micro: number;
+		};
 		ComputeAmount: string;
 		ComputeClass: "GC" | "IC" | "SC" | "EC" | "HC";
 		ContentDigest: string;
@@ -3044,6 +3346,11 @@ export interface components {
 			amount_micro: number;
 			currency: string;
 			note: string;
+		};
+		CostEstimate: {
+			currency: string;
+			day_micro: number;
+			total_micro: number;
 		};
 		CostRow: {
 			amount_micro: number;
@@ -3175,6 +3482,10 @@ export interface components {
 			region: string;
 			url?: string | null;
 		};
+		DataRestrictions: {
+			classifications: string[];
+			residency: string[];
+		};
 		DatasetCacheSettings: {
 			guest_bytes_max?: number | null;
 			shared_dir?: string | null;
@@ -3234,6 +3545,11 @@ export interface components {
 			next_page_token?: string | null;
 			scope: string;
 		};
+		Declassification: {
+			classifications?: string[];
+			reason: string;
+			residency?: string[];
+		};
 		DecodeRequest: {
 			cpi: string;
 		};
@@ -3276,6 +3592,7 @@ export interface components {
 			chip_model?: string | null;
 			discount_percent_micro?: number | null;
 			list_amount_micro?: number | null;
+			pricing?: components["schemas"]["Pricing"] | null;
 			task_name?: string | null;
 			time_zone?: string | null;
 			user?: string | null;
@@ -3389,9 +3706,33 @@ export interface components {
 		EnterprisesRequest: {
 			enterprises: string[];
 		};
+		Environment: {
+			cpu?: components["schemas"]["CpuAmount"] | null;
+			env?: {
+				[key: string]: string;
+			};
+			file?: string | null;
+			gpus?: components["schemas"]["ChipRequest"] | null;
+			inputs?: string[];
+			max_runtime?: components["schemas"]["DurationText"] | null;
+			memory?: components["schemas"]["ByteSize"] | null;
+			packages?: string[];
+			python?: string | null;
+			secrets?: string[];
+			setup?: string | null;
+			storage?: components["schemas"]["ByteSize"] | null;
+		};
 		Epoch: {
 			counter: number;
 			member: components["schemas"]["MemberId"];
+		};
+		EstimateView: {
+			costs: components["schemas"]["CostEstimate"][];
+			count: number;
+			kind: components["schemas"]["SpendKind"];
+			needs_approval: boolean;
+			priced: boolean;
+			refusal?: string | null;
 		};
 		EventView: {
 			actor: string;
@@ -3429,6 +3770,9 @@ export interface components {
 			weights?: {
 				[key: string]: number;
 			} | null;
+		};
+		ExtendWorkspace: {
+			by_s: number;
 		};
 		Extension: {
 			key: string;
@@ -3667,10 +4011,12 @@ export interface components {
 			chip_model?: string | null;
 			chip_name?: string | null;
 			class: string;
+			credit_micro: number;
 			discount_percent_micro: number;
 			is_average: boolean;
 			kind: components["schemas"]["InvoiceItemKind"];
 			pool: string;
+			product?: components["schemas"]["Product"] | null;
 			quantity_micro: number;
 			runs: number;
 			unit?: components["schemas"]["InvoiceUnit"] | null;
@@ -3678,7 +4024,7 @@ export interface components {
 		};
 		InvoiceItemKind: "usage" | "correction" | "adjustment";
 		InvoiceState: "open" | "overdue" | "settled" | "credit_note" | "internal";
-		InvoiceUnit: "chip_hour" | "core_hour" | "hour";
+		InvoiceUnit: "chip_hour" | "core_hour" | "hour" | "gib_hour" | "gib" | "fee";
 		InvoiceView: components["schemas"]["StatementTotal"] & {
 			buyer: string;
 			lines?: components["schemas"]["StatementLine"][];
@@ -3762,6 +4108,8 @@ export interface components {
 		};
 		LeftBehindView: {
 			bytes_max: number;
+			checkpoint_bytes?: number;
+			checkpoint_files?: number;
 			files: number;
 			kept_bytes: number;
 			kept_files: number;
@@ -3968,7 +4316,11 @@ export interface components {
 			reason: string;
 			subject?: string | null;
 		};
+		NewApprovalThreshold: {
+			above_micro: number;
+		};
 		NewBooking: {
+			cancellation?: components["schemas"]["CancellationTermsView"] | null;
 			class: string;
 			currency: string;
 			duration_s: number;
@@ -4053,6 +4405,7 @@ export interface components {
 			permissions: components["schemas"]["Permission"][];
 		};
 		NewServiceKey: {
+			expires_in_s?: number | null;
 			limits?: components["schemas"]["KeyLimits"];
 			name: string;
 		};
@@ -4097,6 +4450,7 @@ export interface components {
 			project?: string | null;
 		};
 		NewWorkspace: {
+			document?: Record<string, never>;
 			name: string;
 			pool?: string | null;
 			region?: string | null;
@@ -4132,6 +4486,11 @@ export interface components {
 			variant: number;
 		};
 		OnPartition: "stop" | "finish" | "must_stop";
+		OpenApp: {
+			app: components["schemas"]["RunApp"];
+			folder?: string | null;
+			rank?: number | null;
+		};
 		OperationView: {
 			adapter: string;
 			begun_at: string;
@@ -4308,6 +4667,31 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_ApprovalThreshold: {
+			items: {
+				above_micro: number;
+				currency: string;
+				project: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_ApprovalView: {
+			items: {
+				costs: components["schemas"]["CostEstimate"][];
+				decided_by?: string | null;
+				expires_at: string;
+				id: string;
+				kind: components["schemas"]["SpendKind"];
+				name: string;
+				project: string;
+				requested_at: string;
+				requested_by: string;
+				state: components["schemas"]["ApprovalState"];
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_ArtifactView: {
 			items: {
 				archive_of?: string | null;
@@ -4371,31 +4755,33 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
-		Page_BookingView: {
+		Page_BookingTermsView: {
 			items: {
-				buyer: string;
-				id: string;
-				name?: string | null;
-				problem?: string | null;
-				project?: string | null;
-				state: components["schemas"]["BookingState"];
-				terms: components["schemas"]["BookingOfferView"];
-				unconfirmed: boolean;
-				workers?: string[];
+				allow_unpriced: boolean;
+				can_be_blocked_for_free: boolean;
+				cancellation: components["schemas"]["CancellationTermsView"];
+				is_bookable: boolean;
+				is_default: boolean;
+				pool: string;
+				share_percent: number;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
-		Page_BudgetView: {
+		Page_BookingView: {
 			items: {
-				currency: string;
-				hard: boolean;
-				limit_micro: number;
-				month?: string | null;
-				project: string;
-				span: string;
-				spent_micro: number;
-				state: string;
+				buyer: string;
+				cancellation_fee_micro?: number | null;
+				cancelled?: components["schemas"]["CancellationView"] | null;
+				id: string;
+				name?: string | null;
+				problem?: string | null;
+				project?: string | null;
+				signed_sale?: string | null;
+				state: components["schemas"]["BookingState"];
+				terms: components["schemas"]["BookingOfferView"];
+				unconfirmed: boolean;
+				workers?: string[];
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -4439,6 +4825,15 @@ export interface components {
 				server_class: string;
 				used: components["schemas"]["SourcedValue"];
 			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_CommittedBudget: {
+			items: (components["schemas"]["BudgetView"] & {
+				available_micro: number;
+				committed_micro: number;
+				later_micro: number;
+			})[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -4563,6 +4958,7 @@ export interface components {
 				chip_model?: string | null;
 				discount_percent_micro?: number | null;
 				list_amount_micro?: number | null;
+				pricing?: components["schemas"]["Pricing"] | null;
 				task_name?: string | null;
 				time_zone?: string | null;
 				user?: string | null;
@@ -4978,6 +5374,7 @@ export interface components {
 				as_of: string;
 				available_micro?: number | null;
 				balance_micro: number;
+				committed_micro?: number | null;
 				credit_limit_micro?: number | null;
 				currency: string;
 				holder: string;
@@ -4997,6 +5394,7 @@ export interface components {
 				class_prices?: {
 					[key: string]: components["schemas"]["ClassPriceView"];
 				};
+				default_image?: string | null;
 				egress_gib_micro?: number;
 				has_tariff?: boolean;
 				lead_time_s?: number | null;
@@ -5179,6 +5577,7 @@ export interface components {
 			items: {
 				created_at: string;
 				created_by: string;
+				expires_at?: string | null;
 				limits: components["schemas"]["KeyLimits"];
 				name: string;
 			}[];
@@ -5200,7 +5599,9 @@ export interface components {
 				detail?: string | null;
 				failed_task?: string | null;
 				in_flight: number;
+				models?: string[];
 				name: string;
+				path?: string;
 				previous_version?: number | null;
 				project: string;
 				queued: number;
@@ -5208,10 +5609,12 @@ export interface components {
 				replicas: components["schemas"]["ServiceReplica"][];
 				spec: components["schemas"]["ServiceSpec"];
 				state: components["schemas"]["ServiceState"];
+				stops_at?: string | null;
 				url?: string | null;
 				version: number;
 				versions: components["schemas"]["ServiceVersion"][];
 				wanted: number;
+				warnings?: string[];
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -5477,14 +5880,18 @@ export interface components {
 				created_at: string;
 				created_by: string;
 				detail?: string | null;
+				document?: Record<string, never>;
 				name: string;
 				project: string;
 				region: string;
+				restarts_for_s?: number | null;
 				spec: components["schemas"]["WorkspaceSpec"];
 				state: components["schemas"]["WorkspaceState"];
 				stops_in_s?: number | null;
 				task?: string | null;
+				time_left_s?: number | null;
 				volume: string;
+				warning?: string | null;
 				without_chips: boolean;
 			}[];
 			next_page_token?: string | null;
@@ -5800,6 +6207,11 @@ export interface components {
 			cpu_core_hour_micro?: number | null;
 			memory_gib_hour_micro?: number | null;
 		};
+		PoolSoftwareChange: {
+			architecture?: string | null;
+			default_image?: string | null;
+			no_builds?: boolean | null;
+		};
 		PoolSource: "api" | "import" | "manual" | "form" | "discovery" | "config" | "plugin";
 		PoolSpec: {
 			backend: string;
@@ -5849,6 +6261,7 @@ export interface components {
 			as_of: string;
 			available_micro?: number | null;
 			balance_micro: number;
+			committed_micro?: number | null;
 			credit_limit_micro?: number | null;
 			currency: string;
 			holder: string;
@@ -5891,6 +6304,7 @@ export interface components {
 			class_prices?: {
 				[key: string]: components["schemas"]["ClassPriceView"];
 			};
+			default_image?: string | null;
 			egress_gib_micro?: number;
 			has_tariff?: boolean;
 			lead_time_s?: number | null;
@@ -5898,6 +6312,13 @@ export interface components {
 			require_chips?: boolean;
 			spot?: components["schemas"]["SpotView"] | null;
 			unpriced?: boolean;
+		};
+		Pricing: {
+			credit_micro: number;
+			product: components["schemas"]["Product"];
+			quantity_nano: number;
+			unit: components["schemas"]["InvoiceUnit"];
+			unit_price_micro?: number | null;
 		};
 		ProbeResources: {
 			chip_model?: string | null;
@@ -5938,6 +6359,7 @@ export interface components {
 			trace_id: string;
 			type: string;
 		};
+		Product: "compute" | "spot" | "service" | "workspace" | "booking" | "booked_run" | "cancellation_fee" | "machine" | "reservation" | "storage" | "egress";
 		ProjectInvitation: {
 			creates_account: boolean;
 			expires_at: string;
@@ -5949,6 +6371,19 @@ export interface components {
 		};
 		ProjectInvitationCode: {
 			code: string;
+		};
+		ProjectPolicy: {
+			areas?: string[];
+			custodians?: string[] | null;
+			providers?: string[] | null;
+		};
+		ProjectPolicyView: {
+			custodians: string[];
+			escrow: string[];
+			outside: string[];
+			policy?: components["schemas"]["ProjectPolicy"] | null;
+			project: string;
+			providers: string[];
 		};
 		ProjectView: {
 			created_at: string;
@@ -6228,6 +6663,9 @@ export interface components {
 			memory?: components["schemas"]["ByteSize"];
 			storage?: components["schemas"]["ByteSize"];
 		};
+		RestartService: {
+			version?: number | null;
+		};
 		RestoreReport: {
 			backup_at: string;
 			finished: boolean;
@@ -6314,6 +6752,7 @@ export interface components {
 			force?: boolean;
 			signing_key: string;
 		};
+		RunApp: "jupyterlab" | "tensorboard";
 		RunFileView: {
 			is_folder: boolean;
 			modified_at: string;
@@ -6451,8 +6890,21 @@ export interface components {
 		ServiceKeyView: {
 			created_at: string;
 			created_by: string;
+			expires_at?: string | null;
 			limits: components["schemas"]["KeyLimits"];
 			name: string;
+		};
+		ServiceProbe: {
+			allow_client_errors?: boolean;
+			body?: string | null;
+			headers?: {
+				[key: string]: string;
+			};
+			interval_s?: number;
+			method?: string;
+			port?: number | null;
+			timeout_s?: number;
+			unready_after_s?: number;
 		};
 		ServiceReplica: {
 			currency?: string | null;
@@ -6470,14 +6922,21 @@ export interface components {
 		};
 		ServiceSpec: {
 			concurrency: number;
+			cors_origins?: string[];
 			drain_timeout_s: number;
+			engine_key?: string | null;
 			guaranteed: number;
+			host_network?: boolean;
+			max_duration_s?: number | null;
 			max_replicas: number;
 			min_replicas: number;
 			model?: string | null;
+			other_models?: string[];
 			port?: number | null;
+			probe?: components["schemas"]["ServiceProbe"];
 			ready: string;
 			scale_down_after_s: number;
+			stall_timeout_s?: number;
 			start_timeout_s: number;
 			surge?: number | null;
 		};
@@ -6499,7 +6958,9 @@ export interface components {
 			detail?: string | null;
 			failed_task?: string | null;
 			in_flight: number;
+			models?: string[];
 			name: string;
+			path?: string;
 			previous_version?: number | null;
 			project: string;
 			queued: number;
@@ -6507,10 +6968,12 @@ export interface components {
 			replicas: components["schemas"]["ServiceReplica"][];
 			spec: components["schemas"]["ServiceSpec"];
 			state: components["schemas"]["ServiceState"];
+			stops_at?: string | null;
 			url?: string | null;
 			version: number;
 			versions: components["schemas"]["ServiceVersion"][];
 			wanted: number;
+			warnings?: string[];
 		};
 		Session: {
 			csrf_token?: string | null;
@@ -6560,6 +7023,24 @@ export interface components {
 			author?: string | null;
 			source: components["schemas"]["PoolSource"];
 			value: string;
+		};
+		SpendKind: "task" | "array" | "booking" | "service" | "workspace" | "volume" | "dataset" | "machine";
+		SpendingItem: {
+			chip_ms: number;
+			cost: components["schemas"]["CostView"];
+			id?: string | null;
+			kind: string;
+			name?: string | null;
+			project: string;
+			run_ms: number;
+			user?: string | null;
+		};
+		SpendingView: {
+			items: components["schemas"]["SpendingItem"][];
+			month: string;
+			next_page_token?: string | null;
+			total: number;
+			totals: components["schemas"]["CostView"][];
 		};
 		SponsorStatement: components["schemas"]["PartnerStatement"] & {
 			accounts: components["schemas"]["PartnerAccount"][];
@@ -6816,6 +7297,22 @@ export interface components {
 			role: string;
 			until?: string | null;
 		};
+		TaskRow: components["schemas"]["TaskView"] & {
+			chip_milli: number;
+			chip_model?: string | null;
+			chip_ms: number;
+			cost?: components["schemas"]["TaskCostView"] | null;
+			git_commit?: string | null;
+			metrics: {
+				[key: string]: number;
+			};
+			parameters: {
+				[key: string]: string;
+			};
+			results_expire_at?: string | null;
+			run_ms: number;
+			service?: string | null;
+		};
 		TaskSpec: {
 			after?: string[];
 			after_any?: string[];
@@ -6833,6 +7330,7 @@ export interface components {
 			env?: {
 				[key: string]: string;
 			};
+			environment?: components["schemas"]["Environment"] | null;
 			grace_period?: components["schemas"]["DurationText"] | null;
 			image?: string | null;
 			image_pull_secret?: string | null;
@@ -6857,6 +7355,19 @@ export interface components {
 			variants?: components["schemas"]["Variant"][];
 			volumes?: components["schemas"]["ScratchVolume"][];
 			workdir?: string | null;
+		};
+		TaskSums: {
+			chip_ms: number;
+			cost: components["schemas"]["CostView"][];
+			run_ms: number;
+			tasks: number;
+		};
+		TaskTable: {
+			items: components["schemas"]["TaskRow"][];
+			next_page_token?: string | null;
+			sums: components["schemas"]["TaskSums"];
+			total: number;
+			truncated: boolean;
 		};
 		TaskUsageView: {
 			chip_energy_mwh?: number | null;
@@ -6902,6 +7413,7 @@ export interface components {
 			usage?: components["schemas"]["UsageView"] | null;
 		};
 		TaskWithWarnings: components["schemas"]["TaskView"] & {
+			environment_build?: string | null;
 			warnings?: string[];
 		};
 		TasksRow: {
@@ -7212,14 +7724,18 @@ export interface components {
 			created_at: string;
 			created_by: string;
 			detail?: string | null;
+			document?: Record<string, never>;
 			name: string;
 			project: string;
 			region: string;
+			restarts_for_s?: number | null;
 			spec: components["schemas"]["WorkspaceSpec"];
 			state: components["schemas"]["WorkspaceState"];
 			stops_in_s?: number | null;
 			task?: string | null;
+			time_left_s?: number | null;
 			volume: string;
+			warning?: string | null;
 			without_chips: boolean;
 		};
 	};
@@ -8058,6 +8574,215 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	approvals_list_thresholds: {
+		parameters: {
+			query?: {
+				project?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ApprovalThreshold"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	approvals_set_threshold: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				project: string;
+				currency: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewApprovalThreshold"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ApprovalThreshold"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	approvals_delete_threshold: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				project: string;
+				currency: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	approvals_list: {
+		parameters: {
+			query?: {
+				project?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ApprovalView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	approvals_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				approval: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ApprovalView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	approvals_approve: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				approval: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ApprovalView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	approvals_reject: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				approval: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ApprovalView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	artifacts_post: {
 		parameters: {
 			query?: never;
@@ -8592,6 +9317,33 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	pools_list_booking_terms: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_BookingTermsView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	bookings_list: {
 		parameters: {
 			query?: {
@@ -8749,6 +9501,41 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	estimates_booking: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewBooking"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["EstimateView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	budgets_list: {
 		parameters: {
 			query?: {
@@ -8766,7 +9553,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Page_BudgetView"];
+					"application/json": components["schemas"]["Page_CommittedBudget"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -8794,7 +9581,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["BudgetView"];
+					"application/json": components["schemas"]["CommittedBudget"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -8829,7 +9616,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["BudgetView"];
+					"application/json": components["schemas"]["CommittedBudget"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -8977,6 +9764,36 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	billing_spending: {
+		parameters: {
+			query?: {
+				month?: string;
+				project?: string;
+				user?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SpendingView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	billing_list_credit_notes: {
@@ -9825,6 +10642,74 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	datasets_declassify: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["Declassification"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DataRestrictions"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	datasets_estimate: {
+		parameters: {
+			query?: {
+				region?: string;
+			};
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["EstimateView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	datasets_fetch: {
 		parameters: {
 			query?: never;
@@ -9849,6 +10734,35 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["DatasetView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	datasets_restrictions: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				dataset: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DataRestrictions"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -13533,6 +14447,43 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	pools_change_software: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["PoolSoftwareChange"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PoolDefinitionView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	pools_import: {
 		parameters: {
 			query?: {
@@ -13942,6 +14893,70 @@ export interface operations {
 			400: components["responses"]["E400"];
 			401: components["responses"]["E401"];
 			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	pools_set_booking_terms: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ChangeBookingTerms"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["BookingTermsView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	pools_remove_booking_terms: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
@@ -14885,6 +15900,99 @@ export interface operations {
 			query?: {
 				cascade?: boolean;
 			};
+			header?: never;
+			path: {
+				project: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	projects_get_policy: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				project: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ProjectPolicyView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	projects_set_policy: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				project: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ProjectPolicy"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ProjectPolicyView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	projects_remove_policy: {
+		parameters: {
+			query?: never;
 			header?: never;
 			path: {
 				project: string;
@@ -16259,6 +17367,37 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	services_estimate: {
+		parameters: {
+			query?: {
+				replicas?: number;
+			};
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["EstimateView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	services_list_keys: {
 		parameters: {
 			query?: {
@@ -16354,6 +17493,43 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	services_restart: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				service: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["RestartService"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ServiceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	services_rollback: {
@@ -16490,6 +17666,41 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	estimates_service: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": Record<string, never>;
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["EstimateView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	services_parse: {
@@ -17197,6 +18408,7 @@ export interface operations {
 			};
 			header?: {
 				"Idempotency-Key"?: string | null;
+				"X-Git-Commit"?: string | null;
 				"X-Ticket"?: boolean | null;
 			};
 			path?: never;
@@ -17265,6 +18477,43 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	tasks_open: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["OpenApp"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["AppLink"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	tasks_artifacts: {
@@ -17422,6 +18671,43 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	tasks_declassify: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["Declassification"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DataRestrictions"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	tasks_document: {
@@ -17781,6 +19067,35 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	tasks_restrictions: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DataRestrictions"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	tasks_results: {
 		parameters: {
 			query?: never;
@@ -17909,6 +19224,35 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	tasks_task_row: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TaskRow"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	tasks_stream: {
@@ -18071,6 +19415,41 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	estimates_task: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: {
+			content: {
+				"application/json": components["schemas"]["TaskSpec"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["EstimateView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	tasks_schema: {
 		parameters: {
 			query?: never;
@@ -18087,6 +19466,44 @@ export interface operations {
 					"application/json": Record<string, never>;
 				};
 			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_task_table: {
+		parameters: {
+			query?: {
+				state?: string;
+				principal?: string;
+				project?: string;
+				name?: string;
+				region?: string;
+				q?: string;
+				submitted_after?: string;
+				submitted_before?: string;
+				array?: string;
+				service?: string;
+				order_by?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TaskTable"];
+				};
+			};
+			400: components["responses"]["E400"];
 			401: components["responses"]["E401"];
 			403: components["responses"]["E403"];
 			429: components["responses"]["E429"];
@@ -18743,6 +20160,43 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	volumes_declassify: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["Declassification"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DataRestrictions"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	volumes_relocate: {
 		parameters: {
 			query?: never;
@@ -18778,6 +20232,35 @@ export interface operations {
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
 			507: components["responses"]["E507"];
+		};
+	};
+	volumes_restrictions: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DataRestrictions"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	volumes_configure_snapshots: {
@@ -18873,6 +20356,41 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	estimates_volume: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewVolume"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["EstimateView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	prepaid_vouchers: {
@@ -19372,6 +20890,80 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	workspaces_replace_document: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				workspace: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": Record<string, never>;
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkspaceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	workspaces_extend: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				workspace: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ExtendWorkspace"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkspaceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	workspaces_update: {
 		parameters: {
 			query?: never;
@@ -19473,6 +21065,41 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	estimates_workspace: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewWorkspace"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["EstimateView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	node_version: {
