@@ -72,7 +72,7 @@ const THRESHOLD = '/v1/approval-thresholds/{project}/{currency}';
 function Decisions({ approval }: { approval: Approval }): ReactNode {
   const { can, user } = useAccess();
   const { id, project, kind, name, costs, state, requested_by } = approval;
-  if (state !== 'pending') return null;
+  if (state !== 'pending') return <span className="phone-only">{states.status(state)}</span>;
 
   const isOwn = requested_by === user;
   const mayDecide = !isOwn && (can('settle') || can('grant', project));
@@ -169,7 +169,7 @@ export default function Approvals(): ReactNode {
           columns={[
             { title: t.what, wrap: true, cell: ({ kind, name }) => `${kindLabel(kind)} ${name}` },
             { title: t.cost, wrap: true, cell: ({ costs }) => costsInWords(costs) },
-            { title: common.state, cell: ({ state }) => states.status(state) },
+            { title: common.state, secondary: true, cell: ({ state }) => states.status(state) },
             { title: common.project, secondary: true, cell: ({ project }) => project },
             { title: common.user, secondary: true, cell: ({ requested_by }) => requested_by },
             { title: t.requested, secondary: true, cell: ({ requested_at }) => <Time value={requested_at} /> },

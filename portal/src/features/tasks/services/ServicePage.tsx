@@ -199,7 +199,7 @@ function Details({ service }: { service: Service }): ReactNode {
         <Facts
           items={[
             [words.model, service.models?.join(', ') || spec.model],
-            [t.address, addressOf(service)],
+            [t.address, addressOf(service), 'line'],
             [words.version, service.version],
             [t.cost, costText(runs?.sums.cost)],
             [t.stops, service.stops_at && <Time value={service.stops_at} />],

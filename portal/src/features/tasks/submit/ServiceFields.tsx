@@ -16,7 +16,7 @@ const t = texts({
   modelHint: ['For an engine with the OpenAI API.', '适用于提供 OpenAI API 的推理引擎。'],
   replicas: ['Replicas', '副本数'],
   replicasHint: ['A number, or a range such as 0..8.', '数字，或 0..8 这样的范围。'],
-  ready: ['Path that responds when it is ready', '就绪检查路径'],
+  ready: ['Path of the readiness check', '就绪检查路径'],
 });
 
 export function ServiceFields(): ReactNode {
