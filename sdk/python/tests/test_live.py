@@ -74,8 +74,8 @@ def test_a_later_program_logs_in_and_finds_the_best_run(client, tmp_path, monkey
     array = client.submit({"name": "sweep", "run": run, "outputs": ["metrics.json"], "array": "0-1"})
 
     user, cli = {"user": "ann", "password": "a long password"}, os.environ["CAUSEWAY_PROGRAM"]
-    add = [cli, "user", "create", "ann", "--role", "admin", "--password"]
-    subprocess.run(add, input=user["password"], text=True, check=True)
+    subprocess.run([cli, "user", "create", "ann", "--password"], input=user["password"], text=True, check=True)
+    subprocess.run([cli, "role", "grant", "submitter", "--user", "ann", "--project", "default"], check=True)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.delenv("CAUSEWAY_TOKEN")
     Client.login(**user).close()

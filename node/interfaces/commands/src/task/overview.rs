@@ -257,6 +257,7 @@ pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) 
     text.extend(task.place.as_ref().map(|place| format!(" in {}", place.region)));
     text.extend(task.usage.as_ref().map(|usage| format!(" after {}", duration(usage.wall_ms.div_ceil(1000) as i64))));
     let cost = text_at(&task.json, "cost.summary");
+    let cost = cost.replace(" so far", "");
     let charge = if is_free(&task.json) { "no charge".to_owned() } else { format!("{label} {cost}") };
     client.output.say(if cost.is_empty() { text } else { format!("{text}; {charge}") });
     warn_of_provisional_cost(client.output, &task);

@@ -192,7 +192,11 @@ pub(crate) fn time_text(ms: u64) -> String {
 
 /// Chip-hours, or nothing if no chip was used.
 pub(crate) fn chip_hours_text(chip_ms: u64) -> String {
-    if chip_ms == 0 { String::new() } else { format!("{:.2}", chip_ms as f64 / HOUR_MS) }
+    match chip_ms as f64 / HOUR_MS {
+        0.0 => String::new(),
+        ..0.005 => "<0.01".to_owned(),
+        hours => format!("{hours:.2}"),
+    }
 }
 
 pub(super) fn commit_text(commit: &str) -> String {
