@@ -89,7 +89,7 @@ async fn create(
         let detail = format!("task {} has the name {} and has not ended", other.short_id, new.name);
         return Err(ApiError::new(Code::Conflict, detail).hint("Choose another name."));
     }
-    let volume = place_volume(&state, &owner, &new, &definition.document).await?;
+    let volume = place_volume(&state, &workspaces, &owner, &new, &definition.document).await?;
     let task = definition.task.clone();
     workspaces.create(&owner, &key, volume, definition).await?;
     if let Err(error) = workspaces.start(&owner, &key, task, false).await {
@@ -114,12 +114,12 @@ async fn workspace(
     let document = document_of(&new);
     validated(&state, &new.name, &document, false)?;
 
-    let (mut fields, is_choosy) = placing_fields(&new, &document);
+    let Service(workspaces) = workspaces?;
+    let (mut fields, is_choosy) = placing_fields(&workspaces, &owner, &new, &document)?;
     if !is_choosy && new.region.is_none() {
         fields["placement"]["regions"] = json!([state.region().as_str()]);
     }
     let task = DocumentBody::json(&fields).parse(&state)?;
-    let Service(workspaces) = workspaces?;
     let spending = workspaces.tasks.spending();
 
     let mut spend = workspaces.tasks.price(&owner, SpendKind::Workspace, &task, 1).await?;
@@ -173,26 +173,33 @@ fn has_chips(task: &Value) -> bool {
     spec::CHIP_FIELDS.iter().any(|field| !task["resources"][*field].is_null())
 }
 
-/// The task of a workspace that has no home yet, and whether it can rule out a pool.
-fn placing_fields(new: &NewWorkspace, document: &Document) -> (Value, bool) {
+/// The task of a workspace that has no home yet, and whether it or its project's policy can rule out the default pool.
+fn placing_fields(
+    workspaces: &Workspaces,
+    owner: &Owner<'_>,
+    new: &NewWorkspace,
+    document: &Document,
+) -> Result<(Value, bool), ApiError> {
     let mut task = fields(&new.name, document, false);
     if let Some(region) = &new.region {
         task["placement"]["regions"] = json!([region]);
     }
 
     let is_choosy = has_chips(&task) || PLACING_FIELDS.iter().any(|field| document.contains_key(*field));
-    (task, is_choosy)
+    let must_leave = new.region.is_none() && !workspaces.tasks.may_run_here(owner.project)?;
+    Ok((task, is_choosy || must_leave))
 }
 
 /// A workspace runs where its volume is, so the volume goes to a pool that offers to run the workspace.
 async fn place_volume(
     state: &AppState,
+    workspaces: &Workspaces,
     owner: &Owner<'_>,
     new: &NewWorkspace,
     document: &Document,
 ) -> Result<NewVolume, ApiError> {
     let mut volume = home_of(new);
-    let (task, is_choosy) = placing_fields(new, document);
+    let (task, is_choosy) = placing_fields(workspaces, owner, new, document)?;
     let has_chips = has_chips(&task);
     if new.pool.is_some() || !is_choosy {
         return Ok(volume);

@@ -16,6 +16,11 @@ fails 1 "$refused" causeway volume create new --size 10MiB --in r2
 fails 1 "$refused" causeway data copy notes --to r2
 fails 1 "$refused" causeway booking create servers --servers 1 --for 1d --provider r2 --yes
 
+# A workspace goes to a provider, although its default is the node's own region.
+causeway workspace create lab --size 64MiB --cpu 0.5 --detach
+prints r1 causeway workspace list --columns REGION
+causeway workspace stop lab
+
 # Only the buyer and the provider get the task.
 task private 'cat notes/a' 'inputs: [data:notes]'
 causeway task places private -o json > places.json

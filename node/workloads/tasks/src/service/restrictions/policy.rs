@@ -25,6 +25,13 @@ impl TaskService {
         Ok(POLICIES.write(self.store_of_records(), project, rules).await.map_err(failed)?)
     }
 
+    /// Whether the policy of `project` allows this region as a provider.
+    #[doc(hidden)]
+    pub fn may_run_here(&self, project: &str) -> Result<bool, ApiError> {
+        let policy = Policy::of(self.store_of_records(), &self.parts.members, project)?;
+        Ok(policy.allows_provider(self.parts.mesh.me()))
+    }
+
     /// Stands for `name` at other regions, which cannot find the name from it. It changes with this region's keys.
     #[doc(hidden)]
     pub fn pseudonym(&self, name: &str) -> String {
