@@ -286,7 +286,9 @@ impl Forwarding<'_> {
         };
         match outcome {
             Ok(begun) => {
-                trail.suspects.extend((!is_first).then(|| (link, "it sent no response".to_owned())));
+                if !is_first {
+                    self.service.note_overtaken(&link);
+                }
                 Ok(begun)
             }
             Err(failure) => {

@@ -4,7 +4,8 @@
 //!
 //! - it fails requests that are served elsewhere, or were served before;
 //! - it fails a check after failing requests;
-//! - it fails many different requests in a row, where no check can decide; or
+//! - it fails many different requests in a row, where no check can decide;
+//! - it sends nothing while copies of all its requests are served elsewhere; or
 //! - it has requests, and sends nothing for the service's `stall_timeout`.
 //!
 //! It then gets a trial request at growing intervals, and returns if it serves a few in a row.
@@ -56,6 +57,8 @@ pub(crate) struct Surroundings {
     /// The requests that the service has served.
     pub served: u64,
     pub has_check: bool,
+    /// The replica has requests without a first byte.
+    pub is_waited_for: bool,
     /// Its version has never served a request, and there is an earlier one.
     pub is_on_trial: bool,
     pub stall_timeout: Duration,
@@ -105,6 +108,9 @@ pub(crate) struct Health {
     /// For how long it has had requests without a first byte, since it last sent anything.
     silence: Duration,
     unanswered: u32,
+    /// How many of those requests were served elsewhere meanwhile, and when the last was.
+    overtaken: u32,
+    overtaken_at: Option<Instant>,
 }
 
 fn is_due(at: Option<Instant>, now: Instant) -> bool {
@@ -143,7 +149,9 @@ impl Health {
 
     /// Whether other replicas should be preferred for a moment.
     pub fn is_avoided(&self, now: Instant) -> bool {
-        (self.is_doubtful() && !is_due(self.next_trial, now)) || !is_due(self.overloaded_until, now)
+        let may_have_stalled = self.overtaken > 0 && self.is_checking;
+        let is_paused = (self.is_doubtful() && !is_due(self.next_trial, now)) || !is_due(self.overloaded_until, now);
+        may_have_stalled || is_paused
     }
 
     /// Whether it is out, and may get one request that can be retried.
@@ -229,6 +237,22 @@ impl Health {
     pub fn progressed(&mut self) {
         self.silence = Duration::ZERO;
         self.unanswered = 0;
+        self.overtaken = 0;
+    }
+
+    /// Records that another replica has served the copy of a request for which this one has sent nothing.
+    pub fn overtaken(&mut self, now: Instant) {
+        self.overtaken = self.overtaken.saturating_add(1);
+        self.overtaken_at = Some(now);
+        if let Some(out) = &mut self.out {
+            out.served = 0;
+        }
+    }
+
+    /// While a request remains, the replica may be busy with that. After the last, it should pass its check at once.
+    fn has_stalled(&self, now: Instant, is_waited_for: bool) -> bool {
+        let ignores_check = self.is_checking && self.overtaken_at.is_some_and(|at| now >= at + SILENCE / 2);
+        !is_waited_for && self.overtaken > 0 && (ignores_check || self.overtaken >= UNANSWERED_MIN)
     }
 
     /// Records time in which it had requests without a first byte, and sent nothing.
@@ -240,6 +264,11 @@ impl Health {
     pub fn review(&mut self, now: Instant, around: Surroundings) {
         if self.silence >= around.stall_timeout && self.unanswered >= UNANSWERED_MIN {
             let cause = format!("it has requests, and sent nothing for {} s (`stall_timeout`)", self.silence.as_secs());
+            return self.take_out(now, cause, Return::TrialsOrCheck);
+        }
+
+        if self.has_stalled(now, around.is_waited_for) {
+            let cause = "it sends no response to requests that other replicas serve".to_owned();
             return self.take_out(now, cause, Return::TrialsOrCheck);
         }
 

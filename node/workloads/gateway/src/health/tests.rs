@@ -3,8 +3,13 @@
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
-const AROUND: Surroundings =
-    Surroundings { served: 0, has_check: true, is_on_trial: false, stall_timeout: Duration::from_secs(300) };
+const AROUND: Surroundings = Surroundings {
+    served: 0,
+    has_check: true,
+    is_waited_for: true,
+    is_on_trial: false,
+    stall_timeout: Duration::from_secs(300),
+};
 
 fn after_failures(now: Instant, requests: impl IntoIterator<Item = u64>) -> Health {
     let mut health = Health::default();
@@ -86,6 +91,24 @@ fn long_requests_are_no_stall_while_checks_pass() {
         }
         assert_eq!(health.fault().is_some(), is_out);
     }
+}
+
+#[test]
+fn a_replica_that_is_overtaken_has_stalled_only_once_no_request_keeps_it_busy() {
+    let start = Instant::now();
+    let mut health = Health::default();
+    health.waited(SILENCE);
+    assert!(health.begins_check(start, true));
+    (0..5).for_each(|_| health.overtaken(start));
+
+    let now = start + 60 * SECOND;
+    health.review(now, AROUND);
+    assert!(health.fault().is_none() && health.is_avoided(now));
+
+    health.review(now, Surroundings { is_waited_for: false, ..AROUND });
+    assert!(health.fault().is_some());
+    health.checked(now, Checked::Passed);
+    assert!(health.fault().is_none() && !health.is_avoided(now));
 }
 
 #[test]

@@ -85,6 +85,12 @@ impl Service {
         }
     }
 
+    pub fn note_overtaken(&self, link: &Arc<Link>) {
+        if let Some(slot) = lock(&self.state).slot(link) {
+            slot.health.overtaken(Instant::now());
+        }
+    }
+
     /// Records a 503. Returns whether it stands for overload, which is no failure.
     pub fn note_unavailable(&self, link: &Arc<Link>) -> bool {
         lock(&self.state).slot(link).is_some_and(|slot| slot.health.overloaded(Instant::now()))

@@ -60,8 +60,10 @@ impl State {
             }
 
             let is_on_trial = slot.route.is_on_trial && !slot.health.has_answered();
-            slot.health.review(now, Surroundings { served: self.memory.served, has_check, is_on_trial, stall_timeout });
-            if has_check && !slot.route.models.is_empty() && slot.health.begins_check(now, slot.waiting > 0) {
+            let is_waited_for = slot.waiting > 0;
+            let served = self.memory.served;
+            slot.health.review(now, Surroundings { served, has_check, is_waited_for, is_on_trial, stall_timeout });
+            if has_check && !slot.route.models.is_empty() && slot.health.begins_check(now, is_waited_for) {
                 due.push(index);
             }
         }

@@ -23,9 +23,13 @@ def until(condition, seconds=180):
     return result
 
 
-def descendants(pid):
-    found = subprocess.run(["pgrep", "-P", str(pid)], check=False, capture_output=True, text=True).stdout.split()
-    return [one for child in found for one in (int(child), *descendants(child))]
+def processes(*conditions):
+    found = subprocess.run(["pgrep", *conditions], check=False, capture_output=True, text=True)
+    return [int(pid) for pid in found.stdout.split()]
+
+
+def with_descendants(pid):
+    return [pid, *(one for child in processes("-P", str(pid)) for one in with_descendants(child))]
 
 
 class Federation:
@@ -58,7 +62,10 @@ class Federation:
     def kill(self, name):
         """Kills a node or a worker with its runs, as a power cut would."""
         process = self.processes.pop(name)
-        for pid in [process.pid, *descendants(process.pid)]:
+
+        # The supervisors of its runs outlive it, and name its folder.
+        roots = [process.pid, *processes("-f", f"run-supervisor {self.folder / name}/")]
+        for pid in [pid for root in roots for pid in with_descendants(root)]:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         process.wait()

@@ -67,7 +67,11 @@ class Trial:
             ready = [one for one in status["replicas"] if one["state"] == "ready" and one["task"] not in without]
             return status["state"] == "ready" and len(ready) == 2
 
-        until(is_settled)
+        try:
+            until(is_settled)
+        except AssertionError as error:
+            error.add_note(self.federation.run("beijing", "service", "status", name).stdout)
+            raise
 
     def up(self, version):
         for name in SERVICES:
