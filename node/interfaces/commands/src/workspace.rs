@@ -189,6 +189,11 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
         WorkspaceCommand::Extend { name, by } => {
             let mut wanted = ExtendWorkspace::default();
             wanted.by_s = by;
+            let workspace: Reply<WorkspaceView> = client.get_as(&path(&name, ""), Vec::new()).await?;
+            if let Some(task) = workspace.task.as_deref().filter(|_| workspace.state == WorkspaceState::Running) {
+                crate::task::purchase::announce_extension(&client, &context.output, task, by).await;
+            }
+
             show_changed(context, &client.post_as(&path(&name, "/extend"), &wanted).await?)?;
         }
         WorkspaceCommand::List(list) => {

@@ -132,6 +132,10 @@ impl Workspaces {
                 tracing::info!(task_id = %id, %error, "a workspace cannot be extended, and will start again at its limit");
                 Some(Renewal { for_ms, submission: self.submission(owner, key, next).await? })
             }
+            Err(ExtendError::Origin(reason)) if reason.code == ReasonCode::BudgetExceeded => {
+                let detail = format!("workspace {} was not extended: {}", key.1, reason.detail);
+                return Err(ApiError::new(Code::Conflict, detail).hint("Ask for less time, or have the budget raised."));
+            }
             Err(error) => {
                 return Err(ApiError::new(Code::Conflict, format!("workspace {} was not extended: {error}", key.1)));
             }
