@@ -42,7 +42,7 @@ def document(name, version):
     return task | {
         "name": name,
         "env": {"VERSION": version},
-        "resources": {"cpu": 0.5, "memory": "768MiB" if name == "llama" else "128MiB", "storage": "64MiB"},
+        "resources": {"cpu": 1, "memory": "768MiB" if name == "llama" else "128MiB", "storage": "64MiB"},
         "grace_period": "2s",
         "placement": {"exclude_regions": ["beijing"]},
         "service": {"model": "smol", "port": 8000, "replicas": 2, "concurrency": 8, "surge": 2},
