@@ -1,6 +1,7 @@
 //! Finds the parameters of a task in its command and its variables.
 
 use crate::checkpoints::ResumeSource;
+use cpi::task::job::JobFeatures;
 use cpi::task::{TaskDocument, script_of};
 use std::collections::BTreeMap;
 
@@ -12,6 +13,11 @@ const CREDENTIALS: [&str; 6] = ["token", "secret", "password", "passwd", "key", 
 type Parameters = BTreeMap<String, String>;
 
 pub(super) fn of_document(document: &TaskDocument) -> Parameters {
+    // The command of a build is Causeway's own script.
+    if document.features().contains(JobFeatures::BUILDS) {
+        return Parameters::new();
+    }
+
     let document = ResumeSource::removed_from(document);
     let mut words = words_of(&document.command);
     words.extend(document.job.args.iter().flatten().map(String::as_str));
