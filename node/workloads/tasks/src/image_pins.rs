@@ -16,13 +16,14 @@ use std::time::Duration;
 const ENDPOINT: Endpoint<Request, Reply> = Endpoint::new("runs.image");
 /// How long a start waits for the holder. It covers a planned stop.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
+const NAME_BYTES_MAX: usize = 512;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
 struct Request {
     run: Attempt,
-    /// As the task's document names it.
+    /// As the task's document names it, or the default image of the run's pool.
     image: String,
     /// The digest to pin. Without one, the request only reads.
     found: Option<String>,
@@ -45,7 +46,8 @@ async fn respond(peers: RunPeers, from: MemberId, request: Request) -> Result<Re
     let spec = read_document(&peers.task(run.task)?.record.document).map_err(|_| not_bound())?;
     let is_named = spec.image.as_ref() == Some(&image)
         || spec.variants.iter().any(|variant| variant.image.as_ref() == Some(&image));
-    if !is_named || !found.as_deref().is_none_or(is_image_digest) {
+    let may_be_default = spec.image.is_none() && image.len() <= NAME_BYTES_MAX;
+    if !(is_named || may_be_default) || !found.as_deref().is_none_or(is_image_digest) {
         return Err(not_bound());
     }
 
