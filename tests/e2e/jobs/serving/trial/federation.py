@@ -1,4 +1,4 @@
-"""Three regions on loopback: beijing has the services, dalian has two workers, and jinhua runs tasks on its own machine."""
+"""Three regions on loopback: beijing has the services, dalian has two workers, and jinhua has one."""
 
 import contextlib
 import json
@@ -12,7 +12,7 @@ from pathlib import Path
 
 PORTS_PER_REGION = 3
 REGIONS = ["beijing", "dalian", "jinhua"]
-WORKERS = ["w1", "w2"]
+WORKERS = {"w1": "dalian", "w2": "dalian", "w3": "jinhua"}
 
 
 def until(condition, seconds=180):
@@ -50,9 +50,8 @@ class Federation:
         return json.loads(self.run(region, *arguments, "-o", "json").stdout)
 
     def spawn(self, name, *arguments):
-        variables = {**os.environ, "CAUSEWAY_ADAPTERS__LOCAL__READABLE": self.readable}
         with open(self.folder / f"{name}.log", "a") as log:
-            self.processes[name] = subprocess.Popen(["causeway", *arguments], stdout=log, stderr=log, env=variables)
+            self.processes[name] = subprocess.Popen(["causeway", *arguments], stdout=log, stderr=log)
 
     def stop(self, name):
         process = self.processes.pop(name)
@@ -87,7 +86,7 @@ class Federation:
 
     def worker_state(self, name):
         return next(
-            (one["state"] for one in self.shown("dalian", "worker", "list")["items"] if one["name"] == name), None
+            (one["state"] for one in self.shown(WORKERS[name], "worker", "list")["items"] if one["name"] == name), None
         )
 
     def start_worker(self, name):
@@ -95,7 +94,7 @@ class Federation:
         until(lambda: self.worker_state(name) == "ready")
 
     def add_worker(self, name):
-        token = self.shown("dalian", "worker", "invite", "--pool", "rack")["token"]
+        token = self.shown(WORKERS[name], "worker", "invite", "--pool", "rack")["token"]
         sizes = ["--cores", "8", "--memory", "8G", "--storage", "8G"]
         self.spawn(name, "worker", "join", token, "--name", name, "--dir", self.folder / name, "--foreground", *sizes)
         until(lambda: self.worker_state(name) == "ready")
@@ -109,14 +108,15 @@ class Federation:
     def start(self):
         self.start_region("beijing", "--found")
         self.start_region("dalian", "--join", self.invitation("dalian"))
-        own_pool = next(
-            one["name"] for one in self.shown("dalian", "pool", "list")["items"] if one["region"] == "dalian"
-        )
-        self.run("dalian", "pool", "cordon", own_pool)
 
         with ThreadPoolExecutor() as pool:
             pool.submit(until, lambda: self.run("dalian", "member", "approve", "jinhua", check=False).returncode == 0)
             self.start_region("jinhua", "--join", self.invitation("jinhua"))
+
+        # The nodes' own pools are as small as this machine.
+        for region in REGIONS[1:]:
+            pools = self.shown(region, "pool", "list")["items"]
+            self.run(region, "pool", "cordon", next(one["name"] for one in pools if one["region"] == region))
 
         for name in WORKERS:
             self.add_worker(name)

@@ -131,7 +131,7 @@ class Trial:
         for name in SERVICES:
             self.loads[name].killed |= lost[name]
 
-        for name in ["dalian", *WORKERS]:
+        for name in ["dalian", *(worker for worker, region in WORKERS.items() if region == "dalian")]:
             self.federation.kill(name)
         for name in SERVICES:
             self.settle(name, without=lost[name])
