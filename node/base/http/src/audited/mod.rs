@@ -1,7 +1,7 @@
 //! Selects the calls to audit and builds their records.
 //!
 //! A new route needs no code here: any method but `GET` and `HEAD` counts as an administrative change, which is on disk
-//! before it is acknowledged, and every denial is recorded. So are the reads of users' content, in [`CONTENT_ROUTES`].
+//! before it is acknowledged, and every denial is recorded. So are the reads of users' content, in `CONTENT_ROUTES`.
 
 mod notes;
 mod redact;
