@@ -146,6 +146,6 @@ mod tests {
             std::fs::write(file.path(), logins.to_string()).unwrap();
             assert_eq!(images.look_up(&site, &format!("{address}/team/private:1")).await, expected);
         }
-        assert_eq!(host_of_login("https://index.docker.io/v1/"), split("python").0);
+        assert_eq!(host_of_login("https://index.docker.io/v1/"), split_image("python").0);
     }
 }
