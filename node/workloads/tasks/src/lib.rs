@@ -28,10 +28,10 @@ pub mod routes;
 pub mod run_peers;
 pub mod secrets;
 pub mod service;
-#[doc(hidden)] // for billing, which adds the costs
-pub mod table;
 #[doc(hidden)] // for billing, and for the features that spend
 pub mod spending;
+#[doc(hidden)] // for billing, which adds the costs
+pub mod table;
 pub mod tickets;
 
 #[doc(hidden)] // for the program
