@@ -40,6 +40,7 @@ pub fn complete(mut generated: OpenApi) -> Value {
     // No route names these released schemas, but generated clients do.
     let pages = [
         ("AlertView", Page::<AlertView>::schema()),
+        ("BudgetView", Page::<node_api::billing::budgets::BudgetView>::schema()),
         ("ChargeView", Page::<ChargeView>::schema()),
         ("LedgerEntryView", Page::<LedgerEntryView>::schema()),
         ("PartnerStatement", Page::<PartnerStatement>::schema()),

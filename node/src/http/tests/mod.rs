@@ -287,6 +287,12 @@ const REPEATABLE: &[&str] = &[
     "/v1/workspaces/{workspace}/start",
     "/v1/workspaces/{workspace}/stop",
     "/v1/pools/{pool}/exec",
+    "/v1/tasks/{id}/apps",
+    "/v1/projects/{project}/policy",
+    // They state the restrictions that remain.
+    "/v1/datasets/{dataset}/declassify",
+    "/v1/tasks/{id}/declassify",
+    "/v1/volumes/{volume}/declassify",
     "/v1/users",
     "/v1/groups",
     "/v1/roles",

@@ -1,7 +1,6 @@
 //! `POST /v1/tasks/{id}/apps`: opens JupyterLab or TensorBoard in a browser.
 
 use super::{enter, task_id};
-use crate::Streams;
 use crate::apps::{App, Apps, Destination, launch};
 use adapter_contract::attach::Target;
 use axum::extract::State;
@@ -37,22 +36,21 @@ pub(super) struct AppLink {
 #[utoipa::path(post, path = "/v1/tasks/{id}/apps", tag = "tasks", request_body = OpenApp,
     params(("id" = String, Path, description = "The task's id, short id or name")),
     responses((status = 200, description = "The link", body = AppLink)))]
-#[allow(clippy::too_many_arguments, reason = "they are the extractors of the request")]
 pub(super) async fn open(
     State(state): State<AppState>,
-    Service(streams): Service<Streams>,
-    Service(apps): Service<Apps>,
+    apps: Result<Service<Apps>, ApiError>,
     caller: Caller,
     Path(id): Path<String>,
     uri: Uri,
     headers: HeaderMap,
     Json(request): Json<OpenApp>,
 ) -> Result<Json<AppLink>, ApiError> {
+    let Service(apps) = apps?;
     node_http::audited::note("app", request.app.name());
     let (portal, is_secure) = address_of_portal(&state, &uri, &headers)?;
     let site = apps.site(&portal, is_secure)?;
 
-    let (exec, revoked) = enter(&state, &streams, &caller, &id, request.rank, Target::Exec).await?;
+    let (exec, revoked) = enter(&state, &apps.streams, &caller, &id, request.rank, Target::Exec).await?;
     let launched = launch(exec, request.app, request.folder.as_deref().unwrap_or(".")).await?;
 
     let destination = Destination {
