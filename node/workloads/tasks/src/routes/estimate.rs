@@ -22,8 +22,8 @@ pub async fn task(
     creator: Creator,
     body: DocumentBody,
 ) -> Result<Json<EstimateView>, ApiError> {
-    let spec = body.parse(&state)?;
     let owner = creator.owner(&state, Permission::Submit)?;
+    let spec = body.parse(&state)?;
     let Service(service) = service?;
 
     let spend = service.price_submission(&owner, &spec).await?;
