@@ -101,11 +101,11 @@ fn a_handler_may_save_less_unless_it_is_killed() {
 fn the_user_is_warned_of_an_empty_or_busy_folder() {
     let (_store, folder, checkpoints) = setup();
     let mut monitor = Monitor::new(checkpoints, false, 0);
-    assert_eq!((monitor.poll(59_000, &own), monitor.warning()), (None, None));
-    monitor.poll(60_000, &own);
+    assert_eq!((monitor.poll(119_000, &own), monitor.warning()), (None, None));
+    monitor.poll(120_000, &own);
     assert!(monitor.warning().unwrap().contains("\"ckpt\" is empty"));
     let _open = File::create(folder.join("db")).unwrap();
-    assert_eq!([61_000, 180_000].map(|now| monitor.poll(now, &own)), [None, None]);
+    assert_eq!([121_000, 260_000].map(|now| monitor.poll(now, &own)), [None, None]);
     assert!(monitor.warning().unwrap().contains("\"db\" is always being written"));
 }
 
