@@ -44,8 +44,14 @@ impl Services {
             Err(error) if !(error.is_late && controller.is_busy(number)) => Err(error.cause),
             _ => Ok(()),
         };
+        let becomes_ready = outcome.is_ok() && !controller.state().replicas[&number].was_ready;
         controller.probed(now_ms(), number, outcome);
         let acknowledges = controller.acknowledges(now_ms(), number);
+
+        // Whoever sees it ready must find its models at the gateway.
+        if becomes_ready {
+            self.publish(&key, entry, now_ms());
+        }
         drop(all);
 
         if acknowledges {
