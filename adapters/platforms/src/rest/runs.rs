@@ -218,16 +218,24 @@ impl Runs {
                 }
             }
         }
-        let mut same = self.all(api, key).await?;
-        if same.len() > 1 && !self.by_runner {
-            let more = same.split_off(1);
-            self.record_error(format!("{} runs had the tag {tag}: cancelling the duplicates", more.len() + 1));
-            for run in more.iter().filter(|run| run.active_state().is_some()) {
-                let what = json!({ "tag": tag, "handle": run.handle, "grace_ms": 0 });
-                self.ask(api, "cancel", &what, Self::deadline(api)).await?;
-            }
-        }
+        let same = self.all(api, key).await?;
+        self.cancel_duplicates(api, key, &same).await?;
         Ok(same.into_iter().next())
+    }
+
+    /// Cancels all but the first of a run's jobs, unless the runner gateway decides among them.
+    async fn cancel_duplicates(&self, api: &Api, key: RunKey, same: &[ReportedRun]) -> Result<(), AdapterError> {
+        if same.len() < 2 || self.by_runner {
+            return Ok(());
+        }
+
+        let tag = tag_of(key);
+        self.record_error(format!("{} runs had the tag {tag}: cancelling the duplicates", same.len()));
+        for run in same[1..].iter().filter(|run| run.active_state().is_some()) {
+            let what = json!({ "tag": tag, "handle": run.handle, "grace_ms": 0 });
+            self.ask(api, "cancel", &what, Self::deadline(api)).await?;
+        }
+        Ok(())
     }
 
     /// All of the platform's jobs for `key`, sorted by handle.
@@ -312,6 +320,12 @@ impl Runs {
         let jobs = self.jobs_by_key(&api, "list", &json!({})).await?;
         let mut runs = Vec::with_capacity(jobs.len());
         for (key, same) in jobs {
+            // Once its handle is cached, a run is no longer looked up by its tag.
+            let is_new = !lock(&self.known).contains_key(&key);
+            if is_new && let Err(error) = self.cancel_duplicates(&api, key, &same).await {
+                self.record_error(format!("cannot cancel the duplicates of {}: {error}", tag_of(key)));
+            }
+
             if let Some(run) = same.first() {
                 runs.push(RunStatus { key, state: self.state(&api, key, run, asked).await });
             }
