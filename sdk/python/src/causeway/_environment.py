@@ -84,5 +84,6 @@ def _add_requirements(file: Path, current: Path, paths: set[Path]) -> None:
 def _add_project(folder: Path, paths: set[Path]) -> None:
     paths.update(filter(Path.is_file, [folder / name for name in PROJECT_FILES]))
 
-    sources = re.findall(r'^source = \{ (?:editable|directory|path) = "(.*?)"', _text(folder / "uv.lock"), re.M)
+    lock = _text(folder / "uv.lock")
+    sources = re.findall(r'^source = \{ (?:editable|directory|path) = "(.*?)"', lock, re.MULTILINE)
     paths.update(path for name in sources if (path := _joined(folder, name)) != folder and path.exists())
