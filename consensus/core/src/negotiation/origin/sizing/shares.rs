@@ -56,7 +56,16 @@ impl Wanted<'_> {
             free = least(&free, &part(&room.free));
         }
         let size = least(&least(&most(&free, &range.kept), &part(&self.class.per_server)), &range.limit);
-        self.within_price(&size, affordable(request.wishes, range.time, &self.pool.price.currency).unwrap_or(0))
+        self.within_price(&size, self.hour_micro_max(range, request))
+    }
+
+    /// The highest hourly price that the task's own budget pays here.
+    fn hour_micro_max(&self, range: &Range, request: &RankingRequest<'_>) -> u64 {
+        affordable(request.wishes, range.time, &self.pool.price.currency).unwrap_or(0)
+    }
+
+    fn is_affordable(&self, size: &Quantity, range: &Range, request: &RankingRequest<'_>) -> bool {
+        self.hour_micro(&self.way.in_all(&most(size, &self.floor()))) <= self.hour_micro_max(range, request)
     }
 }
 
@@ -129,9 +138,10 @@ impl Origin {
         let best = |(way, range): (&VariantNeed, &Range)| {
             let mut classes = self.suitable(&request, (way, features), project, |_| false);
             classes.retain(|it| it.pool.ready_in_ms().zip(left_ms).is_none_or(|(ready, left)| ready <= left));
-            let sizes = classes.iter().map(|it| (it.pool, it.available(range, &request)));
-            let (_, mut size) = sizes.max_by_key(|(pool, size)| {
-                (!pool.down, pool.ready_in_ms().is_none(), size.memory_bytes, size.cpu_milli, size.storage_bytes)
+            let sizes = classes.iter().map(|it| (it, it.available(range, &request)));
+            let (_, mut size) = sizes.max_by_key(|(it, size)| {
+                let chances = (it.is_affordable(size, range, &request), !it.pool.down, it.pool.ready_in_ms().is_none());
+                (chances, size.memory_bytes, size.cpu_milli, size.storage_bytes)
             })?;
             if let Some(Project { account, .. }) = project {
                 let slots = classes.iter().map(|it| it.slots(&it.class.free));
