@@ -9,7 +9,7 @@ use cpi::task::{Budget, TaskSpec};
 
 const HOUR: u64 = 3_600_000;
 
-/// A region with one server, which `spec` fills for an hour.
+/// A region with one server, on which `spec` runs for an hour.
 fn running(spec: &TaskSpec) -> (Net, Attempt) {
     let mut net = Net::of(&[(1, 0)], NegotiationConfig::default());
     net.feed(0, Input::Submit(Box::new(submission(1, spec))));
@@ -31,7 +31,11 @@ fn refusal(net: &Net, run: Attempt, limit_ms: u64) -> Option<String> {
 
 #[test]
 fn a_run_gets_no_time_beyond_its_pools_limit_or_that_is_reserved() {
-    let (mut net, run) = running(&whole_server());
+    // A server is reserved only if it has room that other tasks could take.
+    let mut half = task();
+    half.resources.cpu.milli = 4_000;
+
+    let (mut net, run) = running(&half);
     assert_eq!(refusal(&net, run, 5 * HOUR), None);
 
     let limits = [("p".to_owned(), PlatformLimits { runtime_ms_max: Some(4 * HOUR), ..PlatformLimits::default() })];
