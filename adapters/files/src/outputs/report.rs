@@ -106,12 +106,13 @@ pub enum NoteKind {
     /// It exists and could not be collected.
     NotReturned,
     /// It is an input that the run did not touch, and so was not returned.
-    Unchanged,
+    Unchanged = 4,
     /// It was returned with inputs that the run did not touch.
-    HasInputs,
+    HasInputs = 5,
     /// A kind of a later release.
+    // Serde requires it to be last, and its discriminant is released.
     #[serde(other)]
-    Other,
+    Other = 3,
 }
 
 /// The files that a run left behind.

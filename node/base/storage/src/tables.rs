@@ -146,6 +146,7 @@ tables! {
     /// The pools whose servers with chips take only tasks with chips.
     POOLS_REQUIRING_CHIPS = 0xc7;
     /// The default images and architectures that were set for pools at run time.
+    #[doc(hidden)]
     POOL_SOFTWARE = 0xdb;
     /// The disputes of identifiers that this region raised, and their events.
     IDENTIFIER_DISPUTES = b'U';
@@ -329,6 +330,7 @@ tables! {
     /// Arrays, and tasks that wait for other tasks.
     DEFERRED_TASKS = b'+';
     /// The environments that this origin's projects have built or are building.
+    #[doc(hidden)]
     ENVIRONMENTS = 0xdc;
     /// Peers' copies of tasks that a restore has yet to merge.
     RECOVERED_TASKS = 0x90;
