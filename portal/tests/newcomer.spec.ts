@@ -46,7 +46,7 @@ test.describe('in Chinese', () => {
 
     expectedErrors.push(/400.*v1\/tasks/);
     const json = { code: 'invalid_parameter', detail: 'bad state', field_errors: [{ field: 'state', message: 'bad' }] };
-    await page.route('**/v1/tasks?*', (route) => route.fulfill({ status: 400, json }));
+    await page.route('**/v1/tasks:table?*', (route) => route.fulfill({ status: 400, json }));
     await page.goto('/tasks');
     await expect(page.locator('.error-detail')).toContainText(/有误的字段：state。.*节点原文：bad state/);
   });

@@ -29,6 +29,11 @@ function millionths(micro: number | null | undefined, least = 6): Cell {
   return micro == null ? null : decimal(micro, least);
 }
 
+function billionths(nano: number): string {
+  const digits = `${Math.abs(nano)}`.padStart(10, '0');
+  return `${nano < 0 ? '-' : ''}${digits.slice(0, -9)}.${digits.slice(-9)}`;
+}
+
 const COLUMNS: Record<string, (charge: Charge) => Cell> = {
   period: (charge) => charge.period,
   invoice: (charge) => charge.invoice,
@@ -62,6 +67,11 @@ const COLUMNS: Record<string, (charge: Charge) => Cell> = {
   local_from: ({ time_zone, from }) => time_zone && timeIn(time_zone, from),
   local_until: ({ time_zone, until }) => time_zone && timeIn(time_zone, until),
   time_zone: (charge) => charge.time_zone,
+  product: ({ pricing }) => pricing?.product,
+  quantity: ({ pricing }) => pricing && billionths(pricing.quantity_nano),
+  unit: ({ pricing }) => pricing?.unit,
+  unit_price: ({ pricing }) => millionths(pricing?.unit_price_micro),
+  credit: ({ pricing }) => millionths(pricing?.credit_micro),
 };
 
 interface Selection {

@@ -15,17 +15,18 @@ const SECONDS: Units = { d: 86_400, h: 3600, m: 60, s: 1 };
 
 const DURATIONS = ['deadline', 'max_runtime', 'grace_period', 'every'];
 
-/** The node stores `run: SCRIPT` as this command, followed by the script. */
-const LAUNCHER = [
-  '/bin/sh',
-  '-c',
+/** The node stores `run: SCRIPT` as `/bin/sh -c LAUNCHER run SCRIPT`. The second hides the script from `ps`. */
+const LAUNCHERS = [
   'command -v bash >/dev/null && exec bash -e -o pipefail -c "$1" run; exec /bin/sh -e -c "$1" run',
-  'run',
+  `export CAUSEWAY_SCRIPT="$1"; set -- -c 'eval "unset CAUSEWAY_SCRIPT; $CAUSEWAY_SCRIPT"' run; ` +
+    'command -v bash >/dev/null && exec bash -e -o pipefail "$@"; exec /bin/sh -e "$@"',
 ];
 
 /** The script of a document that was written with `run`. */
 export function scriptOf({ command = [] }: Schema['TaskSpec']): string | undefined {
-  return JSON.stringify(command.slice(0, -1)) === JSON.stringify(LAUNCHER) ? command.at(-1) : undefined;
+  const start = JSON.stringify(command.slice(0, -1));
+  const isScript = LAUNCHERS.some((launcher) => start === JSON.stringify(['/bin/sh', '-c', launcher, 'run']));
+  return isScript ? command.at(-1) : undefined;
 }
 
 function withScript(document: Schema['TaskSpec']): object {

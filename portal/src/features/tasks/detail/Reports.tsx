@@ -56,6 +56,8 @@ const noteLabel = labels({
   entry_skipped: ['An output lacks an entry', '输出中缺少一项内容'],
   not_uploaded: ['An output was not uploaded; download it here', '输出未能上传，可在本页下载'],
   not_returned: ['An output could not be collected', '未能取回输出'],
+  unchanged: ['An input that the run did not touch was not returned', '未被改动的输入文件不作为输出取回'],
+  has_inputs: ['An output contains inputs that the run did not touch', '输出中包含未被改动的输入文件'],
   other: ['An output was not delivered as asked', '输出未按要求交付'],
 });
 
