@@ -3,7 +3,7 @@
 from ._places import Policy, Restrictions
 from ._spending import Approval, Cost, Estimate
 from ._streams import Forward
-from ._table import Cost, Spending, TaskRow
+from ._table import Spending, TaskRow
 from .client import Client, Document
 from .errors import ApiError, CausewayError, ServiceFailed, TaskFailed, Unreachable, WaitTimeout
 from .models import (
@@ -39,7 +39,6 @@ __all__ = [
     "CausewayError",
     "Checkpoint",
     "Client",
-    "Cost",
     "Cost",
     "Dataset",
     "Document",

@@ -13,11 +13,11 @@ from .models import Json, Task
 
 NO_CURRENCY = "XXX"
 
-Cost = dict[str, Decimal]
+Amounts = dict[str, Decimal]
 """An amount for each currency, such as `{"USD": Decimal("1.25")}`. Empty if nothing is charged."""
 
 
-def _cost(totals: list[Json]) -> Cost:
+def _cost(totals: list[Json]) -> Amounts:
     charged = (total for total in totals if total["currency"] != NO_CURRENCY)
     return {total["currency"]: Decimal(total["amount_micro"]) / 1_000_000 for total in charged}
 
@@ -30,7 +30,7 @@ class TaskRow(Task):
     chip_model: str | None
     run_time: timedelta
     # None without the permission to see costs.
-    cost: Cost | None
+    cost: Amounts | None
     git_commit: str | None
     parameters: dict[str, str]
     # The numbers of the output metrics.json.
@@ -60,7 +60,7 @@ class Spending:
     name: str | None
     project: str
     user: str | None
-    cost: Cost
+    cost: Amounts
     raw: Json = field(repr=False)
 
     @classmethod
@@ -96,7 +96,7 @@ class TableCalls:
         """Returns a task's status with its time, cost, commit, parameters and metrics."""
         return TaskRow.parse(self._connection.call("GET", f"/v1/tasks/{quote(_id(task), safe='')}/row"))
 
-    def cost(self, task: Task | str) -> Cost:
+    def cost(self, task: Task | str) -> Amounts:
         """Returns what a task, or all elements of an array, have cost so far."""
         return _cost(self._connection.call("GET", f"/v1/tasks/{quote(_id(task), safe='')}/cost")["totals"])
 
