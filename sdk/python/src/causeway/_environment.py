@@ -14,7 +14,8 @@ PROJECT_FILES = ("pyproject.toml", "uv.lock", ".python-version")
 
 def with_environment_inputs(document: Json, locate: Callable[[str], Path]) -> Json:
     """Returns a document in its long form with an input for each local file, which its environment then names."""
-    if not (environment := document.get("environment")):
+    environment: Json = document.get("environment") or {}
+    if not environment:
         return document
 
     def absolute(name: str) -> Path:
