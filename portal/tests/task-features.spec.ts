@@ -66,7 +66,7 @@ test('a workspace is created, stopped, changed and removed', async ({ page }) =>
   await page.getByLabel('Memory').fill('256 MiB');
   await page.getByRole('button', { name: 'See the price' }).click();
   await dialog.getByLabel('Size of the home').fill('0.1');
-  await expect(dialog).toContainText(/Costs at most .* a day/);
+  await expect(dialog).toContainText(/Costs at most [\d.]+ CNY in total/);
   await dialog.getByRole('button', { name: 'Create workspace' }).click();
   await expect(row.getByRole('link', { name: 'Terminal' })).toHaveAttribute('href', /tab=terminal/);
   await expectAccessible(page);

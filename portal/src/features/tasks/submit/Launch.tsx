@@ -16,8 +16,8 @@ const t = texts({
   price: ['See the price', '查看价格'],
   create: ['Create workspace', '创建工作空间'],
   createEffect: [
-    'It starts at once, and is charged while it runs. Its home is charged until the workspace is removed.',
-    '创建后立即启动，运行期间计费。主目录持续计费，直至删除工作空间。',
+    'It starts at once. The total is for each start, up to its time limit. Its home is charged until the workspace is removed.',
+    '创建后立即启动。总额按每次启动运行至时限计算。主目录持续计费，直至删除工作空间。',
   ],
   size: ['Size of the home', '主目录容量'],
   idle: ['Stop when idle for', '空闲多久后停止'],
