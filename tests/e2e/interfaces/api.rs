@@ -359,6 +359,8 @@ async fn examples_are_accepted_and_responses_match_the_schema() {
         let body = bodies.into_iter().find(|(_, content)| !content["example"].is_null()).map(|(kind, content)| {
             let text = content["example"].as_str().map(str::to_owned);
             let text = text.unwrap_or_else(|| content["example"].to_string());
+            // This machine's disk may not have the 20 GiB of the examples' volumes.
+            let text = text.replace("21474836480", "20971520");
             // A series takes only points near the present.
             (kind, text.replace("2027-01-31T09:00:00+08:00", &jiff::Timestamp::now().to_string()))
         });
