@@ -268,11 +268,12 @@ async fn replace_document(
     Json(mut document): Json<Document>,
 ) -> Result<Json<WorkspaceView>, ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
+    document.retain(|field, _| field != "name");
+    validated(&state, &name, &document, false)?;
+
     let Service(workspaces) = workspaces?;
     let key = key_of(&owner, name);
     let idle_after_s = workspaces.row(&key)?.spec.idle_after_s;
-
-    document.retain(|field, _| field != "name");
     change(&workspaces, &owner, &key, define(&state, &key.1, document, idle_after_s)?, &state).await
 }
 
