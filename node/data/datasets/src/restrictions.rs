@@ -28,7 +28,7 @@ impl Datasets {
         Policy::of(self.records(), &self.parts.members, project)
     }
 
-    /// What `member` is told in place of a project's name. It needs only to tell the projects of a home apart.
+    /// What is sent to `member` in place of a project's name. It needs only to distinguish the projects of a home.
     pub(crate) fn project_for(&self, member: MemberId, project: &str) -> Result<String, Reason> {
         Ok(if member == self.me { project.to_owned() } else { self.tasks()?.pseudonym(project) })
     }

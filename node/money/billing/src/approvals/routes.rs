@@ -82,7 +82,7 @@ async fn visible(budgets: &Budgets, caller: &Caller, id: &str) -> Result<Approva
 
 async fn decide(budgets: Budgets, caller: Caller, id: String, state: ApprovalState) -> Result<ApprovalView, ApiError> {
     let view = visible(&budgets, &caller, &id).await?;
-    // Its requester may withdraw it, and is told why they cannot approve it.
+    // Its requester may withdraw it, and gets an error that says why they cannot approve it.
     if !may_approve(&caller, &view) && view.requested_by != caller.user() {
         let detail =
             format!("{} lacks the permission `settle`, and `grant` in project {}", caller.user(), view.project);
