@@ -13,7 +13,7 @@ set -- "$@" -C lto=off
 
 # A crate's own test program runs once, so optimising it costs more than it saves. The demonstration job's tests
 # are numeric kernels, which take two minutes unoptimised.
-[[ " $* " != *" --test "* || ${CARGO_PKG_NAME:-} == node-demo ]] || set -- "$@" -C opt-level=0
+[[ " $* " != *" --test "* || ${CARGO_PKG_NAME:-} == node-demo ]] || set -- "$@" -C opt-level=0 -C codegen-units=256
 
 # A program at a fixed address starts without relocating itself, which the tests would pay for thousands of times.
 exec clippy-driver "$@" -C relocation-model=dynamic-no-pic
