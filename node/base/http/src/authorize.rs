@@ -40,9 +40,13 @@ macro_rules! routes {
         $(
             let need = $crate::authorize::Need::$need $((node_api::access::Permission::$permission))?;
             $crate::authorize::add_route(&mut router, need, || {
-                let mut schemas = Vec::new();
-                let (path, operation, methods) = utoipa_axum::routes!(@resolve_types $($handler)::+ : schemas);
-                $crate::internal::BoxedHandler::new($($handler)::+).into_route(&path, methods, operation, schemas)
+                let path = utoipa_axum::routes!(@path [path()] of $($handler)::+);
+                let methods = utoipa_axum::routes!(@path [methods()] of $($handler)::+);
+                $crate::internal::BoxedHandler::new($($handler)::+).into_route(&path, methods, || {
+                    let mut schemas = Vec::new();
+                    let (_, operation, _) = utoipa_axum::routes!(@resolve_types $($handler)::+ : schemas);
+                    (operation, schemas)
+                })
             });
         )+
         router

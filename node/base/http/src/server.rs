@@ -164,9 +164,10 @@ pub fn router(routes: OpenApiRouter<AppState>, state: AppState) -> Router {
     with_middleware(routes, Box::new(move || document::complete(generated).to_string()), state)
 }
 
-/// Like [`router`], but keeps no schemas in memory: `routes` is called again when the document is first requested.
+/// Like [`router`], but builds no schemas: `routes` is called again when the document is first requested.
 pub fn lazy_router(routes: fn() -> OpenApiRouter<AppState>, state: AppState) -> Router {
-    with_middleware(routes(), Box::new(move || document::complete(routes().into_openapi()).to_string()), state)
+    let document = Box::new(move || document::complete(routes().into_openapi()).to_string());
+    with_middleware(crate::internal::without_descriptions(routes), document, state)
 }
 
 fn with_middleware(
