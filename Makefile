@@ -18,7 +18,7 @@ IDLE    := nice -n 19
 NEEDS   := scripts/ci/needs.py
 MISSING := $(CARGO_TARGET_DIR)/missing-needs
 NEXTEST  = env PATH="$$PATH:$$(dirname "$$(scripts/nextest.sh)")" $(CARGO) nextest run --workspace
-SHIPPED := causeway causeway-demo causeway-runner causeway-client $(addprefix causeway-adapter-,local slurm kubernetes openstack vmware rest)
+SHIPPED := causeway causeway-demo causeway-run-supervisor causeway-runner causeway-client $(addprefix causeway-adapter-,local slurm kubernetes openstack vmware rest)
 MAKEFLAGS += --no-print-directory
 PORTAL  := portal/node_modules/.package-lock.json
 NPM     := scripts/npm.sh $(CARGO_TARGET_DIR)/tmp

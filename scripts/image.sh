@@ -28,7 +28,7 @@ trap 'rm -rf "$staging"' EXIT
 base=$staging/base own=$staging/own blobs=$staging/oci/blobs/sha256
 mkdir -p "$base"/{bin,etc/ssl/certs,tmp,var/lib/causeway} "$own/usr/bin" "$blobs"
 
-programs=(causeway causeway-adapter-{slurm,kubernetes,openstack,vmware,rest})
+programs=(causeway causeway-run-supervisor causeway-adapter-{slurm,kubernetes,openstack,vmware,rest})
 if [ -n "$ready" ]; then
   for program in "${programs[@]}" causeway-runner; do strip -o "$own/usr/bin/$program" "$ready/$program"; done
 else

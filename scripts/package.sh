@@ -35,7 +35,7 @@ trap 'rm -rf "$staging"' EXIT
 
 # The tree that every package installs below a prefix: /usr, or /usr/local for the tarball.
 tree=$staging/tree
-programs=(causeway causeway-demo causeway-adapter-{local,slurm,kubernetes,openstack,vmware,rest})
+programs=(causeway causeway-demo causeway-run-supervisor causeway-adapter-{local,slurm,kubernetes,openstack,vmware,rest})
 if [ -n "$ready" ]; then
   install -D -t "$tree/bin" "${programs[@]/#/$ready/}" "$ready/causeway-runner"
 else

@@ -53,6 +53,7 @@ case ${1:-} in
            want python3-aiosmtpd "the SMTP server of the mail tests" /usr/bin/python3 -c 'import aiosmtpd'
            want openssh-client "a program of the sandbox's tests"  command -v ssh
            want python3-paramiko "an SSH client of the tests"     /usr/bin/python3 -c 'import paramiko'
+           want strace     "counts the forks and mounts of a run" command -v strace
            want rsync      "copies files into runs in the tests"  command -v rsync
            want podman     "pulls the images of the tests"        command -v podman
            want runc       "podman needs a runtime"               command -v runc

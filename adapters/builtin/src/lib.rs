@@ -3,3 +3,9 @@
 pub mod command;
 pub mod fake;
 pub mod local;
+
+#[doc(hidden)]
+pub mod internal {
+    /// What `causeway-run-supervisor --version` prints.
+    pub const SUPERVISOR_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+", env!("SOURCES_DIGEST"));
+}

@@ -1,8 +1,8 @@
 //! The entry server: the end of every stream into a run. It starts commands, speaks SSH and SFTP, connects to the run's
 //! ports and reads its files, and needs no program of the run's image.
 //!
-//! It has the run's user, sandbox and limits, so it checks no permissions: the `local` backend forks it from the command
-//! just before the `exec`, and the runner has it built in. Whoever reaches it has been authorised by the task's origin.
+//! It has the run's user, sandbox and limits, so it checks no permissions: the `local` backend starts it inside the
+//! command's sandbox, and the runner has it built in. Whoever reaches it has been authorised by the task's origin.
 
 mod files;
 mod paced;

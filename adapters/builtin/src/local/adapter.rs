@@ -408,7 +408,7 @@ impl Adapter for LocalAdapter {
             std::fs::write(self.folder(key).join(folder::RELEASED), "")
                 .map_err(|error| AdapterError::passing(ReasonCode::DiskFull, format!("releasing the rank: {error}")))?;
             // The supervisor also looks for the file at each renewal.
-            let _ = self.inner.send(&folder::name_of(&key), Control::Release);
+            let _ = self.inner.send(&folder::name_of(&key), Control::Release).await;
         }
         Ok(has_reached)
     }
@@ -567,8 +567,8 @@ impl Adapter for LocalAdapter {
         let name = folder::name_of(&key);
         match self.inner.state_of(&name).ok_or_else(|| unknown(key))? {
             RunState::Ended(_) => Ok(()),
-            _ => match self.inner.send(&name, Control::Renew { ttl_ms }) {
-                // The supervisor either is not listening yet, so the lease has not begun, or has exited.
+            _ => match self.inner.renew(&name, ttl_ms) {
+                // The supervisor either is not listening yet, or has exited.
                 Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {
                     Ok(())
                 }
@@ -591,7 +591,7 @@ impl Adapter for LocalAdapter {
             let folder = self.inner.folder(&name);
             // The file is for a supervisor that is not listening yet.
             let written = folder::write_json(&folder.0, folder::CANCEL, &control);
-            match (self.inner.send(&name, control), written) {
+            match (self.inner.send(&name, control).await, written) {
                 (Ok(()), _) | (_, Ok(())) => return Ok(()),
                 // `submit` is still preparing the folder.
                 (Err(error), Err(_))

@@ -11,23 +11,9 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 
-/// A run counts as running once it has a supervisor, which binds the socket a moment later.
-const BIND_TIMEOUT: Duration = Duration::from_secs(5);
 /// A supervisor of an earlier release never confirms an extension.
 const EXTEND_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-async fn connect(path: &str) -> std::io::Result<UnixStream> {
-    let deadline = Instant::now() + BIND_TIMEOUT;
-    loop {
-        match UnixStream::connect(path).await {
-            Err(error) if error.kind() == ErrorKind::NotFound && Instant::now() < deadline => {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-            connected => return connected,
-        }
-    }
-}
 
 impl Runs {
     pub(super) async fn attach(&self, key: RunKey, target: Target) -> Result<RunStream, AttachError> {
@@ -46,8 +32,11 @@ impl Runs {
             return Ok(Box::new(tokio::io::empty()));
         }
 
-        let path = format!("/proc/self/fd/{}/{name}/{}", self.runs_dir.as_raw_fd(), folder::ENTRY);
-        let socket = connect(&path).await.map_err(|error| match error.kind() {
+        let path = self.wait_for_socket(&name, folder::ENTRY).await;
+        let socket = UnixStream::connect(path).await.map_err(|error| match error.kind() {
+            ErrorKind::NotFound if !self.folder(&name).path(folder::CONTROL).exists() => {
+                Refusal::NotRunning.because("the run is ending")
+            }
             ErrorKind::NotFound => Refusal::Unsupported.because("the run was started by a release without exec"),
             ErrorKind::ConnectionRefused => {
                 Refusal::NotRunning.because("the run is ending, or its process causeway-entry was killed")
@@ -58,7 +47,7 @@ impl Runs {
     }
 
     async fn extend(&self, name: &str, limit_ms: u64) -> Result<(), AttachError> {
-        self.send(name, Control::Extend { limit_ms })?;
+        self.send(name, Control::Extend { limit_ms }).await?;
 
         let path = format!("/proc/self/fd/{}/{name}/{}", self.runs_dir.as_raw_fd(), folder::TIME_LIMIT);
         let deadline = Instant::now() + EXTEND_TIMEOUT;

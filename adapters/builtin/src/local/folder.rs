@@ -5,8 +5,9 @@
 //!   request.json       the request; written before anything runs
 //!   lock               held by the supervisor; contains its identity
 //!   control.sock       renewals and cancellations
-//!   entry.sock         streams into the run
+//!   entry.sock         streams into the run; a command that ends at once gets neither socket
 //!   cancel             a cancellation that arrived before the supervisor was listening
+//!   renewed            likewise a renewal: the end of the lease, in ms on the boot clock
 //!   interrupted        the cancellation came from the machine's shutdown
 //!   stdout stderr      size-limited logs
 //!   preparing          exists until the command starts, if slow steps come before it
@@ -36,6 +37,7 @@ pub(crate) const LOCK: &str = "lock";
 pub(crate) const CONTROL: &str = "control.sock";
 pub(crate) const ENTRY: &str = "entry.sock";
 pub(crate) const CANCEL: &str = "cancel";
+pub(crate) const RENEWED: &str = "renewed";
 pub(crate) const INTERRUPTED: &str = "interrupted";
 pub(crate) const EXIT: &str = "exit.json";
 pub(crate) const WORK: &str = "work";

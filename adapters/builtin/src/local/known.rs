@@ -2,7 +2,7 @@
 
 use super::container::{EngineState, IMAGES};
 use super::disk::DiskCheck;
-use super::folder::{Control, Notice, NoticeState, RunFolder, RunRecord};
+use super::folder::{Notice, NoticeState, RunFolder, RunRecord};
 use super::group::Controllers;
 use super::launcher::Launcher;
 use super::pids::{Descent, RunPids};
@@ -256,13 +256,6 @@ impl Runs {
             }
             _ => {}
         }
-    }
-
-    pub(super) fn send(&self, name: &str, control: Control) -> io::Result<()> {
-        let socket = UnixDatagram::unbound()?;
-        socket.set_nonblocking(true)?;
-        let path = format!("/proc/self/fd/{}/{name}/{}", self.runs_dir.as_raw_fd(), folder::CONTROL);
-        socket.send_to(&serde_json::to_vec(&control).map_err(io::Error::other)?, path).map(drop)
     }
 
     pub(super) fn state_of(&self, name: &str) -> Option<RunState> {

@@ -54,14 +54,18 @@ impl Launcher {
     async fn start(&self) -> io::Result<(OwnedWriteHalf, LaunchHello)> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        let mut child = tokio::process::Command::new(&self.config.supervisor_exe)
-            .args(&self.config.supervisor_args)
+        let mut command = super::program::command(&self.config).await;
+        let program = command.as_std().get_program().to_owned();
+        let mut child = command
             .arg(&self.config.runs_dir)
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(Stdio::null())
             .stderr(Stdio::inherit())
             .env_clear()
             .spawn()?;
+        // It holds the launcher's end of the socket, which would hide the launcher's exit.
+        drop(command);
+
         let (reader, mut writer) = tokio::net::UnixStream::from_std(ours)?.into_split();
         let settings = LaunchSettings {
             cgroup_parent: self.config.cgroup_parent.clone(),
@@ -82,10 +86,7 @@ impl Launcher {
         let mut lines = BufReader::new(reader).lines();
         let Some(first) = lines.next_line().await? else {
             let status = child.wait().await?;
-            return Err(io::Error::other(format!(
-                "{} ended with {status} before it was ready",
-                self.config.supervisor_exe.display()
-            )));
+            return Err(io::Error::other(format!("{} ended with {status} before it was ready", program.display())));
         };
         let hello: LaunchHello = serde_json::from_str(&first).map_err(io::Error::other)?;
         match hello.gaps.first() {

@@ -7,7 +7,7 @@
 //!      `----------- events.sock: running, frozen, ended <-----------'  exit.json
 //! ```
 //!
-//! The launcher exists because forking a small process is far cheaper than starting this large program for every run.
+//! The launcher exists because forking a small process is far cheaper than starting a program for every run.
 //! Supervisors outlive both the launcher and the node; a restarted node finds its runs by their folders and locks.
 //!
 //! Run folders are not synced. A run cannot survive a reboot, so a power cut that loses folder data also ends the run,
@@ -20,6 +20,7 @@ mod check;
 mod chunks;
 mod clock;
 mod container;
+mod control;
 mod disk;
 mod exports;
 pub mod folder;
@@ -32,6 +33,7 @@ mod mounts;
 mod own_network;
 pub mod pids;
 mod prepare;
+mod program;
 mod rank_warning;
 mod secrets;
 pub mod shutdown;

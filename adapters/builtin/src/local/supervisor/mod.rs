@@ -14,6 +14,7 @@ mod layers;
 mod loader;
 mod logs;
 mod namespaces;
+mod placeholder;
 mod pressure;
 mod root;
 mod run;
@@ -109,14 +110,16 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
     let mut sandbox = sandbox::Sandbox::prepare(&settings, runs_dir);
     // The first copy is slow, and must not use up the lease of the first run.
     sandbox.etc.refresh();
+    let supervisors = controllers.group_of(".supervisors");
     let mut notes = vec![controllers.describe()];
     notes.extend(sandbox.describe());
-    if let Some(group) = controllers.group_of(".supervisors") {
+    if let Some(group) = &supervisors {
         // Leave the node's cgroup. Set no limits, since they would apply to all supervisors together.
         if group.create_unlimited(&controllers).and_then(|()| group.add(std::process::id() as i32)).is_err() {
             notes.push("supervisors stay in the node's control group".to_owned());
         }
     }
+    sandbox.probe_template(runs_dir, supervisors.as_ref());
     let hello = LaunchHello {
         isolates: sandbox.isolates(),
         notes,
@@ -133,7 +136,7 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
         let mut fds = [PollFd::new(socket.as_fd(), PollFlags::POLLIN), PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
         let idle = launch.sandbox.etc.refresh_at.saturating_duration_since(std::time::Instant::now());
         match poll(&mut fds, PollTimeout::try_from(idle.as_millis() + 1).unwrap_or(PollTimeout::MAX)) {
-            Ok(0) => launch.sandbox.etc.refresh(),
+            Ok(0) => launch.sandbox.refresh(),
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
         }
@@ -144,7 +147,8 @@ fn launch(runs_dir: &Path) -> io::Result<()> {
         }
         let open = lines.fill(&mut socket)?;
         while let Some(name) = lines.next() {
-            launch.sandbox.etc.refresh();
+            launch.sandbox.refresh();
+            launch.sandbox.renew_template(runs_dir, supervisors.as_ref());
             match sys::fork() {
                 Ok(Some(pid)) => {
                     living.insert(pid, name);

@@ -6,8 +6,9 @@
 use super::child::Child;
 use super::etc::{ETC, Etc};
 use super::namespaces::{Namespaces, enter_user_namespace};
-use super::view::{self, Own, View};
+use super::view::{self, Own, Template, View};
 use super::{LaunchSettings, environment, idmap, image, layers, sys};
+use crate::local::group::RunGroup;
 use crate::local::{Network, Warning, folder};
 use adapter_machine::internal::Grant;
 use landlock::{
@@ -19,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 /// The newest Landlock rights that are used. Older kernels enforce those that they know.
 const RIGHTS: ABI = ABI::V9;
@@ -73,6 +75,9 @@ pub(super) struct Sandbox {
     isolates: bool,
     /// Why runs cannot own the files of their image, if they cannot.
     pub shared_images: Option<String>,
+    /// Whether a run could enter a clone of the first template.
+    clones_views: bool,
+    template: Option<Template>,
 }
 
 /// A run's folders, as the run sees them.
@@ -113,7 +118,52 @@ impl Sandbox {
             namespaces,
             isolates,
             shared_images,
+            clones_views: false,
+            template: None,
         }
+    }
+
+    /// Builds the first template, and tries it. `group` is any cgroup beside those of runs.
+    pub fn probe_template(&mut self, runs_dir: &Path, group: Option<&RunGroup>) {
+        // Without root, all supervisors would have to share the template's user namespace.
+        if !self.ids.0.is_root() || self.namespaces != Ok(true) {
+            return;
+        }
+
+        let works = |template: &Template| in_child(|| template.enter(&self.plain_view(runs_dir, group))) == Ok(true);
+        self.template = self.build_template(runs_dir, group).filter(works);
+        self.clones_views = self.template.is_some();
+    }
+
+    /// Updates the copy of `/etc` if that is due. The template expires with it, because it may no longer fit any run.
+    pub fn refresh(&mut self) {
+        let is_due = Instant::now() >= self.etc.refresh_at;
+        self.template.take_if(|template| is_due || template.poll_outdated());
+        self.etc.refresh();
+    }
+
+    /// Replaces a template that [`Self::refresh`] has dropped.
+    pub fn renew_template(&mut self, runs_dir: &Path, group: Option<&RunGroup>) {
+        if self.clones_views && self.template.is_none() {
+            self.template = self.build_template(runs_dir, group);
+        }
+    }
+
+    fn build_template(&self, runs_dir: &Path, group: Option<&RunGroup>) -> Option<Template> {
+        // The operator's folders are left out, so that only runs keep their file systems in use.
+        let shared = [SYSTEM, &view::DEVICES[..], &[ETC][..]].concat();
+        Template::build(self.plain_view(runs_dir, group), &shared).ok()
+    }
+
+    /// The view of a run without an image, devices or mounts, with `folder` in place of its own folders.
+    fn plain_view(&self, folder: &Path, group: Option<&RunGroup>) -> View {
+        let renamed = vec![(self.etc.copy.clone(), ETC.into())];
+        let mut own =
+            Own { work: folder.into(), tmp: folder.into(), var_tmp: folder.into(), renamed, ..Own::default() };
+        if let Some(group) = group {
+            show_cgroup(&mut own, group.folders());
+        }
+        View::plan(own, self.readable(), &self.hidden_paths)
     }
 
     /// Whether the node's secrets are safe from runs.
@@ -233,6 +283,8 @@ impl Sandbox {
         };
         if let Some(group) = child.group {
             show_cgroup(&mut own, group.folders());
+            // Without this namespace, /proc/self/cgroup still names the right folders by their longer paths.
+            let _ = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWCGROUP);
         }
         let grant = &child.record.grant;
         own.renamed.extend(grant.nodes.iter().map(|node| (node.source.clone(), node.target.clone())));
@@ -246,7 +298,11 @@ impl Sandbox {
             image::mount_overlay(child, image, &mut own)?;
         }
         let readable = self.readable().chain(grant.readable.iter().map(PathBuf::as_path));
-        let own_proc = View::plan(own, readable, &self.hidden_paths).enter()?;
+        let view = View::plan(own, readable, &self.hidden_paths);
+        let own_proc = match &self.template {
+            Some(template) if template.enter(&view)? => true,
+            _ => view.enter()?,
+        };
         let in_image = child.image.is_some();
         if in_image {
             if !own_proc {
@@ -335,8 +391,6 @@ fn show_cgroup(own: &mut Own, folders: Vec<(PathBuf, PathBuf)>) {
             own.renamed.extend(folder.map(|folder| (folder, mount)));
         }
     }
-    // Without this namespace, /proc/self/cgroup still names the right folders by their longer paths.
-    let _ = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWCGROUP);
 }
 
 fn rule(path: &Path, rights: BitFlags<AccessFs>) -> Option<(PathFd, BitFlags<AccessFs>)> {

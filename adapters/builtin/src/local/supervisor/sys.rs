@@ -91,22 +91,71 @@ pub(super) fn isolate_mounts(command: &mut Command) {
     unsafe { command.pre_exec(isolate) };
 }
 
-/// Returns a detached, read-only mount of `folder`, whose owners are translated by the user namespace `mapping`.
-pub(super) fn mapped_mount(folder: &Path, mapping: &File, writable: bool) -> io::Result<OwnedFd> {
-    let path = CString::new(folder.as_os_str().as_encoded_bytes())?;
-    let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
+/// The kernel's `struct mount_attr`.
+#[repr(C)]
+#[derive(Default)]
+struct MountAttributes {
+    set: u64,
+    clear: u64,
+    propagation: u64,
+    user_namespace: u64,
+}
+
+const PROTECTED: u64 = libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NOSUID;
+/// `MS_PRIVATE`, whose type differs between processors.
+const PRIVATE: u64 = 1 << 18;
+
+fn open_tree(path: &Path, flags: libc::c_uint) -> io::Result<OwnedFd> {
+    let path = CString::new(path.as_os_str().as_encoded_bytes())?;
+    let flags = flags | libc::OPEN_TREE_CLOEXEC;
     // SAFETY: the path ends with NUL.
     let fd = Errno::result(unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags) })?;
     // SAFETY: the descriptor is new, so nothing else owns it.
-    let tree = unsafe { OwnedFd::from_raw_fd(fd as RawFd) };
-    let access = if writable { libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV } else { libc::MOUNT_ATTR_RDONLY };
-    let attributes: [u64; 4] = [libc::MOUNT_ATTR_IDMAP | access, 0, 0, mapping.as_raw_fd() as u64];
-    let (fd, size) = (tree.as_raw_fd(), size_of_val(&attributes));
-    // SAFETY: `struct mount_attr` is these four words: flags to set, flags to clear, propagation, user namespace.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
+}
+
+/// Changes a mount and all mounts below it.
+fn set_attributes(tree: &OwnedFd, attributes: &MountAttributes) -> io::Result<()> {
+    let flags = libc::AT_EMPTY_PATH | libc::AT_RECURSIVE;
+    let size = size_of::<MountAttributes>();
+    // SAFETY: the kernel reads `size` bytes of the attributes.
     Errno::result(unsafe {
-        libc::syscall(libc::SYS_mount_setattr, fd, c"".as_ptr(), libc::AT_EMPTY_PATH, attributes.as_ptr(), size)
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            tree.as_raw_fd(),
+            c"".as_ptr(),
+            flags,
+            std::ptr::from_ref(attributes),
+            size,
+        )
     })?;
+    Ok(())
+}
+
+/// Returns a detached mount of `folder`, whose owners are translated by the user namespace `mapping`.
+pub(super) fn mapped_mount(folder: &Path, mapping: &File, writable: bool) -> io::Result<OwnedFd> {
+    let access = if writable { libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV } else { libc::MOUNT_ATTR_RDONLY };
+    let set = libc::MOUNT_ATTR_IDMAP | access;
+
+    let tree = open_tree(folder, libc::OPEN_TREE_CLONE)?;
+    set_attributes(&tree, &MountAttributes { set, user_namespace: mapping.as_raw_fd() as u64, ..Default::default() })?;
     Ok(tree)
+}
+
+/// Returns a detached mount of `path`, to and from which nothing propagates. Only a read-only one includes the mounts
+/// below `path`.
+pub(super) fn private_mount(path: &Path, writable: bool) -> io::Result<OwnedFd> {
+    let depth = if writable { 0 } else { libc::AT_RECURSIVE.cast_unsigned() };
+    let set = if writable { 0 } else { PROTECTED };
+
+    let tree = open_tree(path, libc::OPEN_TREE_CLONE | depth)?;
+    set_attributes(&tree, &MountAttributes { set, propagation: PRIVATE, ..Default::default() })?;
+    Ok(tree)
+}
+
+/// Makes the mount at `point` and all below it read-only.
+pub(super) fn protect_tree(point: &Path) -> io::Result<()> {
+    set_attributes(&open_tree(point, 0)?, &MountAttributes { set: PROTECTED, ..Default::default() })
 }
 
 /// Attaches a detached mount at `target`.

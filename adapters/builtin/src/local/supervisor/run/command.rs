@@ -4,7 +4,8 @@ use super::{Step, Supervision, notify_node};
 use crate::command::port::Port;
 use crate::local::container::Start;
 use crate::local::folder::NoticeState;
-use crate::local::supervisor::{child, entry, environment, loader, sys};
+use crate::local::supervisor::entry::EntrySocket;
+use crate::local::supervisor::{child, environment, loader, sys};
 use crate::local::{clock, folder, rank_warning};
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::wait::waitpid;
@@ -31,15 +32,17 @@ impl Supervision<'_> {
         self.begin_checkpoints();
         let output = self.logs.connect(self.record.uid)?;
         let port = Port::choose(self.name, self.record.is_rank());
+        self.entry = EntrySocket::new().ok();
         match self.start_process(output, &port)? {
             Ok(main) => self.child = Some(main),
             Err(reason) => {
                 self.cause = Some(reason);
-                // The entry server may have started.
+                // The entry server's placeholder may have started.
                 self.kill_all();
                 return Ok(());
             }
         }
+        self.schedule_sockets();
         if self.record.is_slow_to_start() {
             self.set_progress(None);
             let _ = std::fs::remove_file(self.folder.path(folder::PREPARING));
@@ -58,7 +61,6 @@ impl Supervision<'_> {
     fn start_process(&self, output: [OwnedFd; 2], port: &Port) -> io::Result<Result<Pid, Reason>> {
         let (failure, failure_end) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
         let sandbox = self.sandbox();
-        let listener = entry::listen(self.name);
         let warning_file = self.record.rank().and_then(|_| rank_warning::create(&self.folder.0));
         let Some(main) = sys::fork()? else {
             let Err(error) = sandbox.enter(Some(output.each_ref().map(|end| end.as_fd()))).and_then(|inside| {
@@ -76,8 +78,8 @@ impl Supervision<'_> {
                     variables.insert("PWD".to_owned(), folder.as_os_str().as_encoded_bytes().to_vec());
                 }
                 rank_warning::write(warning_file, &variables);
-                if let Some(listener) = &listener {
-                    entry::start(listener, &mut variables, sandbox.network);
+                if let Some(entry) = &self.entry {
+                    let _ = entry.leave_placeholder(&mut variables, sandbox.network);
                 }
                 child::exec(&start.command, &variables)
             });

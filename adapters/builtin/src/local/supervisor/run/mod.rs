@@ -8,11 +8,13 @@ mod command;
 mod end;
 mod limits;
 mod pull;
+mod sockets;
 mod transfer;
 mod watch;
 mod workspace;
 
 use super::child::Child;
+use super::entry::EntrySocket;
 use super::logs::Logs;
 use super::namespaces::Namespaces;
 use super::scratch::Scratch;
@@ -123,6 +125,10 @@ struct Supervision<'a> {
     group: Option<RunGroup>,
     namespaces: Namespaces,
     control: UnixDatagram,
+    /// Kept from the start of the command until it is bound.
+    entry: Option<EntrySocket>,
+    /// When to bind both sockets, if that is still to come.
+    bind_at_ms: Option<u64>,
     signals: SignalFd,
     timer: TimerFd,
     logs: Logs,
@@ -178,10 +184,7 @@ impl<'a> Supervision<'a> {
     ) -> io::Result<Result<Self, Reason>> {
         let request = &record.request;
         let mut lease_until_ms = clock::boot_ms().saturating_add(request.lease_ttl_ms);
-        // Use a path relative to the working directory (the runs folder), because socket paths are limited to 107
-        // bytes.
-        let control = UnixDatagram::bind(std::path::Path::new(name).join(folder::CONTROL))?;
-        control.set_nonblocking(true)?;
+        let control = sockets::open_control(name, &record)?;
         let signals = block(Signal::SIGCHLD)?;
         let timer = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC)?;
         let failed = |code: ReasonCode, detail: String| Ok(Err(Reason::new(code, detail)));
@@ -256,6 +259,8 @@ impl<'a> Supervision<'a> {
             group,
             namespaces,
             control,
+            entry: None,
+            bind_at_ms: None,
             signals,
             timer,
             logs,

@@ -48,6 +48,7 @@ impl Supervision<'_> {
             self.output_ms = clock::boot_ms();
         }
         self.read_reports();
+        self.bind_sockets_if_due()?;
         self.handle_control();
         self.reap();
         if self.exited.is_none() {
@@ -65,6 +66,7 @@ impl Supervision<'_> {
         });
         let is_terminating = self.kill_at_ms.is_some() && !self.termination.is_over();
         let next = if is_terminating { next.min(clock::boot_ms() + termination::POLL_MS) } else { next };
+        let next = next.min(self.bind_at_ms.unwrap_or(u64::MAX));
         let at = next.min(until_ms.unwrap_or(u64::MAX)).clamp(1, i64::MAX.unsigned_abs() / 2_000_000);
         let at = TimeSpec::milliseconds(at.cast_signed());
         Ok(self.timer.set(Expiration::OneShot(at), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?)
@@ -106,18 +108,24 @@ impl Supervision<'_> {
     pub(super) fn handle_control(&mut self) {
         let mut buffer = [0; 256];
         while let Ok(count) = self.control.recv(&mut buffer) {
-            match serde_json::from_slice(&buffer[..count]) {
-                Ok(Control::Renew { ttl_ms }) => {
-                    self.lease_until_ms = clock::boot_ms().saturating_add(ttl_ms);
-                    self.set_lapsed(false);
-                }
-                Ok(Control::Cancel { grace_ms }) => {
-                    self.cancelled = true;
-                    self.stop(Reason::new(ReasonCode::Cancelled, "by its owner"), grace_ms);
-                }
-                Ok(Control::Extend { limit_ms }) => self.raise_time_limit(limit_ms),
-                Ok(Control::Release) | Err(_) => {}
+            if let Ok(control) = serde_json::from_slice(&buffer[..count]) {
+                self.apply(control);
             }
+        }
+    }
+
+    pub(super) fn apply(&mut self, control: Control) {
+        match control {
+            Control::Renew { ttl_ms } => {
+                self.lease_until_ms = clock::boot_ms().saturating_add(ttl_ms);
+                self.set_lapsed(false);
+            }
+            Control::Cancel { grace_ms } => {
+                self.cancelled = true;
+                self.stop(Reason::new(ReasonCode::Cancelled, "by its owner"), grace_ms);
+            }
+            Control::Extend { limit_ms } => self.raise_time_limit(limit_ms),
+            Control::Release => {}
         }
     }
 

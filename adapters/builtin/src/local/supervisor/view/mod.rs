@@ -2,6 +2,10 @@
 //!
 //! [`View`] lists what is mounted. To give runs another device or folder, add a [`Bind`].
 
+mod template;
+
+pub(super) use template::Template;
+
 use super::environment::OWN_FILES;
 use super::etc::ETC;
 use adapter_contract::job::RunMount;
@@ -45,6 +49,7 @@ const LINKS: [(&str, &str); 7] = [
     ("/dev/stderr", "/proc/self/fd/2"),
     ("/dev/ptmx", "pts/ptmx"),
 ];
+const PLAIN: MsFlags = MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV);
 const NONE: Option<&str> = None;
 
 /// A file or folder of the machine, mounted with everything below it.
@@ -142,54 +147,73 @@ impl View {
     /// Enters a new mount namespace and makes the view its root. Needs `CAP_SYS_ADMIN`. Returns whether `/proc` is the
     /// run's own; a container that masks parts of its `/proc` does not allow that.
     pub fn enter(&self) -> io::Result<bool> {
+        self.enter_empty_root()?;
+        for bind in &self.binds {
+            attach(&bind.source, &bind.target).map_err(at("mount", &bind.target))?;
+        }
+
+        create_own_folders()?;
+        let own_proc = self.mount_kernel_folders()?;
+        if !own_proc {
+            attach(Path::new(PROC), Path::new(PROC)).map_err(at("mount", PROC))?;
+        }
+
+        detach_host()?;
+        self.protect()?;
+        self.write_own_files()?;
+        self.finish_root()?;
+        Ok(own_proc)
+    }
+
+    /// Enters a new mount namespace, whose root contains only [`HOST`].
+    fn enter_empty_root(&self) -> io::Result<()> {
         unshare(CloneFlags::CLONE_NEWNS).map_err(at("create a mount namespace", "/"))?;
         mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE).map_err(at("unshare", "/"))?;
-        let mask = umask(Mode::from_bits_truncate(0o022));
-        let plain = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-        mount(Some("tmpfs"), &self.stage, Some("tmpfs"), plain, Some("mode=755")).map_err(at("mount", "/"))?;
+        umask(Mode::from_bits_truncate(0o022));
+        mount(Some("tmpfs"), &self.stage, Some("tmpfs"), PLAIN, Some("mode=755")).map_err(at("mount", "/"))?;
+
         // Pivot first, so that no symbolic link in a target can lead to the machine's files.
         let host = below(&self.stage, Path::new(HOST));
         std::fs::create_dir(&host)?;
         nix::unistd::pivot_root(&self.stage, &host).map_err(at("pivot_root to", &self.stage))?;
-        nix::unistd::chdir("/")?;
-        for bind in &self.binds {
-            attach(&bind.source, &bind.target).map_err(at("mount", &bind.target))?;
-        }
-        std::fs::create_dir_all(PTS)?;
+        Ok(nix::unistd::chdir("/")?)
+    }
+
+    /// Mounts the run's own instances of the kernel's file systems. Returns whether `/proc` is among them.
+    fn mount_kernel_folders(&self) -> io::Result<bool> {
         let options = Some("newinstance,ptmxmode=0666,mode=0620,max=128");
         mount(Some("devpts"), PTS, Some("devpts"), MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, options)
             .map_err(at("mount", PTS))?;
-        std::fs::create_dir(SHM)?;
         let options = format!("mode=1777,size={}", self.shm_bytes);
-        mount(Some("tmpfs"), SHM, Some("tmpfs"), plain, Some(&*options)).map_err(at("mount", SHM))?;
-        std::fs::create_dir(MQUEUE)?;
+        mount(Some("tmpfs"), SHM, Some("tmpfs"), PLAIN, Some(&*options)).map_err(at("mount", SHM))?;
         // The kernel may be built without it.
-        let _ = mount(Some("mqueue"), MQUEUE, Some("mqueue"), plain | MsFlags::MS_NOEXEC, NONE);
-        std::fs::create_dir(PROC)?;
-        let own_proc = mount(Some("proc"), PROC, Some("proc"), plain | MsFlags::MS_NOEXEC, Some("hidepid=2")).is_ok();
+        let _ = mount(Some("mqueue"), MQUEUE, Some("mqueue"), PLAIN | MsFlags::MS_NOEXEC, NONE);
+
+        let own_proc = mount(Some("proc"), PROC, Some("proc"), PLAIN | MsFlags::MS_NOEXEC, Some("hidepid=2")).is_ok();
         if own_proc {
             // Without root, the run's user owns the settings of its namespaces.
             mount(Some(PROC_SYS), PROC_SYS, NONE, MsFlags::MS_BIND, NONE)
-                .and_then(|()| remount_read_only(Path::new(PROC_SYS), plain | MsFlags::MS_NOEXEC))
+                .and_then(|()| remount_read_only(Path::new(PROC_SYS), PLAIN | MsFlags::MS_NOEXEC))
                 .map_err(at("protect", PROC_SYS))?;
-        } else {
-            attach(Path::new(PROC), Path::new(PROC)).map_err(at("mount", PROC))?;
         }
-        umount2(HOST, MntFlags::MNT_DETACH).map_err(at("unmount", HOST))?;
-        std::fs::remove_dir(HOST)?;
-        self.protect()?;
-        std::fs::create_dir(OWN_ETC)?;
-        for (name, text) in OWN_FILES.iter().zip(&self.files) {
-            std::fs::write(Path::new(OWN_ETC).join(name), text)?;
-        }
+        Ok(own_proc)
+    }
+
+    fn write_own_files(&self) -> io::Result<()> {
+        OWN_FILES
+            .iter()
+            .zip(&self.files)
+            .try_for_each(|(name, text)| std::fs::write(Path::new(OWN_ETC).join(name), text))
+    }
+
+    /// Adds the links, and makes the root read-only.
+    fn finish_root(&self) -> io::Result<()> {
         for (path, content) in &self.links {
             // This fails if the link is in a mounted folder, which then has it already.
             let _ = path.parent().map(std::fs::create_dir_all);
             let _ = std::os::unix::fs::symlink(content, path);
         }
-        remount_read_only(Path::new("/"), plain).map_err(at("protect", "/"))?;
-        umask(mask);
-        Ok(own_proc)
+        remount_read_only(Path::new("/"), PLAIN).map_err(at("protect", "/"))
     }
 
     /// Makes the machine's files read-only. That takes one call for each mount, including those below a bind.
@@ -225,13 +249,28 @@ fn attach(source: &Path, target: &Path) -> io::Result<()> {
         if target.canonicalize()? != target {
             return Err(io::Error::other("the path has become a link"));
         }
-    } else if source.is_dir() {
-        std::fs::create_dir_all(target)?;
     } else {
-        target.parent().map(std::fs::create_dir_all).transpose()?;
-        std::fs::File::create_new(target)?;
+        create_mount_point(target, source.is_dir())?;
     }
     Ok(mount(Some(&source), target, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?)
+}
+
+fn create_mount_point(target: &Path, is_folder: bool) -> io::Result<()> {
+    if is_folder {
+        return std::fs::create_dir_all(target);
+    }
+    target.parent().map(std::fs::create_dir_all).transpose()?;
+    std::fs::File::create_new(target).map(drop)
+}
+
+fn create_own_folders() -> io::Result<()> {
+    std::fs::create_dir_all(PTS)?;
+    [SHM, MQUEUE, PROC, OWN_ETC].into_iter().try_for_each(std::fs::create_dir)
+}
+
+fn detach_host() -> io::Result<()> {
+    umount2(HOST, MntFlags::MNT_DETACH).map_err(at("unmount", HOST))?;
+    std::fs::remove_dir(HOST)
 }
 
 fn remount_read_only(point: &Path, kept: MsFlags) -> nix::Result<()> {
