@@ -180,12 +180,12 @@ impl Buyer {
             return Ok(Verdict::Later);
         }
         let is_beyond_limit = |purchase: &Purchase| purchase.limit.is_some_and(|limit| receipt.until > limit);
-        if is_booking
+        if (is_booking || is_volume)
             && receipt.provider != self.me
             && !receipt.is_closing()
             && book.purchase(run).is_some_and(is_beyond_limit)
         {
-            // The provider has yet to learn of a cancellation.
+            // The provider has yet to learn of a cancellation or a deletion.
             return Ok(Verdict::Later);
         }
 

@@ -131,7 +131,7 @@ impl<S: Store> Billing<S> {
     #[doc(hidden)]
     pub fn rent_ahead(&self, now: Timestamp) -> Vec<Obligation> {
         let obligation = |run: RunId| {
-            let purchase = self.book.purchase(run)?;
+            let purchase = self.book.purchase(run).filter(|purchase| purchase.limit.is_none())?;
             let terms = &purchase.award.as_ref().filter(|award| award.terms.price_hour_micro > 0)?.terms;
             let commitment = Commitment::storage(terms.currency.as_str(), terms.price_hour_micro, now);
             Some(Obligation { run, project: purchase.project.to_string(), commitment })

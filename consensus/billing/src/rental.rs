@@ -3,6 +3,9 @@
 //! Each period in which a volume has one size and price is a run. The provider and the buyer each report the period
 //! with their own times, and receipts are then exchanged as for a task. The meter keeps running while the node is down,
 //! because the files stay.
+//!
+//! A deletion counts from when it was made. The buyer countersigns no later interim receipt, and the provider goes back to
+//! that time, but not beyond a receipt that both have signed.
 
 use crate::allocation::Subject;
 use crate::charging::Fact;
@@ -56,6 +59,10 @@ pub struct RentalPeriod {
     /// If it is not 0, the period is one transfer of `size_bytes` out of the region, at this price for a GiB.
     #[serde(default)]
     pub egress_gib_micro: u64,
+    /// At the buyer, when it asked for the deletion. It is cleared if the provider refuses that.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_at: Option<Timestamp>,
 }
 
 /// The other party of a rental.
@@ -109,11 +116,21 @@ impl<S: Store> Billing<S> {
                     (purchase.project, purchase.started_at) = (project.as_str().into(), Some(at));
                 }
             }
+            if book
+                .purchase(run)
+                .is_some_and(|purchase| purchase.ending.is_none() && purchase.limit != period.stopped_at)
+                && let Some(purchase) = book.purchase_mut(run)
+            {
+                purchase.limit = period.stopped_at;
+            }
             if let Some(at) = period.ended_at
                 && book.purchase(run).is_some_and(|purchase| purchase.ending.is_none())
                 && let Some(purchase) = book.purchase_mut(run)
             {
                 purchase.ending = Some(Ending { at, wall_ms: None, is_lost: false });
+                // This bounds only the estimate, because a provider of release 0.3.0 charges until the deletion arrives.
+                purchase.max_runtime_ms =
+                    period.stopped_at.map_or(0, |stop| stop.0.saturating_sub(period.began_at.0).max(1));
             }
             return Ok(());
         }
@@ -127,7 +144,12 @@ impl<S: Store> Billing<S> {
         }
         if let Some(at) = period.ended_at
             && book.sale(run).is_some_and(|sale| !sale.is_settled)
+            && let Some(sale) = book.sale_mut(run)
         {
+            let signed_until = sale.receipts.agreed().map(|receipt| receipt.until).unwrap_or_default();
+            let at = at.max(signed_until).max(sale.meter.read_at);
+            sale.drop_marks_after(at);
+
             self.seller.observe(book, at, Observation::Sent(run, result_bytes))?;
             self.seller.observe(book, at, Observation::Ended(run, Outcome { result_bytes, ..Outcome::default() }))?;
             self.seller.observe(book, at, Observation::Settled(run))?;

@@ -165,7 +165,7 @@ pub struct Purchase {
     pub receipts: Receipts,
     pub(crate) max_runtime_ms: u64,
     pub(crate) started_at: Option<Timestamp>,
-    /// An allocation, or a task that is finishing, is not charged beyond this time.
+    /// An allocation, a deleted volume, or a task that is finishing, is not charged beyond this time.
     pub(crate) limit: Option<Timestamp>,
     /// The open receipt is accepted when it next arrives, on an operator's word.
     pub(crate) is_approved: bool,

@@ -32,6 +32,8 @@ pub(crate) const DROP: Endpoint<(TaskId, Content), ()> = Endpoint::new("datasets
 pub(crate) const PRICE: Endpoint<u64, RentalPeriod> = Endpoint::new("datasets.price");
 /// Begins the charge for a stored copy, or returns its state.
 pub(crate) const RENT: Endpoint<Rent, Option<RentalPeriod>> = Endpoint::new("datasets.rent").timeout(SLOW);
+/// Like [`DROP`], with the ms that have passed since the deletion was made. They are not charged.
+pub(crate) const LATE_DROP: Endpoint<(TaskId, Content, u64), ()> = Endpoint::new("datasets.late_drop").timeout(SLOW);
 /// The charge that the next [`GRANT`] of a copy to another region makes.
 pub(crate) const EGRESS: Endpoint<TaskId, Option<RentalPeriod>> = Endpoint::new("datasets.egress");
 /// Whether a dataset with this manifest is in the region's cache.
@@ -141,6 +143,9 @@ impl Datasets {
         });
         mesh.serve(PRICE, self.clone(), |this, from, size| async move { this.price(from, size).await.map_err(text) });
         mesh.serve(RENT, self.clone(), |this, from, rent| async move { this.sell(from, rent).await.map_err(text) });
+        mesh.serve(LATE_DROP, self.clone(), |this, from, (id, content, age_ms): (TaskId, Content, u64)| async move {
+            this.drop_late(from, id, content, age_ms).await.map_err(text)
+        });
         mesh.serve(EGRESS, self.clone(), |this, from, id| async move { this.due_egress(from, id).await.map_err(text) });
         mesh.serve(CACHED, self.clone(), |this, from, digest| async move {
             Ok(this.parts.cache.contains(&cache_key(from, &digest)))

@@ -1,11 +1,11 @@
 //! Charges for the copies that one region stores for another, like lasting volumes of their size.
 //!
 //! A rental has one period. It begins in response to the home's call, so the home knows the earliest time at which it can
-//! have begun. It ends when the copy is deleted, which the home learns at its next call.
+//! have begun. It ends when the copy is deleted, even if the region learns of that later.
 
 use crate::catalogue::reference;
-use crate::protocol::{EGRESS, RENT, Rent};
-use crate::rows::{PURCHASES, Purchase, SALES, Sale, VERSIONS, Version, VersionKey};
+use crate::protocol::{DROP, EGRESS, LATE_DROP, RENT, Rent};
+use crate::rows::{Content, PURCHASES, Purchase, SALES, Sale, VERSIONS, Version, VersionKey};
 use crate::{Datasets, failed};
 use consensus_billing::rental::{Rental, RentalPeriod};
 use consensus_core::negotiation::Negotiator;
@@ -16,6 +16,7 @@ use cpi::reason::{Reason, ReasonCode};
 use futures::StreamExt as _;
 use node_api::time::now;
 use node_billing::Accounts;
+use node_mesh::CallError;
 use node_storage::internal::restore::is_catching_up;
 use node_telemetry::background;
 use std::sync::Arc;
@@ -72,7 +73,7 @@ impl Purchase {
     fn new(dataset: VersionKey) -> Self {
         let (mut id, asked_at) = (TaskId(rand::random()), now());
         id.0[..6].copy_from_slice(&asked_at.0.to_be_bytes()[2..]);
-        Self { id, dataset, asked_at, synced_at: Timestamp(0), period: None }
+        Self { id, dataset, asked_at, synced_at: Timestamp(0), period: None, stopped_at: None }
     }
 }
 
@@ -145,6 +146,7 @@ impl Datasets {
         // A receipt for more than the version's size, or for any time, is disputed.
         period.size_bytes = period.size_bytes.min(version.content.map_or(0, |content| content.size_bytes));
         period.price_hour_micro = 0;
+        period.stopped_at = None;
 
         let name = format!("data:{} (egress)", reference(key));
         let labelled = accounts.label_volume(egress_id(version.id), &name, &version.created_by).await;
@@ -173,12 +175,19 @@ impl Datasets {
 
     /// Ends the charge for a copy, and forgets old rentals. The caller holds the lock of the copies.
     pub(crate) async fn end_sales(&self, home: MemberId, version: TaskId) -> Result<(), Reason> {
+        self.end_sales_at(home, version, now()).await
+    }
+
+    async fn end_sales_at(&self, home: MemberId, version: TaskId, ended_at: Timestamp) -> Result<(), Reason> {
         let sales: Vec<_> = SALES.rows(self.records()).within(&home).collect::<Result<_, _>>().map_err(failed)?;
         for (key, mut sale) in sales {
             match sale.period.ended_at {
                 None if sale.version == version => {
-                    sale.period.ended_at = Some(now());
+                    sale.period.ended_at = Some(ended_at);
                     self.report(key.1, Rental::To(home), &sale.period).await?;
+
+                    // It is remembered from now on.
+                    sale.period.ended_at = Some(now());
                     SALES.store(self.records(), &key, &sale).await.map_err(failed)?;
                 }
                 Some(at) if now().0.saturating_sub(at.0) > REMEMBERED_MS => {
@@ -188,6 +197,33 @@ impl Datasets {
             }
         }
         Ok(())
+    }
+
+    /// Deletes a copy that its home deleted `age_ms` ago, and ends its charge at that time.
+    pub(crate) async fn drop_late(
+        &self,
+        home: MemberId,
+        id: TaskId,
+        content: Content,
+        age_ms: u64,
+    ) -> Result<(), Reason> {
+        let guard = self.copies_lock.lock().await;
+        self.end_sales_at(home, id, Timestamp(now().0.saturating_sub(age_ms))).await?;
+        drop(guard);
+
+        self.drop_copy(home, id, content).await
+    }
+
+    /// Has `member` delete its copy. A region of release 0.3.0 charges until that arrives.
+    pub(crate) async fn send_drop(&self, member: MemberId, id: TaskId, content: Content) -> Result<(), CallError> {
+        let purchase = PURCHASES.get(self.records(), &(id, member)).ok().flatten();
+        if let Some(at) = purchase.and_then(|purchase| purchase.stopped_at) {
+            match self.parts.mesh.call(LATE_DROP, member, &(id, content, now().0.saturating_sub(at.0))).await {
+                Err(CallError::Unsupported { .. }) => {}
+                response => return response,
+            }
+        }
+        self.parts.mesh.call(DROP, member, &(id, content)).await
     }
 
     /// Adds to `batch` the purchase of a complete copy. The caller holds the lock of the catalogue.
@@ -203,14 +239,34 @@ impl Datasets {
         Ok(version.filter(|version| version.stored_in.contains(&member)))
     }
 
+    /// Stops counting a rental once its copy is deleted, and continues if the copy is wanted again.
+    async fn follow_deletion(&self, key: (TaskId, MemberId), purchase: &mut Purchase) -> Result<(), Reason> {
+        let is_deleted = self.still_stored(purchase, key.1)?.is_none();
+        if is_deleted == purchase.stopped_at.is_some() {
+            return Ok(());
+        }
+
+        purchase.stopped_at = is_deleted.then(now);
+        if let Some(period) = &mut purchase.period {
+            period.stopped_at = purchase.stopped_at;
+            self.report(purchase.id, Rental::From(key.1, purchase.dataset.0.clone()), period).await?;
+        }
+        PURCHASES.store(self.records(), &key, &*purchase).await.map_err(failed)
+    }
+
     async fn sync_purchases(&self) -> Result<(), Reason> {
+        let purchases: Vec<_> = PURCHASES.rows(self.records()).collect::<Result<_, _>>().map_err(failed)?;
         let mut due = Vec::new();
-        for row in PURCHASES.rows(self.records()) {
-            let (key, purchase) = row.map_err(failed)?;
+        for (key, mut purchase) in purchases {
+            if let Err(reason) = self.follow_deletion(key, &mut purchase).await {
+                tracing::warn!(member = %key.1, %reason, "failed to stop the rent of a deleted copy; will retry");
+                continue;
+            }
+
             let interval_ms = match purchase.period {
                 // Each pause is as long as all earlier ones together.
                 None => purchase.synced_at.0.saturating_sub(purchase.asked_at.0).clamp(SYNC_EVERY_MS.0, RETRY_MS_MAX),
-                Some(_) if self.still_stored(&purchase, key.1)?.is_none() => SYNC_EVERY_MS.0,
+                Some(_) if purchase.stopped_at.is_some() => SYNC_EVERY_MS.0,
                 Some(_) => SYNC_EVERY_MS.1,
             };
             let may_respond = self.is_reachable(key.1) || self.has_left(key.1);
@@ -252,6 +308,7 @@ impl Datasets {
         }
         if let Some(period) = &mut purchase.period {
             period.ended_at = is_over.then_some(purchase.synced_at);
+            period.stopped_at = purchase.stopped_at;
             self.report(purchase.id, Rental::From(member, purchase.dataset.0.clone()), period).await?;
         }
         let _lock = self.catalogue_lock.lock().await;

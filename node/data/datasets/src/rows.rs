@@ -188,6 +188,9 @@ pub(crate) struct Purchase {
     pub synced_at: Timestamp,
     /// `None` until the region has responded.
     pub period: Option<RentalPeriod>,
+    /// When the copy was found to be deleted from the catalogue.
+    #[serde(default)]
+    pub stopped_at: Option<Timestamp>,
 }
 
 /// The rental of a copy, at the region that stores it.

@@ -1,6 +1,6 @@
 //! Background work: repeats a home's calls until they succeed, and evicts from the cache.
 
-use crate::protocol::{CopyStatus, DROP, KEEP, Keep};
+use crate::protocol::{CopyStatus, KEEP, Keep};
 use crate::rows::{DROPS, ORDERS, Order, VERSIONS, version_key};
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
@@ -69,7 +69,7 @@ impl Datasets {
                 if DROPS.contains(self.records(), &(member, id)).map_err(failed)? {
                     self.drop_copy(member, id, content).await?;
                 }
-            } else if is_member && self.parts.mesh.call(DROP, member, &(id, content)).await.is_err() {
+            } else if is_member && self.send_drop(member, id, content).await.is_err() {
                 failing = Some(member);
                 continue;
             }

@@ -213,7 +213,11 @@ impl Hosting {
 
     /// Stores a volume, and then passes its periods to billing.
     async fn store(&self, id: TaskId, hosted: &mut Hosted) -> Result<(), Reason> {
-        let at = now();
+        self.store_at(id, hosted, now()).await
+    }
+
+    /// Like [`Self::store`], for a change that counts from `at`.
+    async fn store_at(&self, id: TaskId, hosted: &mut Hosted, at: Timestamp) -> Result<(), Reason> {
         let ended = hosted.rent.ended_by(&hosted.status);
         hosted.status.ended_periods.extend(ended);
         hosted.rent.follow(&hosted.status, at, at);
@@ -263,6 +267,11 @@ impl Hosting {
 
     /// Ends the charge for a volume that no run uses, and begins to delete its files. `from` is `None` for the operator.
     pub async fn delete(&self, from: Option<MemberId>, id: TaskId) -> Result<Status, Reason> {
+        self.delete_at(from, id, now()).await
+    }
+
+    /// Like [`Self::delete`], for a deletion that was made at `at`.
+    pub async fn delete_at(&self, from: Option<MemberId>, id: TaskId, at: Timestamp) -> Result<Status, Reason> {
         let _turn = self.turns.take(id).await;
         let Some(mut hosted) = self.find(from, id)? else {
             return Ok(Status { state: VolumeState::Deleted, ..Status::default() });
@@ -274,7 +283,7 @@ impl Hosting {
                 return Err(Reason::new(ReasonCode::Contended, detail));
             }
             (hosted.status.state, hosted.status.period, hosted.status.problem) = (VolumeState::Deleting, None, None);
-            self.store(id, &mut hosted).await?;
+            self.store_at(id, &mut hosted, at).await?;
             tracing::info!(volume = %id, owner = %hosted.owner, "deleting a volume");
         }
         Ok(hosted.status)

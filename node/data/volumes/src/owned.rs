@@ -1,7 +1,7 @@
 //! The volumes of this region's projects, wherever they are kept.
 
 use crate::hosting::Hosting;
-use crate::protocol::{MANAGE, Order, Request, Status};
+use crate::protocol::{DELETE, MANAGE, Order, Request, Status};
 use crate::quotas::Holder;
 use crate::rent::Rent;
 use crate::{SIZES, Turns, VolumeParts, failed, spending};
@@ -49,6 +49,9 @@ pub(crate) struct Owned {
     /// That region's last response.
     pub status: Status,
     pub is_deleting: bool,
+    /// When the deletion was first sent, unless its region has refused it since.
+    #[serde(default)]
+    deleted_at: Option<Timestamp>,
     wanted_bytes: u64,
     /// When the first request that is still unanswered was sent.
     asked_at: Option<Timestamp>,
@@ -107,6 +110,9 @@ impl Volumes {
         let hosting = Arc::new(Hosting::new(parts.clone()));
         parts.mesh.serve(MANAGE, Arc::clone(&hosting), |hosting, from, request| async move {
             Ok(hosting.respond(from, request).await)
+        });
+        parts.mesh.serve(DELETE, Arc::clone(&hosting), |hosting, from, (id, age_ms): (TaskId, u64)| async move {
+            Ok(hosting.delete_at(Some(from), id, Timestamp(now().0.saturating_sub(age_ms))).await)
         });
         let volumes = Self {
             parts,
@@ -265,6 +271,7 @@ impl Volumes {
             member,
             status,
             is_deleting: false,
+            deleted_at: None,
             wanted_bytes: new.size_bytes,
             asked_at: Some(now()),
             unconfirmed_since: None,
@@ -346,6 +353,7 @@ impl Volumes {
             wanted_bytes: status.size_bytes,
             status,
             is_deleting: false,
+            deleted_at: None,
             asked_at: Some(created_at),
             unconfirmed_since: None,
             synced_at: Timestamp(0),
@@ -453,16 +461,25 @@ impl Volumes {
 
     /// The outer error means that there was no response.
     async fn call(&self, member: MemberId, request: &Request) -> Result<Result<Status, Reason>, Reason> {
-        self.parts.mesh.call(MANAGE, member, request).await.map_err(|error| {
-            let region = self.parts.members.region(member);
-            match error {
-                CallError::Unsupported { .. } => Reason::new(
-                    ReasonCode::BackendUnsupported,
-                    format!("the release of {region} has no lasting volumes"),
-                ),
-                _ => Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})")),
+        self.parts.mesh.call(MANAGE, member, request).await.map_err(|error| self.no_response(member, &error))
+    }
+
+    /// Sends a deletion that was made at `at`. A region of release 0.3.0 counts it from its arrival.
+    async fn send_deletion(&self, owned: &Owned, at: Timestamp) -> Result<Result<Status, Reason>, Reason> {
+        match self.parts.mesh.call(DELETE, owned.member, &(owned.id, now().0.saturating_sub(at.0))).await {
+            Err(CallError::Unsupported { .. }) => self.call(owned.member, &Request::Delete(owned.id)).await,
+            response => response.map_err(|error| self.no_response(owned.member, &error)),
+        }
+    }
+
+    fn no_response(&self, member: MemberId, error: &CallError) -> Reason {
+        let region = self.parts.members.region(member);
+        match error {
+            CallError::Unsupported { .. } => {
+                Reason::new(ReasonCode::BackendUnsupported, format!("the release of {region} has no lasting volumes"))
             }
-        })
+            _ => Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})")),
+        }
     }
 
     /// Asks for the period that an unanswered creation or growth may have begun. A host of release 0.3.0 reports no
@@ -487,6 +504,7 @@ impl Volumes {
         let was_unanswered = owned.asked_at.is_some();
         let asked_at = *owned.asked_at.get_or_insert_with(now);
         let asked_at = owned.unconfirmed_since.unwrap_or(asked_at);
+        owned.deleted_at = owned.is_deleting.then(|| owned.deleted_at.unwrap_or_else(now));
         self.store(key, owned).await.map_err(SyncError::Unanswered)?;
         let (id, periods) = (owned.id, owned.rent.last_number());
         let (pool, host) = (Some(owned.status.pool.clone()), owned.status.host.clone());
@@ -496,7 +514,10 @@ impl Volumes {
             if owned.is_deleting && was_unanswered {
                 self.learn_missed_period(owned, &order, asked_at).await;
             }
-            self.call(owned.member, &if owned.is_deleting { Request::Delete(id) } else { Request::Keep(order) }).await
+            match owned.deleted_at {
+                Some(at) => self.send_deletion(owned, at).await,
+                None => self.call(owned.member, &Request::Keep(order)).await,
+            }
         } else {
             let problem = Some("its region has left the federation".to_owned());
             Ok(Ok(Status { state: VolumeState::Lost, period: None, problem, ..owned.status.clone() }))
@@ -512,6 +533,7 @@ impl Volumes {
             Ok(Err(reason)) => {
                 (owned.wanted_bytes, owned.asked_at) = (owned.status.size_bytes, None);
                 owned.unconfirmed_since = Some(asked_at);
+                owned.deleted_at = None;
                 owned.status.problem = Some(reason.to_string());
                 Err(SyncError::Refused(reason))
             }
@@ -520,6 +542,7 @@ impl Volumes {
                 Err(SyncError::Unanswered(reason))
             }
         };
+        owned.rent.stop_at(owned.deleted_at);
         self.store(key, owned).await.map_err(SyncError::Unanswered)?;
         let rental = Rental::From(owned.member, key.0.clone());
         let is_reported = owned.rent.report(self.parts.accounts.as_ref(), id, rental).await;

@@ -11,6 +11,9 @@ use std::time::Duration;
 /// The inner error is a refusal.
 pub(crate) const MANAGE: Endpoint<Request, Result<Status, Reason>> =
     Endpoint::new("volumes.manage").timeout(Duration::from_secs(25));
+/// Like [`Request::Delete`], with the ms that have passed since the deletion was made. They are not charged.
+pub(crate) const DELETE: Endpoint<(TaskId, u64), Result<Status, Reason>> =
+    Endpoint::new("volumes.delete").timeout(Duration::from_secs(25));
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

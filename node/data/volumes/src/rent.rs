@@ -54,6 +54,14 @@ impl Rent {
         }
     }
 
+    /// At the owner: notes the time of a deletion, or that there is none.
+    pub fn stop_at(&mut self, at: Option<Timestamp>) {
+        for period in &mut self.periods {
+            self.is_due |= period.stopped_at != at;
+            period.stopped_at = at;
+        }
+    }
+
     /// Reports the periods to billing if they are due. Returns whether that changed them.
     pub async fn report(&mut self, accounts: Option<&Accounts>, volume: TaskId, rental: Rental) -> bool {
         if !self.is_due {

@@ -117,8 +117,8 @@ async fn a_volume_that_is_deleted_before_its_creation_was_confirmed_is_paid_for(
     let (network, home, host) = regions().await;
     network.cut_off_after("keep");
     home.create().await;
-    home.volumes.delete(PROJECT, NAME).await.unwrap_err();
     skip(DAY).await;
+    home.volumes.delete(PROJECT, NAME).await.unwrap_err();
 
     network.reconnect(HOST);
     run_for(MINUTE).await;
@@ -134,8 +134,8 @@ async fn a_volume_that_is_deleted_before_its_growth_was_confirmed_is_paid_for() 
 
     network.cut_off_after("keep");
     home.volumes.resize(PROJECT, NAME, 2 * GIB).await.unwrap_err();
-    home.volumes.delete(PROJECT, NAME).await.unwrap_err();
     skip(DAY).await;
+    home.volumes.delete(PROJECT, NAME).await.unwrap_err();
 
     network.reconnect(HOST);
     run_for(MINUTE).await;
@@ -143,20 +143,36 @@ async fn a_volume_that_is_deleted_before_its_growth_was_confirmed_is_paid_for() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deletion_waits_for_an_absent_host_and_survives_a_restart() {
+async fn a_deletion_counts_from_when_it_was_made_although_its_host_is_absent_past_the_months_end() {
     let (network, home, host) = regions().await;
     home.create().await;
+    skip(DAY).await;
     network.cut_off(HOST);
     home.volumes.delete(PROJECT, NAME).await.unwrap_err();
 
     let home = home.restart_after(14 * DAY).await;
     assert_eq!(home.stored().state, VolumeState::Deleting);
 
+    let host = host.restart_after(HOUR).await;
     network.reconnect(HOST);
     run_for(MINUTE).await;
     assert!(home.volumes.list(PROJECT).unwrap().is_empty());
     assert!(host.node.backend.sizes().is_empty());
-    assert_charged(&home.node, &host.node, &[14 * DAY]);
+    assert_charged(&home.node, &host.node, &[DAY]);
+    assert_eq!(agreed_receipts(&home.node, &host.node)[0].earlier, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_deletion_counts_from_before_a_receipt_that_both_have_signed() {
+    let (_network, home, host) = regions().await;
+    let id = home.create().await.id.parse().unwrap();
+    let created_at = node_api::time::now();
+    skip(DAY).await;
+    run_for(5 * SECOND).await;
+
+    host.volumes.hosting.delete_at(Some(HOME), id, created_at).await.unwrap();
+    home.delete().await;
+    assert_charged(&home.node, &host.node, &[DAY]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -297,8 +313,8 @@ async fn a_period_that_began_and_ended_in_lost_responses_is_paid_for() {
     *host.node.backend.volumes.lock().unwrap() = files;
     network.cut_off_after("keep");
     assert_eq!(home.volumes.get(PROJECT, NAME).await.unwrap().state, VolumeState::Lost);
-    home.volumes.delete(PROJECT, NAME).await.unwrap_err();
     skip(DAY).await;
+    home.volumes.delete(PROJECT, NAME).await.unwrap_err();
 
     network.reconnect(HOST);
     network.cut_off_after("delete");

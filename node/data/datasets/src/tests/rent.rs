@@ -29,8 +29,8 @@ async fn a_rental_whose_first_response_was_lost_is_paid_for_once() {
     home.put(NAME).await;
     network.cut_off_after("datasets.rent");
     home.copy_to(HOST).await;
-    home.delete().await;
     skip(DAY).await;
+    home.delete().await;
 
     network.reconnect(HOST);
     run_for(MINUTE).await;
@@ -106,4 +106,22 @@ async fn nothing_stays_pending_for_an_expelled_region() {
     home.delete().await;
     run_for(SECOND).await;
     assert_eq!(DROPS.rows(&home.node.records).count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deletion_counts_from_when_it_was_made_although_the_host_is_absent() {
+    let (network, home, host) = regions().await;
+    let content = home.put(NAME).await;
+    home.copy_to(HOST).await;
+    skip(DAY).await;
+
+    network.cut_off(HOST);
+    home.delete().await;
+    run_for(3 * SECOND).await;
+    let home = home.restart_after(14 * DAY).await;
+
+    network.reconnect(HOST);
+    run_for(MINUTE).await;
+    assert!(!host.datasets.stores(HOME, &content.digest));
+    assert_charged(&home.node, &host.node, &[DAY]);
 }
