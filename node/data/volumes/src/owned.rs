@@ -392,6 +392,7 @@ impl Volumes {
         };
         let _reservation;
         if more > 0 {
+            Policy::of(&self.parts.records, &self.parts.members, project)?.check_provider(owned.member)?;
             let _admitting = self.admitting.lock().await;
             self.check_quota(project, more)?;
             _reservation = self.parts.negotiation.reserve(&spending::of_growth(&view, user, more)).await?;

@@ -5,9 +5,31 @@ refused='the policy of project clinic'
 causeway project create clinic
 member bea clinic
 causeway --project clinic volume create old --size 10MiB --in r2
+
+# A new policy waits for a run that cannot save its work, and stops the other tasks that could leave it.
+export CAUSEWAY_PROJECT=clinic
+is() { prints "$2" causeway task status "$1" --columns STATE; }
+begin() {
+  printf 'name: %s\nrun: %s\nresources: { cpu: 0.1 }\n%b\n' "$1" "$2" "$3" > "$1.yaml"
+  causeway task run "$1.yaml"
+  eventually prints begun causeway task logs "$1"
+  eventually is "$1" running
+}
+idle='echo begun; exec sleep 600'
+begin inside "$idle" 'placement: { regions: [r1] }\ndurability: local'
+begin unsaved "$idle" 'placement: { regions: [r2] }'
+begin saving "cat state/a && exit; mkdir -p state; echo kept > state/a; $idle" 'checkpoint: { path: state }'
+fails 5 'cannot save their work' causeway project policy clinic --providers r1
+causeway cancel unsaved --yes
 prints 'volume old' causeway project policy clinic --providers r1 -o json
 fails 4 'permission `users`' causeway --api-key-file bea.key project policy clinic --providers all
-export CAUSEWAY_PROJECT=clinic
+eventually is saving cancelled
+is inside running
+causeway cancel inside --yes
+causeway task retry saving
+eventually prints kept causeway task logs saving
+fails 1 '' prints '"region": "r2"' causeway task places saving -o json
+fails 1 "$refused" causeway volume resize old --size 20MiB
 
 mkdir files; echo text > files/a
 causeway data put notes files

@@ -26,7 +26,11 @@ impl Policy {
     /// Reads the policy of `project`.
     pub fn of(records: &Records, members: &KnownMembers, project: &str) -> Result<Self, Reason> {
         let rules = POLICIES.get(records, project).map_err(failed)?;
-        Ok(Self { project: project.to_owned(), rules, members: members.load() })
+        Ok(Self::new(members, project, rules))
+    }
+
+    pub(crate) fn new(members: &KnownMembers, project: &str, rules: Option<ProjectPolicy>) -> Self {
+        Self { project: project.to_owned(), rules, members: members.load() }
     }
 
     fn allows(&self, member: MemberId, listed: fn(&ProjectPolicy) -> Option<&[String]>) -> bool {

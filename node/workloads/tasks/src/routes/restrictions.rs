@@ -5,6 +5,7 @@ use crate::places::{LIFTED, authorize_lifting, failed, remaining};
 use crate::service::TaskService;
 use axum::extract::State;
 use axum::http::StatusCode;
+use node_alerts::Alerts;
 use node_api::access::{DEFAULT_PROJECT, Permission};
 use node_api::places::{Declassification, ProjectPolicy, ProjectPolicyView, Restrictions};
 use node_api::problem::{ApiError, Code};
@@ -90,7 +91,8 @@ pub(super) async fn get_policy(
     view(&state, &tasks, &project).await
 }
 
-/// Replaces a project's policy. It binds all that is submitted, created or copied from now on.
+/// Replaces a project's policy. Open tasks that could reach an excluded region are cancelled. It is refused while one of
+/// those runs without a checkpoint.
 #[utoipa::path(put, path = "/v1/projects/{project}/policy", tag = "projects", request_body = ProjectPolicy,
     params(("project" = String, Path, description = "The project's name")),
     responses((status = 200, description = "The policy", body = ProjectPolicyView)))]
@@ -106,6 +108,7 @@ pub(super) async fn set_policy(
 
     tasks.set_policy(&project, Some(&policy)).await?;
     audited::note("policy", &policy);
+    tasks.enforce_policy(&project, caller.user(), state.extension::<Alerts>()).await?;
     view(&state, &tasks, &project).await
 }
 

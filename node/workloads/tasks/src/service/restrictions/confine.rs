@@ -94,17 +94,21 @@ impl TaskService {
         members.get(&member).is_some_and(|it| admits(residency, member, &it.place.country, &it.place.city))
     }
 
-    /// The regions to which the task's volumes or its `placement` limit it, if `residency` admits none of them.
-    fn excluded_choice(&self, spec: &TaskDocument, residency: &[String]) -> Option<String> {
+    /// The members to which the task's volumes or its `placement` limit it. Empty if they do not.
+    pub(super) fn chosen_members(&self, spec: &TaskDocument) -> Vec<MemberId> {
         let members = self.parts.members.load();
-        let chosen: Vec<MemberId> = match spec.job.lasting_volumes.iter().find_map(|volume| volume.site.as_ref()) {
+        match spec.job.lasting_volumes.iter().find_map(|volume| volume.site.as_ref()) {
             Some(site) => vec![site.member],
             None => {
                 let named = members.iter().filter(|(_, it)| spec.placement.regions.contains(&it.place.region));
                 named.map(|(member, _)| *member).collect()
             }
-        };
+        }
+    }
 
+    /// The names of the chosen regions, if `residency` admits none of them.
+    fn excluded_choice(&self, spec: &TaskDocument, residency: &[String]) -> Option<String> {
+        let chosen = self.chosen_members(spec);
         let is_excluded = !chosen.is_empty() && !chosen.iter().any(|member| self.is_admitted(residency, *member));
         let names = chosen.iter().map(|member| self.parts.members.region(*member));
         is_excluded.then(|| names.collect::<Vec<_>>().join(", "))

@@ -1,11 +1,9 @@
 //! Stores a project's policy, and shows what it allows and which older objects lie outside it.
 
-use crate::negotiation::TaskEntry;
 use crate::places::{POLICIES, Policy, escrow_holders, failed};
 use crate::service::TaskService;
 use cpi::ids::{ContentDigest, MemberId};
-use cpi::residency::{admits, is_area};
-use node_api::access::Owner;
+use cpi::residency::is_area;
 use node_api::places::{LIST_MAX, ProjectPolicy, ProjectPolicyView};
 use node_api::problem::{ApiError, FieldError};
 use node_dependencies::internal::{Dependencies, Id, Kind};
@@ -21,6 +19,7 @@ impl TaskService {
     pub(crate) async fn set_policy(&self, project: &str, rules: Option<&ProjectPolicy>) -> Result<(), ApiError> {
         if let Some(rules) = rules {
             self.check_policy(rules)?;
+            self.check_no_work_is_lost(project, &Policy::new(&self.parts.members, project, Some(rules.clone())))?;
         }
         Ok(POLICIES.write(self.store_of_records(), project, rules).await.map_err(failed)?)
     }
@@ -81,7 +80,7 @@ impl TaskService {
         if policy.rules.is_some() {
             outside.extend(self.rented_outside(project, &policy, dependencies).await?);
             outside.extend(self.datasets_outside(project, &policy)?);
-            outside.extend(self.tasks_outside(project, &policy)?);
+            outside.extend(self.tasks_outside(project, &policy)?.iter().map(|task| format!("task {}", task.id)));
             outside.truncate(OUTSIDE_MAX);
         }
 
@@ -123,22 +122,5 @@ impl TaskService {
         let mut versions = catalogue.stored_versions(project)?;
         versions.retain(|version| !version.stored_in.iter().all(is_allowed));
         Ok(versions.into_iter().map(|version| format!("dataset {}", version.reference)).collect())
-    }
-
-    /// The open tasks that have a custodian, or may get a provider, that the policy does not allow.
-    fn tasks_outside(&self, project: &str, policy: &Policy) -> Result<Vec<String>, ApiError> {
-        let me = self.parts.mesh.me();
-        let members = self.parts.members.load();
-        let is_outside = |task: &TaskEntry| {
-            let residency = &task.record.need.residency;
-            let mut providers =
-                members.iter().filter(|(id, it)| admits(residency, **id, &it.place.country, &it.place.city));
-            providers.any(|(member, _)| !policy.allows_provider(*member))
-                || task.custody.seats().any(|member| member != me && !policy.allows_custodian(member))
-        };
-
-        let mut tasks = self.read_model().tasks_before(|state| !state.is_ended(), None, usize::MAX).map_err(failed)?;
-        tasks.retain(|task| task.custody.origin == me && Owner::parse(&task.record.principal).project == project);
-        Ok(tasks.iter().filter(|task| is_outside(task)).map(|task| format!("task {}", task.record.task)).collect())
     }
 }
