@@ -4,6 +4,8 @@
 //! advances only as far as the platform has confirmed the allocation, so it cannot outlast a machine.
 
 use crate::book::Book;
+use crate::commitment::{Commitment, Obligation};
+use crate::machine::Billing;
 use crate::money::Currency;
 use crate::observation::{Award, Ending, Observation, Outcome};
 use crate::rating::Terms;
@@ -14,7 +16,7 @@ use crate::tariff::Tariffs;
 use consensus_core::negotiation::ClassPrice;
 use consensus_core::operation::{ObservedState, OperationPhase, OperationRecord, Verb};
 use consensus_core::time::Timestamp;
-use cpi::ids::{Epoch, Fence, LeaseId, TaskId};
+use cpi::ids::{Epoch, Fence, LeaseId, MemberId, TaskId};
 use cpi::resource::{PriceList, Quantity};
 use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
@@ -145,6 +147,55 @@ impl Allocation {
         let mut id = self.order.resource.0;
         id[..6].copy_from_slice(&self.order.requested_at.0.to_be_bytes()[2..]);
         TaskId(id)
+    }
+
+    /// The run of its latest period in the region `me`.
+    fn run(&self, me: MemberId) -> RunId {
+        let subject = if self.order.ttl_ms.is_some() { Subject::Reservation } else { Subject::Machine };
+        let epoch = Epoch { counter: subject.counter().unwrap_or_default(), member: me };
+        RunId { task: self.task(), fence: Fence { epoch, attempt: self.periods } }
+    }
+
+    /// What it commits at this price: the rest of a reservation, or as much of a machine as of storage.
+    fn commitment(&self, price_hour_micro: u64, now: Timestamp) -> Commitment {
+        let currency = &self.order.prices.currency;
+        match self.expires_at.or(self.order.ttl_ms.map(|ttl_ms| Timestamp(now.0.saturating_add(ttl_ms)))) {
+            Some(until) => Commitment::hourly(currency, price_hour_micro, now, until),
+            None => Commitment::storage(currency, price_hour_micro, now),
+        }
+    }
+
+    /// What is committed in addition if a machine gets the size `need`, or else if it starts.
+    #[doc(hidden)]
+    pub fn growth(&self, need: Option<Quantity>, now: Timestamp) -> Commitment {
+        let (before, after) = match need {
+            Some(need) => (self.size, need),
+            None => (self.metered.unwrap_or_default(), self.size),
+        };
+        let prices = &self.order.prices;
+        self.commitment(prices.hour_micro(&after).saturating_sub(prices.hour_micro(&before)), now)
+    }
+}
+
+impl<S: Store> Billing<S> {
+    /// What is committed for the machines and reservations that exist or are ordered.
+    #[doc(hidden)]
+    pub fn allocations_ahead(&self, now: Timestamp) -> Result<Vec<Obligation>, ReadError> {
+        let mut obligations = Vec::new();
+        for allocation in open(&self.book.store)? {
+            let run = allocation.run(self.identity.me);
+            let order = &allocation.order;
+            let price_hour_micro = if allocation.periods == 0 {
+                order.prices.hour_micro(&order.need)
+            } else {
+                let purchase = self.book.purchase(run).filter(|_| allocation.metered.is_some());
+                purchase.and_then(|purchase| purchase.award.as_ref()).map_or(0, |award| award.terms.price_hour_micro)
+            };
+
+            let commitment = allocation.commitment(price_hour_micro, now);
+            obligations.push(Obligation { run, project: order.project.to_string(), commitment });
+        }
+        Ok(obligations)
     }
 }
 
@@ -345,9 +396,7 @@ impl<S: Store> Metering<'_, S> {
 
     /// The run of the latest period.
     fn run(&self) -> RunId {
-        let subject = if self.allocation.order.ttl_ms.is_some() { Subject::Reservation } else { Subject::Machine };
-        let epoch = Epoch { counter: subject.counter().unwrap_or_default(), member: self.seller.me };
-        RunId { task: self.allocation.task(), fence: Fence { epoch, attempt: self.allocation.periods } }
+        self.allocation.run(self.seller.me)
     }
 
     fn open(&mut self, at: Timestamp, quantity: Quantity) -> Result<(), ReadError> {

@@ -16,7 +16,7 @@ use cpi::run::RunId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Storage has no end, so it is always committed this far ahead.
+/// Storage and machines have no end, so they are always committed this far ahead.
 pub const STORAGE_AHEAD_MS: u64 = crate::DAY_MS;
 /// The key, in [`Table::State`], of the commitments that the ledger holds.
 const POSTED_KEY: &[u8] = b"commitments";
@@ -32,7 +32,7 @@ pub struct Commitment {
     pub until: Timestamp,
 }
 
-/// A project's commitment for one period of a booking or a rental.
+/// A project's commitment for one period of a booking, a rental or an allocation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Obligation {
     pub run: RunId,

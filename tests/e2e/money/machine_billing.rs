@@ -66,6 +66,22 @@ async fn machines_and_reservations_are_charged_to_their_project() {
     let machine = steps[0]["resource"].clone();
     let has_started = |page: &Value| page["items"][0]["state"] == "running";
     get_when(&client, &format!("/v1/receipts?task={}", machine.as_str().unwrap()), has_started).await;
+
+    // A day of the machine is committed, at 2.424.
+    let set_budget = |amount: u32| {
+        let line = format!("budget set --project vision --amount {amount} --currency CNY --span total --hard");
+        cli(&ring, &line.split(' ').collect::<Vec<_>>());
+    };
+    set_budget(4);
+    let larger = json!({ "adapter": "fake", "verb": "modify", "resource": machine, "need": size(2) });
+    for request in [order("provision", 1), larger] {
+        let refusal = client.post("/v1/operations", request).await.unwrap_err().to_string();
+        assert!(refusal.contains("the budget of project vision leaves 1.5"), "{refusal}");
+    }
+    set_budget(2);
+    get_when(&admin, "/v1/alerts", |page| items(page).iter().any(|alert| alert["kind"] == "rent_uncovered")).await;
+    set_budget(100);
+
     // The machine keeps the prices of its request.
     admin.post("/v1/pools/main/signal", json!({ "cpu_core_hour_micro": 900_000 })).await.unwrap();
     for (verb, need) in [("modify", size(2)), ("stop", Value::Null), ("start", Value::Null), ("release", Value::Null)] {
@@ -93,7 +109,9 @@ async fn machines_and_reservations_are_charged_to_their_project() {
     let all = items(&admin.get("/v1/receipts", vec![]).await.unwrap());
     let total: i64 = all.iter().map(|receipt| receipt["amount_micro"].as_i64().unwrap()).sum();
     assert_eq!(all.len(), 5, "the failed machine has no receipt");
-    for balance in items(&admin.get("/v1/ledger/balances", vec![]).await.unwrap()) {
+    let is_released =
+        |page: &Value| items(page).iter().all(|it| it["account"] != "commitments" || it["balance_micro"] == 0);
+    for balance in items(&get_when(&admin, "/v1/ledger/balances", is_released).await) {
         let expected = match balance["account"].as_str().unwrap() {
             "project:vision" => total,
             "supplier:main" => -total,

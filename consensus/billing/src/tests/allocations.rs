@@ -251,3 +251,28 @@ fn a_stopped_machine_pays_for_storage_at_the_price_of_its_order() {
     site.world.pass(5_000);
     assert_eq!(site.charged(), 150_000);
 }
+
+#[test]
+fn a_machine_commits_a_day_and_a_reservation_its_rest() {
+    let committed = |site: &mut Site| -> u64 {
+        site.world.pass(1_000);
+        let ahead = site.world.nodes[0].billing.allocations_ahead(site.world.now).unwrap();
+        ahead.iter().map(|obligation| obligation.commitment.micro).sum()
+    };
+
+    let mut machine = Site::order(1, None);
+    assert_eq!(committed(&mut machine), crate::DAY_MS);
+    machine.done(Verb::Provision, ObservedState::Ready, 2);
+    assert_eq!(committed(&mut machine), 2 * crate::DAY_MS);
+    machine.done(Verb::Stop, ObservedState::Stopped, 2);
+    assert_eq!(committed(&mut machine), 0);
+
+    let stopped = allocation::find(&machine.world.nodes[0].disk, RESOURCE).unwrap().unwrap();
+    let growth = [None, Some(cores(3)), Some(cores(1))].map(|need| stopped.growth(need, machine.world.now).micro);
+    assert_eq!(growth, [2 * crate::DAY_MS, crate::DAY_MS, 0]);
+
+    let mut reservation = Site::order(1, Some(60_000));
+    assert_eq!(committed(&mut reservation), 60_000);
+    reservation.done(Verb::Reserve, ObservedState::Ready, 1);
+    assert_eq!(committed(&mut reservation), 59_000);
+}

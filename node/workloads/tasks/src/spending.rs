@@ -5,8 +5,9 @@
 
 use crate::negotiation::NegotiationHandle;
 use async_trait::async_trait;
-use cpi::ids::MemberId;
+use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
+use cpi::resource::Quantity;
 use node_api::access::Owner;
 use node_api::spending::{Commitment, CostEstimate, EstimateView, SpendKind};
 use node_api::time::now;
@@ -62,7 +63,7 @@ impl Spend {
         }
     }
 
-    /// Adds rent for storage, which goes on until that is deleted.
+    /// Adds rent for storage or a machine, which goes on until that is deleted.
     pub fn rent(&mut self, currency: &str, price_hour_micro: u64) {
         if price_hour_micro > 0 {
             self.add_cost(CostEstimate::hourly(currency, price_hour_micro));
@@ -125,6 +126,9 @@ pub trait SpendingGate: Send + Sync {
     async fn estimate(&self, spend: &Spend) -> EstimateView;
 
     async fn reserve(&self, spend: &Spend) -> Result<Reservation, Reason>;
+
+    /// Reserves what a machine costs more if it gets the size `need`, or else if it starts.
+    async fn reserve_growth(&self, machine: TaskId, need: Option<Quantity>) -> Result<Reservation, Reason>;
 }
 
 impl NegotiationHandle {
@@ -150,6 +154,15 @@ impl NegotiationHandle {
         match self.spending_gate() {
             Some(gate) => gate.estimate(spend).await,
             None => spend.view(),
+        }
+    }
+
+    /// See [`SpendingGate::reserve_growth`].
+    #[doc(hidden)]
+    pub async fn reserve_growth(&self, machine: TaskId, need: Option<Quantity>) -> Result<Reservation, Reason> {
+        match self.spending_gate() {
+            Some(gate) => gate.reserve_growth(machine, need).await,
+            None => Ok(Reservation::default()),
         }
     }
 

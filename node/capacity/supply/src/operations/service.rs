@@ -23,7 +23,7 @@ const USER_DATA_BYTES_MAX: usize = 16 << 10;
 const VOLUMES_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 1_024;
 /// Maximum duration of a reservation, in seconds (one week).
-const RESERVED_S_MAX: u64 = 604_800;
+pub(crate) const RESERVED_S_MAX: u64 = 604_800;
 
 /// The API service for operations on machines and reservations.
 pub struct OperationService {

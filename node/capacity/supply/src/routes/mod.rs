@@ -2,7 +2,6 @@
 
 mod adapters;
 mod additions;
-mod approvals;
 mod booking_terms;
 mod chip_names;
 mod elastic;
@@ -13,6 +12,7 @@ mod market;
 mod operations;
 mod pools;
 pub(crate) mod runner;
+mod spending;
 mod workers;
 
 use node_http::state::AppState;

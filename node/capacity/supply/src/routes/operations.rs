@@ -69,7 +69,7 @@ pub async fn begin(
         return Err(refusal.into());
     }
 
-    let mut reservation = super::approvals::reserve(&state, &node_api::access::Owner::parse(&owner), &request).await?;
+    let mut reservation = super::spending::reserve(&state, &owner, key.as_deref(), &request).await?;
     let operation = state.services().operations()?.begin(&owner, key, request).await?;
     reservation.confirm();
     Ok((StatusCode::ACCEPTED, Json(operation)))

@@ -1,7 +1,7 @@
 //! The one figure for committed money. Admission, stopping, budgets, balances and the ledger all read it.
 //!
-//! It has what is left of each booking and unanswered order, and the rent of stored data for a day. What open runs need
-//! to stop is added where it matters, because it depends on what they are doing.
+//! It has what is left of each booking, reservation and unanswered order, and a day of stored data and of machines. What
+//! open runs need to stop is added where it matters, because it depends on what they are doing.
 
 use super::prepaid::Key;
 use super::snapshot::Snapshot;
@@ -9,11 +9,14 @@ use super::{Budgets, StoredBudgets};
 use crate::bookings::committed::Booked;
 use crate::inbox::Decision;
 use crate::store::NodeStore;
+use consensus_billing::allocation::Subject;
 use consensus_billing::commitment::{Commitment, Obligation};
+use consensus_billing::money::Currency;
 use consensus_billing::period::Calendar;
 use consensus_billing::prepaid::{Holder, Position};
 use consensus_billing::rental::is_volume;
 use consensus_billing::spending::Spending;
+use consensus_billing::store::ReadError;
 use consensus_billing::{Billing, SettleError};
 use consensus_core::time::Timestamp;
 use node_api::problem::ApiError;
@@ -26,6 +29,8 @@ pub(super) struct Committed {
     by_holder: BTreeMap<Key, Vec<Commitment>>,
     /// Those for which no open run has a reserve in the ledger.
     for_ledger: Vec<Obligation>,
+    /// A day of each volume, copy and machine.
+    rent: Vec<Obligation>,
     pub calendar: Calendar,
     pub tax_ppm: u64,
 }
@@ -37,8 +42,11 @@ impl Committed {
         spending: &Spending,
         positions: &BTreeMap<Key, Position>,
         now: Timestamp,
-    ) -> Self {
-        let rent = billing.rent_ahead(now);
+    ) -> Result<Self, ReadError> {
+        let (mut rent, reservations): (Vec<_>, Vec<_>) =
+            billing.allocations_ahead(now)?.into_iter().partition(|it| Subject::of(it.run) == Subject::Machine);
+        rent.extend(billing.rent_ahead(now));
+
         let not_begun = booked.bought.iter().filter(|period| period.commitment.from > now);
         let for_ledger = not_begun.chain(&booked.ordered).chain(&rent).filter(|it| it.commitment.micro > 0);
 
@@ -46,11 +54,13 @@ impl Committed {
             figure: spending.clone(),
             by_holder: BTreeMap::new(),
             for_ledger: for_ledger.cloned().collect(),
+            rent: Vec::new(),
             calendar: billing.calendar().clone(),
             tax_ppm: billing.tax_ppm(),
         };
 
-        for Obligation { project, commitment, .. } in booked.bought.iter().chain(&booked.ordered).chain(&rent) {
+        let of_projects = booked.bought.iter().chain(&booked.ordered).chain(&reservations).chain(&rent);
+        for Obligation { project, commitment, .. } in of_projects {
             committed.add(Holder::Project(project.clone()), commitment.rest(now));
         }
         for (buyer, period) in &booked.sold {
@@ -61,7 +71,13 @@ impl Committed {
                 committed.add(buyer.clone(), Commitment::storage(currency.as_str(), rental.price_hour_micro, now));
             }
         }
-        committed
+        Ok(Self { rent, ..committed })
+    }
+
+    /// What a project pays in a day for what no limit ends, in millionths.
+    pub fn daily_rent(&self, project: &str, currency: &Currency) -> u64 {
+        let own = self.rent.iter().filter(|it| it.project == project && it.commitment.currency == *currency);
+        own.map(|it| it.commitment.micro).fold(0, u64::saturating_add)
     }
 
     fn add(&mut self, holder: Holder, commitment: Commitment) {

@@ -14,8 +14,9 @@ use consensus_billing::prepaid::Holder;
 use consensus_billing::spending::Spending;
 use consensus_core::negotiation::{Allowance, BUDGET_PRINCIPAL, Funds, Input, Negotiator};
 use cpi::ids::TaskId;
-use node_alerts::NewAlert;
+use node_alerts::{Fault, NewAlert};
 use node_api::problem::ApiError;
+use node_api::spending::amount_in_words;
 use node_telemetry::background::Ticks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -69,6 +70,28 @@ struct Limit {
     title: String,
     /// What it leaves for new runs, before the claims of open ones.
     left_micro: u64,
+}
+
+impl Limit {
+    /// Warns a project a day before its storage and machines exceed a hard limit, and for as long as they do.
+    fn uncovered_rent(&self, snapshot: &Snapshot) -> Option<Fault> {
+        let Budget { project, limit, is_hard, .. } = &self.budget;
+        if !is_hard || self.left_micro > 0 {
+            return None;
+        }
+
+        let micro = snapshot.committed.daily_rent(project, limit.currency());
+        (micro > 0).then(|| {
+            let daily = amount_in_words(micro, limit.currency().as_str());
+            let summary = format!(
+                "storage and machines cost {daily} a day, and the budget of {} covers no further day",
+                self.title
+            );
+            let next_step =
+                "They are kept, and charged beyond the limit. Raise it, or delete and release what you do not need.";
+            Fault::new(&self.title, summary, next_step, Vec::new()).owned_by(project, None)
+        })
+    }
 }
 
 /// All limits, sorted by project. `spending` includes the commitments.
@@ -289,6 +312,10 @@ impl Budgets {
             self.alerts.raise(currency_alert(project, currency));
         }
         stored.uncovered = uncovered;
+
+        let faults = limits.iter().filter_map(|limit| limit.uncovered_rent(snapshot)).collect();
+        self.alerts.observe("rent_uncovered", (Duration::ZERO, Duration::ZERO), CHECK_EVERY, faults);
+
         for (key, budget) in &mut stored.budgets {
             let stops_runs = budget.is_hard && budget.reached(&committed) == 100;
             let reached = budget.take_alerts(if stops_runs { &committed } else { spending });

@@ -4,13 +4,18 @@
 use super::prepaid::Key;
 use super::snapshot::Snapshot;
 use super::{Budgets, StoredBudgets};
+use crate::inbox::now;
+use crate::service::internal;
 use async_trait::async_trait;
+use consensus_billing::allocation;
 use consensus_billing::budget::Budget;
 use consensus_billing::commitment::{Commitment, total};
 use consensus_billing::money::Currency;
 use consensus_billing::prepaid::Holder;
 use consensus_billing::spending::Spending;
+use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::resource::Quantity;
 use node_api::problem::ApiError;
 use node_api::spending::{EstimateView, SpendKind, amount_in_words};
 use node_tasks::spending::{Payer, Reservation, Spend, SpendingGate};
@@ -200,5 +205,14 @@ impl SpendingGate for Budgets {
         let mut reservation = self.approvals.claim(spend).await?;
         reservation.hold = hold;
         Ok(reservation)
+    }
+
+    async fn reserve_growth(&self, machine: TaskId, need: Option<Quantity>) -> Result<Reservation, Reason> {
+        let found = allocation::find(&self.accounts.store, machine).map_err(internal).map_err(unchecked)?;
+        let Some(allocation) = found else { return Ok(Reservation::default()) };
+
+        let mut spend = Spend::new(Payer::Project(allocation.order.project.to_string()), SpendKind::Machine, "");
+        spend.commit(allocation.growth(need, now()));
+        self.reserve(&spend).await
     }
 }

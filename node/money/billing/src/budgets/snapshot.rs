@@ -115,7 +115,7 @@ impl Budgets {
                     positions.insert(key.clone(), billing.position(*buyer, currency, at)?);
                 }
             }
-            let committed = Committed::gather(billing, &booked, &spending, &positions, at);
+            let committed = Committed::gather(billing, &booked, &spending, &positions, at)?;
             Ok::<_, ReadError>(Snapshot {
                 at,
                 estimates,
