@@ -1,6 +1,6 @@
 //! Volumes that keep their files between runs: in another region, and on a worker.
 
-use super::machines::{Machine, expect, invite, one_node};
+use super::machines::{Machine, expect, invite, ok, one_node};
 use super::models::{assert_says, run};
 use crate::money::tariffs::{cli, file, prints};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, shell_task, submit, until};
@@ -179,4 +179,13 @@ async fn a_volume_moves_to_another_worker_and_outlives_it_in_a_snapshot() {
     prints(&ring, 0, "volume move home --host a", 5, "worker b is offline");
     prints(&ring, 0, "volume move home --host a --snapshot 1 -y", 0, "ready");
     assert_says(&ring, "default", &read, "one 600 /bin/sh").await;
+
+    // It also outlives its pool.
+    let invitation = ok(&ring, "worker invite --pool spare");
+    let _c = Machine::join(&ring, "c", invitation.trim_end().strip_prefix("causeway worker join ").unwrap());
+    let has_room = || async { cli(&ring, 0, "volume create more --size 4MiB --pool spare --dry-run").0 == 0 };
+    until(WAIT_TIMEOUT, has_room).await.unwrap();
+    prints(&ring, 0, "pool retire workers -y", 5, "volume home (moves)");
+    prints(&ring, 0, "pool retire workers --cascade -y", 0, "");
+    assert_says(&ring, "default", &task("ls h | xargs > out", &["home:h"]), "key later sh").await;
 }

@@ -31,15 +31,19 @@ pub(crate) fn dependants(entries: &[Entry], targets: &[Id]) -> Vec<Dependant> {
     removed.extend(named.iter().flat_map(|entry| &entry.object.parts));
 
     // What ends takes its parts and its own dependants with it.
+    let mut relocated = BTreeSet::new();
     loop {
-        let known = removed.len();
+        let known = removed.len() + relocated.len();
         for entry in &others {
-            if effect_on(&entry.object, &removed, &existing).is_some_and(Effect::is_end) {
+            let effect = effect_on(&entry.object, &removed, &relocated, &existing);
+            if effect == Some(Effect::Relocates) {
+                relocated.insert(&entry.object.id);
+            } else if effect.is_some_and(Effect::is_end) {
                 removed.insert(&entry.object.id);
                 removed.extend(&entry.object.parts);
             }
         }
-        if removed.len() == known {
+        if removed.len() + relocated.len() == known {
             break;
         }
     }
@@ -47,7 +51,7 @@ pub(crate) fn dependants(entries: &[Entry], targets: &[Id]) -> Vec<Dependant> {
     let mut found = Vec::new();
     for entry in others {
         let as_part = removed.contains(&entry.object.id).then_some(Effect::Vanishes);
-        if let Some(effect) = effect_on(&entry.object, &removed, &existing).or(as_part) {
+        if let Some(effect) = effect_on(&entry.object, &removed, &relocated, &existing).or(as_part) {
             found.push(Dependant { object: entry.object.clone(), effect, source: entry.source });
         }
     }
@@ -55,10 +59,16 @@ pub(crate) fn dependants(entries: &[Entry], targets: &[Id]) -> Vec<Dependant> {
     found
 }
 
-fn effect_on(object: &Object, removed: &BTreeSet<&Id>, existing: &BTreeSet<&Id>) -> Option<Effect> {
+fn effect_on(
+    object: &Object,
+    removed: &BTreeSet<&Id>,
+    relocated: &BTreeSet<&Id>,
+    existing: &BTreeSet<&Id>,
+) -> Option<Effect> {
+    // A workspace finds its volumes by name when it next starts.
+    let is_lost = |id: &Id| removed.contains(id) || (relocated.contains(id) && object.id.kind != Kind::Workspace);
     let is_broken = |used: &&Use| {
-        used.any_of.iter().any(|id| removed.contains(id))
-            && used.any_of.iter().all(|id| removed.contains(id) || !existing.contains(id))
+        used.any_of.iter().any(is_lost) && used.any_of.iter().all(|id| is_lost(id) || !existing.contains(id))
     };
     object.uses.iter().filter(is_broken).map(|used| used.effect).max()
 }

@@ -118,6 +118,9 @@ pub enum Effect {
     Vanishes,
     /// Its source must end it first.
     Ends,
+    /// Its source must make it again in another pool, under its name. Its tasks and services end first. It comes last,
+    /// because the removal of a pool includes that of its server classes.
+    Relocates,
 }
 
 impl Effect {
@@ -127,7 +130,7 @@ impl Effect {
     }
 
     pub(crate) fn needs_action(self) -> bool {
-        matches!(self, Self::Evacuates | Self::Ends)
+        matches!(self, Self::Evacuates | Self::Ends | Self::Relocates)
     }
 
     pub(crate) fn is_end(self) -> bool {
@@ -138,7 +141,7 @@ impl Effect {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Stays => "stays",
-            Self::Moves | Self::Evacuates => "moves",
+            Self::Moves | Self::Evacuates | Self::Relocates => "moves",
             Self::Waits | Self::Stalls => "waits",
             Self::Vanishes | Self::Ends => "ends",
         }

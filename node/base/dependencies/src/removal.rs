@@ -118,10 +118,10 @@ impl Removal {
     }
 }
 
-/// What to do about a refusal. Only its owner moves a volume, because a move is charged and needs its tasks to end.
+/// What to do about a refusal.
 fn advice(target: &Id, blocking: &[Dependant]) -> String {
     let general = "Remove them first, or accept these effects with --cascade. --dry-run lists all dependants.";
-    let has_volume = blocking.iter().any(|it| it.object.id.kind == Kind::Volume);
+    let has_volume = blocking.iter().any(|it| it.object.id.kind == Kind::Volume && it.effect == Effect::Ends);
 
     if has_volume && target.kind != Kind::Project {
         format!("{general} A cascade deletes volumes, unless their owners first run `causeway volume move`.")

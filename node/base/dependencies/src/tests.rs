@@ -151,3 +151,15 @@ async fn objects_that_outlast_their_project_are_orphans() {
     region.remove(Kind::Project.named("p"), Mode::Force).await.unwrap();
     assert_eq!(region.record().orphans().await.unwrap().len(), 4);
 }
+
+#[tokio::test]
+async fn a_volume_that_is_relocated_ends_its_tasks_and_keeps_its_workspace() {
+    let region = Region::new();
+    let mut workspace = Object::new(Kind::Workspace.in_project("p", "lab"));
+    workspace.uses(Kind::Volume.in_project("p", "home"), Effect::Ends);
+    region.0.lock().unwrap().objects.push(workspace);
+    region.0.lock().unwrap().objects[2].uses(Kind::Pool.named("b"), Effect::Relocates);
+
+    let dependants = region.record().dependants(&[Kind::Pool.named("b")]).await.unwrap();
+    assert_eq!(crate::graph::describe(&dependants, &|_| true), "task writer (ends), volume home (moves)");
+}

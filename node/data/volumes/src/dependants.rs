@@ -28,6 +28,7 @@ impl Source for Volumes {
             objects.insert(owned.id, object);
         }
 
+        let all_pools = self.hosting.pools_with_volumes();
         for (id, hosted) in self.hosting.all()?.into_iter().filter(|(_, hosted)| hosted.status.is_kept()) {
             let guest = || Object::guest(Kind::Volume, members.region(hosted.owner), id);
             let object = objects.entry(id).or_insert_with(guest);
@@ -36,7 +37,9 @@ impl Source for Volumes {
             }
 
             let pools = self.hosting.pools_of(&hosted);
-            object.uses_any(pools.iter().map(|pool| Kind::Pool.named(pool)).collect(), Effect::Ends);
+            let can_move = hosted.status.state == VolumeState::Ready && all_pools.iter().any(|it| !pools.contains(it));
+            let effect = if can_move { Effect::Relocates } else { Effect::Ends };
+            object.uses_any(pools.iter().map(|pool| Kind::Pool.named(pool)).collect(), effect);
             if let (Some(host), Some(class)) = (&hosted.status.host, &hosted.status.class) {
                 object.uses(Kind::Worker.named(host), Effect::Ends);
                 object.uses(Id::class(&hosted.status.pool, class), Effect::Ends);
@@ -48,6 +51,10 @@ impl Source for Volumes {
     async fn release(&self, dependant: &Dependant, _: &str) -> Result<(), ApiError> {
         let Id { project, name, .. } = &dependant.object.id;
         match project {
+            _ if dependant.effect == Effect::Relocates => {
+                let id: TaskId = dependant.object.alias.as_ref().unwrap_or(name).parse().map_err(unreadable)?;
+                self.request_evacuation(id).await?;
+            }
             Some(project) => self.delete(project, name).await?,
             None => {
                 let id: TaskId = name.parse().map_err(unreadable)?;

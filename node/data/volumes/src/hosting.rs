@@ -119,13 +119,21 @@ impl Hosting {
         Ok(Status { size_bytes, price_hour_micro, currency, ..status.clone() })
     }
 
+    fn keeps_volumes(&self, backend: &str) -> bool {
+        self.parts.backends.get(backend).is_some_and(|it| it.job_features().contains(JobFeatures::LASTING_VOLUMES))
+    }
+
+    /// The names of the pools that can keep volumes.
+    pub fn pools_with_volumes(&self) -> Vec<String> {
+        let pools = self.parts.backends.pools().into_iter();
+        pools.filter(|pool| self.keeps_volumes(&pool.backend)).map(|pool| pool.name).collect()
+    }
+
     /// Finds the first pool that would keep a new volume. Stores nothing.
     async fn admit(&self, owner: MemberId, order: &Order) -> Result<Hosted, Reason> {
-        let (backends, region) = (&self.parts.backends, self.region());
-        let mut pools = backends.pools();
-        let keeps =
-            |name: &str| backends.get(name).is_some_and(|it| it.job_features().contains(JobFeatures::LASTING_VOLUMES));
-        pools.retain(|pool| keeps(&pool.backend));
+        let region = self.region();
+        let mut pools = self.parts.backends.pools();
+        pools.retain(|pool| self.keeps_volumes(&pool.backend));
         let able = pools.iter().take(12).map(|pool| pool.name.as_str()).collect::<Vec<_>>().join(", ");
         let mut refusal = None;
         for pool in pools.iter().filter(|pool| order.pool.as_ref().is_none_or(|name| *name == pool.name)) {

@@ -107,4 +107,17 @@ impl SnapshotPorts for Ports {
         let ids = dependants.into_iter().map(|dependant| dependant.object.id);
         Ok(ids.filter(|id| matches!(id.kind, Kind::Task | Kind::Service)).map(|id| id.to_string()).collect())
     }
+
+    async fn cancel_tasks(&self, project: &str, volume: &str) -> Result<(), ApiError> {
+        // Services come first in the list.
+        for dependant in self.dependencies.dependants(&[Kind::Volume.in_project(project, volume)]).await? {
+            let id = &dependant.object.id;
+            match id.kind {
+                Kind::Service => return Err(ApiError::new(Code::Refused, format!("{id} uses it"))),
+                Kind::Task => self.dependencies.release(&dependant, "volume-move").await?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
 }

@@ -47,6 +47,8 @@ fn refusal(error: ApiError) -> StepError {
 impl Snapshots {
     /// Works in the background, and alerts the owners of schedules that make no snapshots.
     pub fn start(&self, alerts: Alerts) {
+        self.serve_evacuations(alerts.clone());
+
         let stop = &self.stop;
         background::every("volume_snapshots", ROUND_EVERY, stop, (self.clone(), alerts), |(this, alerts)| async move {
             this.round().await;
@@ -180,6 +182,9 @@ impl Snapshots {
         match mesh.call(EXPORT, order.host, &SnapshotOrder { project, ..order.clone() }).await {
             Ok(ExportStatus::Running) if operation.is_exporting => return Ok(()),
             Ok(ExportStatus::Running) => operation.is_exporting = true,
+            Ok(ExportStatus::Unsupported) if row.is_evacuating && operation.successor.is_some() => {
+                return Err(StepError::Final("its snapshot needs a task, so its pool must be opened again".to_owned()));
+            }
             Ok(ExportStatus::Unsupported) | Err(CallError::Unsupported { .. }) => operation.export = None,
             Ok(ExportStatus::Stored) => {
                 let is_listed = self.ports.claim(&order, &row.settings, &operation.user).await?;
@@ -280,6 +285,7 @@ impl Snapshots {
 
         row.volume = self.id_of(&successor)?.ok_or_else(|| StepError::Final("its new copy was deleted".to_owned()))?;
         row.operation = None;
+        row.is_evacuating = false;
         row.problem = None;
 
         let mut batch = RecordBatch::default();

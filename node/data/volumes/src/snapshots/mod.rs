@@ -11,6 +11,7 @@
 
 mod documents;
 mod driver;
+mod evacuation;
 mod export;
 mod routes;
 
@@ -103,6 +104,9 @@ pub trait SnapshotPorts: Send + Sync {
 
     /// The open tasks and the services that name a volume, such as `task ID`.
     async fn users(&self, project: &str, volume: &str) -> Result<Vec<String>, ApiError>;
+
+    /// Cancels those tasks. Fails if there is a service, which would replace them.
+    async fn cancel_tasks(&self, project: &str, volume: &str) -> Result<(), ApiError>;
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -119,6 +123,9 @@ struct Row {
     rotating: Vec<u32>,
     operation: Option<Operation>,
     problem: Option<String>,
+    /// Whether the volume's region asked for the last move, and has not learned of a failure.
+    #[serde(default)]
+    is_evacuating: bool,
 }
 
 impl Row {
@@ -242,6 +249,7 @@ impl Snapshots {
             rotating: Vec::new(),
             operation: None,
             problem: None,
+            is_evacuating: false,
         }))
     }
 
@@ -311,7 +319,12 @@ impl Snapshots {
     /// Begins a move, or a return to a snapshot.
     pub(crate) async fn relocate(&self, key: &Key, user: &str, request: VolumeMove) -> Result<(), ApiError> {
         let _turn = self.turn(key).await;
-        let mut row = self.row(key)?;
+        let row = Row { is_evacuating: false, ..self.row(key)? };
+        self.begin_move(key, row, user, request).await
+    }
+
+    /// The caller holds the volume's turn.
+    async fn begin_move(&self, key: &Key, mut row: Row, user: &str, request: VolumeMove) -> Result<(), ApiError> {
         // An export may wait for a region that never returns, and has no task to cancel.
         let is_exporting = row.operation.as_ref().is_some_and(|it| it.export.is_some() && it.snapshot.is_none());
         if !(is_exporting && request.snapshot.is_some()) {
@@ -354,6 +367,7 @@ impl Snapshots {
         self.store(key, &row).await?;
 
         if let Err(error) = self.volumes.create_as(&owner, successor, &key.1).await {
+            row.is_evacuating = false;
             self.abandon(key, &mut row).await?;
             self.store(key, &row).await?;
             return Err(error);

@@ -76,6 +76,11 @@ impl SnapshotPorts for Tasks {
     async fn users(&self, _: &str, _: &str) -> Result<Vec<String>, ApiError> {
         Ok(self.0.lock().unwrap().users.clone())
     }
+
+    async fn cancel_tasks(&self, _: &str, _: &str) -> Result<(), ApiError> {
+        self.0.lock().unwrap().users.clear();
+        Ok(())
+    }
 }
 
 fn key() -> (String, String) {
@@ -200,4 +205,29 @@ async fn a_lost_volume_returns_only_from_a_snapshot_that_its_owner_names() {
     snapshots.relocate(&key(), "ada", homewards(Some(1))).await.unwrap();
     assert_eq!(settle(&snapshots).await, [1]);
     assert_eq!(home.stored().state, VolumeState::Ready);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_evacuation_accepts_no_higher_price_and_keeps_the_volume_if_it_fails() {
+    let (_network, home, host) = regions().await;
+    let id = home.create().await.id;
+    let tasks = Arc::new(Tasks::default());
+    tasks.0.lock().unwrap().users.push("task waiting".to_owned());
+    let snapshots = service(&home, &tasks);
+    let pools = [node_testkit::POOL.to_owned()];
+    let owned = home.volumes.find(PROJECT, NAME).unwrap().unwrap();
+
+    let mut cheaper = owned.clone();
+    cheaper.status.price_hour_micro -= 1;
+    assert!(snapshots.evacuate(&key(), &cheaper, &pools).await.unwrap_err().detail.contains("costs more"));
+
+    // It cancels the task, begins the move, and waits for that.
+    for has_begun in [false, true, false] {
+        assert_eq!(snapshots.evacuate(&key(), &owned, &pools).await.unwrap().is_some(), has_begun);
+    }
+
+    settle(&snapshots).await;
+    assert!(snapshots.evacuate(&key(), &owned, &pools).await.unwrap_err().detail.contains("needs a task"));
+    assert_eq!(home.stored().id, id);
+    assert_eq!(host.node.backend.sizes(), [GIB]);
 }
