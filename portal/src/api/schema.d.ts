@@ -10419,7 +10419,9 @@ export interface operations {
 	};
 	datasets_drop_guest: {
 		parameters: {
-			query?: never;
+			query?: {
+				force?: boolean;
+			};
 			header?: never;
 			path: {
 				region: string;

@@ -12,15 +12,19 @@ use node_api::problem::{ApiError, Code};
 use node_api::time::now_ms;
 use node_dependencies::internal::{Dependant, Effect, Kind, Object, Source, unreadable};
 use node_membership::known::KnownMembers;
-use node_mesh::Endpoint;
+use node_mesh::{CallError, Endpoint};
 use node_telemetry::internal::spawn_blocking;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Asks a home to give up the caller's copy of a version, once it has another. The response is false if the home has no
 /// such version.
 const EVACUATE: Endpoint<TaskId, bool> = Endpoint::new("datasets.evacuate");
 /// How long the copies of a former member are kept, in case their owners ask for them.
 const ABANDONED_MS: u64 = 30 * 86_400_000;
+/// One request to drop a guest asks that guest this often, at this interval.
+const RETURN_ROUNDS: u32 = 10;
+const RETURN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Blocking.
 fn read_objects(records: &Records, members: &KnownMembers, me: MemberId) -> Result<Vec<Object>, StoreError> {
@@ -125,12 +129,38 @@ impl Datasets {
         COPIES.store(self.records(), &(home, id), &copy).await.map_err(unreadable)
     }
 
+    /// Evacuates the copies that the record lists for `home`. A former member has none there.
+    pub(crate) async fn return_guest(&self, home: MemberId) -> Result<(), ApiError> {
+        let region = self.region(home);
+        for _ in 0..RETURN_ROUNDS {
+            let mut copies = self.objects().await?;
+            copies.retain(|copy| copy.origin.as_ref() == Some(&region));
+            if copies.is_empty() {
+                return Ok(());
+            }
+
+            for copy in copies {
+                let id: TaskId = copy.id.name.parse().map_err(unreadable)?;
+                match self.return_to_home(id).await {
+                    // Release 0.3.0 takes nothing back, so its copies are only deleted.
+                    Err(error) if error.code == Code::Refused => return Ok(()),
+                    returned => returned?,
+                }
+            }
+            tokio::time::sleep(RETURN_INTERVAL).await;
+        }
+
+        let error = ApiError::new(Code::Busy, format!("{region} is still fetching the only copies of its datasets"));
+        Err(error.hint("Repeat the request to continue the removal."))
+    }
+
     async fn return_to_home(&self, id: TaskId) -> Result<(), ApiError> {
         let found = COPIES.rows(self.records()).flatten().find(|((_, stored), _)| *stored == id);
         let Some(((home, _), copy)) = found else { return Ok(()) };
 
         let is_known = self.parts.mesh.call(EVACUATE, home, &id).await.map_err(|error| {
-            ApiError::new(Code::Conflict, format!("{} has not taken its dataset back: {error}", self.region(home)))
+            let code = if matches!(error, CallError::Unsupported { .. }) { Code::Refused } else { Code::Conflict };
+            ApiError::new(code, format!("{} has not taken its dataset back: {error}", self.region(home)))
         })?;
         if !is_known && copy.unclaimed.is_none() {
             self.drop_copy(home, id, copy.content).await?;

@@ -507,15 +507,32 @@ async fn set_cache(
     Ok(Json(datasets.cache_view()?))
 }
 
-/// Deletes all datasets that this region stores for another. They may be the only copies.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct DropGuestQuery {
+    /// Delete them at once, even if they are the only copies.
+    #[serde(default)]
+    force: bool,
+}
+
+/// Deletes all datasets that this region stores for another, which first fetches those that have no other copy. Repeat
+/// the request while it fails with `busy`.
 #[utoipa::path(delete, path = "/v1/dataset-cache/guests/{region}", tag = "datasets",
-    params(("region" = String, Path, description = "The region's name or member id, such as `dalian`")),
+    params(("region" = String, Path, description = "The region's name or member id, such as `dalian`"), DropGuestQuery),
     responses((status = 204, description = "Done")))]
-async fn drop_guest(datasets: Served, Path(region): Path<String>) -> Result<StatusCode, ApiError> {
+async fn drop_guest(
+    datasets: Served,
+    Path(region): Path<String>,
+    Query(query): Query<DropGuestQuery>,
+) -> Result<StatusCode, ApiError> {
     let datasets = datasets?.0;
     let member = datasets.member(&region)?;
     if member == datasets.me {
         return Err(ApiError::new(Code::Conflict, "this region's own datasets are deleted by their projects"));
+    }
+    if !query.force {
+        datasets.return_guest(member).await?;
     }
     datasets.drop_guest(member).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -125,3 +125,20 @@ async fn a_deletion_counts_from_when_it_was_made_although_the_host_is_absent() {
     assert!(!host.datasets.stores(HOME, &content.digest));
     assert_charged(&home.node, &host.node, &[DAY]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_guests_only_copy_returns_to_its_home_before_it_is_dropped() {
+    let (network, home, host) = regions().await;
+    let content = home.put(NAME).await;
+    home.copy_to(HOST).await;
+    home.datasets.remove_copy(&home.entry(), HOME).await.unwrap();
+
+    network.cut_off(HOME);
+    host.datasets.return_guest(HOME).await.unwrap_err();
+    assert!(host.datasets.stores(HOME, &content.digest));
+
+    network.reconnect(HOME);
+    host.datasets.return_guest(HOME).await.unwrap();
+    assert!(home.has(content) && !host.datasets.stores(HOME, &content.digest));
+    assert_eq!(home.entry().1.stored_in, [HOME]);
+}
