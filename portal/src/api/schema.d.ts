@@ -20932,7 +20932,9 @@ export interface operations {
 	workspaces_extend: {
 		parameters: {
 			query?: never;
-			header?: never;
+			header?: {
+				"Idempotency-Key"?: string | null;
+			};
 			path: {
 				workspace: string;
 			};

@@ -283,7 +283,6 @@ const REPEATABLE: &[&str] = &[
     "/v1/workspaces",
     "/v1/workspaces/{workspace}/spec",
     "/v1/workspaces/{workspace}/document",
-    "/v1/workspaces/{workspace}/extend",
     "/v1/workspaces/{workspace}/start",
     "/v1/workspaces/{workspace}/stop",
     "/v1/pools/{pool}/exec",

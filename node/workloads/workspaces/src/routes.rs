@@ -6,7 +6,7 @@ use crate::service::{Definition, Key, state_of};
 use crate::spec::{self, Document};
 use crate::task::{document_of, fields, validated, volume_of};
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use node_api::access::{Owner, Permission};
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
@@ -18,6 +18,7 @@ use node_api::workspaces::{
 use node_dependencies::internal::{Kind, Removal, RemovalQuery};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Query, Service};
+use node_http::idempotency::answer_once;
 use node_http::state::AppState;
 use node_tasks::routes::DocumentBody;
 use serde_json::{Value, json};
@@ -296,15 +297,17 @@ async fn change(
 /// Gives a running workspace more time. If its provider cannot extend the run, the workspace starts again at its time
 /// limit, and `restarts_for_s` says for how long.
 #[utoipa::path(post, path = "/v1/workspaces/{workspace}/extend", tag = "workspaces", request_body = ExtendWorkspace,
-    params(("workspace" = String, Path, description = "The workspace's name")),
+    params(("workspace" = String, Path, description = "The workspace's name"),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeating a request with the same key returns the first result")),
     responses((status = 200, description = "The workspace", body = WorkspaceView)))]
 async fn extend(
     State(state): State<AppState>,
     workspaces: Result<Service<Workspaces>, ApiError>,
     creator: Creator,
     Path(name): Path<String>,
+    headers: HeaderMap,
     Json(wanted): Json<ExtendWorkspace>,
-) -> Result<Json<WorkspaceView>, ApiError> {
+) -> Result<(StatusCode, Json<Value>), ApiError> {
     let owner = creator.owner(&state, Permission::Submit)?;
     let Service(workspaces) = workspaces?;
     let key = key_of(&owner, name);
@@ -314,8 +317,12 @@ async fn extend(
     }
 
     let next = validated(&state, &key.1, &row.document(), row.without_chips)?;
-    workspaces.extend(&owner, &key, Extension::By(wanted.by_s.saturating_mul(1000)), next).await?;
-    Ok(Json(workspaces.get(&key)?))
+    let request = json!([key, wanted]);
+    let extension = async {
+        workspaces.extend(&owner, &key, Extension::By(wanted.by_s.saturating_mul(1000)), next).await?;
+        workspaces.get(&key)
+    };
+    answer_once(state.repeats(), &headers, "extend-workspace", &request, StatusCode::OK, || extension).await
 }
 
 /// Starts a stopped workspace. For one that has been started, the idle time begins again.

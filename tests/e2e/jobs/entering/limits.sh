@@ -18,6 +18,13 @@ eventually grep -q 'stops at its time limit' terminal
 causeway workspace extend lab --by 1h
 prints 'raised the run' causeway task events lab
 
+# A repeated request adds no time.
+for _ in 1 2; do
+  curl -fsS --noproxy '*' -H "Authorization: Bearer $(cat "$NODE0/api.key")" -H 'Idempotency-Key: once' \
+    -H 'Content-Type: application/json' -d '{"by_s": 36000}' "${URL%/}/v1/workspaces/lab/extend" > extended
+done
+[ "$(field time_left_s < extended)" -lt 72000 ]
+
 # A full folder refuses writes until files are deleted.
 writes() { causeway exec lab -- sh -c 'echo more > more'; }
 refuses() { ! writes; }
