@@ -12,6 +12,8 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use hashing::Hasher;
 pub use hashing::{Hashing, digest_of};
 pub use index::FileIndex;
 pub(crate) use index::link_digest;

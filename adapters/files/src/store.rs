@@ -10,7 +10,8 @@ mod tests;
 mod writer;
 
 pub use crate::chunks::Chunk;
-pub use cipher::{ChunkKey, Hasher, OBJECT_OVERHEAD_BYTES};
+pub use crate::folder::Hasher;
+pub use cipher::{ChunkKey, OBJECT_OVERHEAD_BYTES};
 pub use entry::{Content, Entry};
 pub use manifest::{FolderManifest, MANIFEST_BYTES_MAX};
 pub use reader::read_archive;

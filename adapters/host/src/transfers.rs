@@ -13,7 +13,6 @@ use adapter_files::space::{Claim, Ledger};
 use adapter_protocol::wire::{FILE_PIECE_BYTES_MAX, proto};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
-use sha2::Digest as _;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -199,10 +198,6 @@ async fn reserve(path: PathBuf, bytes: u64) -> io::Result<Claim> {
 }
 
 async fn digest_of(path: PathBuf) -> io::Result<ContentDigest> {
-    let hashed = tokio::task::spawn_blocking(move || {
-        let mut hash = sha2::Sha256::new();
-        io::copy(&mut std::fs::File::open(path)?, &mut hash)?;
-        Ok(ContentDigest(hash.finalize().into()))
-    });
-    hashed.await.map_err(io::Error::other)?
+    let hashed = tokio::task::spawn_blocking(move || adapter_files::folder::digest_of(std::fs::File::open(path)?));
+    hashed.await?.map(|(digest, _)| digest)
 }

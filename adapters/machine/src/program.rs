@@ -1,7 +1,7 @@
 //! Hashes plugin programs of bounded size.
 
 use cpi::ids::ContentDigest;
-use sha2::Digest as _;
+use ring::digest::{Context, SHA256};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
@@ -16,7 +16,7 @@ pub fn hash(path: &Path) -> io::Result<ContentDigest> {
 
 /// Copies a program and returns its SHA-256.
 pub fn copy_and_hash(from: &mut File, to: &mut dyn io::Write) -> io::Result<ContentDigest> {
-    let mut hasher = sha2::Sha256::new();
+    let mut hasher = Context::new(&SHA256);
     let (mut buffer, mut total) = (vec![0; 1 << 16], 0_u64);
     loop {
         let count = from.read(&mut buffer)?;
@@ -30,5 +30,5 @@ pub fn copy_and_hash(from: &mut File, to: &mut dyn io::Write) -> io::Result<Cont
         hasher.update(&buffer[..count]);
         to.write_all(&buffer[..count])?;
     }
-    Ok(ContentDigest(hasher.finalize().into()))
+    Ok(ContentDigest(hasher.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes")))
 }

@@ -4,8 +4,7 @@ use crate::proto;
 use crate::record::GatewayFolder;
 use adapter_contract::job::CheckpointFound;
 use adapter_contract::vault::replace_file;
-use cpi::ids::ContentDigest;
-use sha2::Digest as _;
+use adapter_files::store::Hasher;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -21,7 +20,7 @@ pub(super) fn latest(folder: &GatewayFolder) -> Option<CheckpointFound> {
 pub(super) struct Draft {
     path: PathBuf,
     file: File,
-    hash: sha2::Sha256,
+    hash: Hasher,
     length: u64,
 }
 
@@ -45,7 +44,7 @@ impl Draft {
     ) -> io::Result<Self> {
         let mut draft = match draft.filter(|_| piece.offset > 0) {
             Some(draft) => draft,
-            None => Self { file: File::create(&path)?, path, hash: sha2::Sha256::new(), length: 0 },
+            None => Self { file: File::create(&path)?, path, hash: Hasher::default(), length: 0 },
         };
         if piece.offset != draft.length || draft.length + piece.bytes.len() as u64 > bytes_max {
             return Err(invalid("expected consecutive pieces within the size limit"));
@@ -58,7 +57,7 @@ impl Draft {
 
     /// Verifies the checkpoint and makes it the latest. Syncs to disk.
     pub fn keep(mut self, end: &proto::CheckpointEnd, folder: &GatewayFolder) -> io::Result<()> {
-        let digest = ContentDigest(self.hash.finalize_reset().into());
+        let digest = std::mem::take(&mut self.hash).finish();
         if digest.0[..] != end.digest[..] {
             return Err(invalid("the content does not match its digest"));
         }

@@ -4,7 +4,6 @@ use crate::common;
 use adapters::conformance::{self, Behaviour, CaseResult, Disturbances, Options, Pace, programs};
 use adapters::fake::FakeAdapter;
 use adapters::host::{HostConfig, Limits, PluginHost, PluginSpec, ProgramSpec, Timing};
-use cpi::ids::ContentDigest;
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use futures::FutureExt as _;
 use std::path::{Path, PathBuf};
@@ -87,7 +86,7 @@ fn plugin(name: &str, program: &str, config: serde_json::Value) -> PluginSpec {
         launch: ProgramSpec {
             path: PathBuf::from(program),
             args: Vec::new(),
-            sha256: ContentDigest::of(&std::fs::read(program).expect("the program")),
+            sha256: adapter_machine::internal::hash(program.as_ref()).expect("the program"),
         }
         .into(),
         config,

@@ -9,7 +9,7 @@ use adapters::contract::{Adapter as _, RunRequest, RunVolume};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapters::runner::{GatewayConfig, RunnerGateway};
 use adapters::vault::{Secret, Vault};
-use cpi::ids::{ContentDigest, TaskId};
+use cpi::ids::TaskId;
 use cpi::reason::ReasonCode;
 use cpi::resource::VolumePlace;
 use k8s_openapi::api::batch::v1::Job;
@@ -195,7 +195,7 @@ async fn plugin(url: &str, more: Value) -> Setting {
         launch: ProgramSpec {
             path: PathBuf::from(PLUGIN),
             args: Vec::new(),
-            sha256: ContentDigest::of(&std::fs::read(PLUGIN).unwrap()),
+            sha256: adapter_machine::internal::hash(PLUGIN.as_ref()).unwrap(),
         }
         .into(),
         config,

@@ -12,7 +12,6 @@ use adapters::resources::{InventoryEvent, ProvisionRequest, ResourceState, Resou
 use adapters::runner::{GatewayConfig, RunnerGateway};
 use adapters::testkit::cloud::{Fault, PROJECT, SimulatedCloud, SimulatedHost, State, flavour};
 use adapters::vault::{Secret, Vault};
-use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{Quantity, VolumePlace};
 use serde_json::{Value, json};
@@ -61,7 +60,7 @@ fn add(host: &PluginHost, url: &str, more: Value) -> PluginAdapter {
         launch: ProgramSpec {
             path: PathBuf::from(PLUGIN),
             args: Vec::new(),
-            sha256: ContentDigest::of(&std::fs::read(PLUGIN).unwrap()),
+            sha256: adapter_machine::internal::hash(PLUGIN.as_ref()).unwrap(),
         }
         .into(),
         config,

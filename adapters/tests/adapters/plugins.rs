@@ -57,7 +57,7 @@ fn program(path: &str, args: &[&str]) -> ProgramSpec {
     ProgramSpec {
         path: PathBuf::from(path),
         args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-        sha256: ContentDigest::of(&std::fs::read(path).unwrap()),
+        sha256: adapter_machine::internal::hash(path.as_ref()).unwrap(),
     }
 }
 

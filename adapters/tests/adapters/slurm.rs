@@ -12,7 +12,6 @@ use adapters::contract::{Adapter as _, RunEnd, RunKey, RunRequest, RunState};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapters::runner::{GatewayConfig, RunnerGateway};
 use adapters::vault::{Secret, Vault};
-use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use cpi::resource::ChipKind;
 use futures::FutureExt as _;
@@ -36,7 +35,7 @@ fn cluster() -> PathBuf {
 }
 
 fn program(path: &str) -> ProgramSpec {
-    let sha256 = ContentDigest::of(&std::fs::read(path).expect("the program"));
+    let sha256 = adapter_machine::internal::hash(path.as_ref()).expect("the program");
     ProgramSpec { path: PathBuf::from(path), args: Vec::new(), sha256 }
 }
 

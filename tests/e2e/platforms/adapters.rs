@@ -20,7 +20,7 @@ fn id_of(task: &Value) -> String {
 }
 
 fn sha256(path: &Path) -> ContentDigest {
-    ContentDigest::of(&std::fs::read(path).expect("a program"))
+    std::fs::File::open(path).and_then(adapter_files::folder::digest_of).expect("a program").0
 }
 
 /// A plugin's config entry.

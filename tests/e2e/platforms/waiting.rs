@@ -54,7 +54,7 @@ impl Platform {
 }
 
 fn sha256(path: &Path) -> ContentDigest {
-    ContentDigest::of(&std::fs::read(path).unwrap())
+    std::fs::File::open(path).and_then(adapter_files::folder::digest_of).unwrap().0
 }
 
 /// A task with a single attempt.

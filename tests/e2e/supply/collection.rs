@@ -118,7 +118,7 @@ async fn submissions_forms_and_pushes_are_reviewed_and_settled_by_precedence() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_chip_that_the_plugin_does_not_observe_disputes_the_identifier_until_they_agree() {
     let program = binary("causeway-adapter-fake").unwrap();
-    let sha256 = cpi::ids::ContentDigest::of(&std::fs::read(&program).unwrap());
+    let sha256 = std::fs::File::open(&program).and_then(adapter_files::folder::digest_of).unwrap().0;
     let extra = format!(
         "[adapters.host]\ninventory_ms = 500\n[[adapters.plugin]]\nname = 'site'\npath = {program:?}\nsha256 = '{sha256}'\n\
          config = {{ inventory_file = '{{dir}}/inventory.json' }}"

@@ -49,7 +49,7 @@ async fn a_pool_is_added_changed_deactivated_and_retired_while_the_node_runs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plugin_gets_new_pools_without_losing_a_run() {
     let program = binary("causeway-adapter-local").unwrap();
-    let sha256 = cpi::ids::ContentDigest::of(&std::fs::read(&program).unwrap());
+    let sha256 = std::fs::File::open(&program).and_then(adapter_files::folder::digest_of).unwrap().0;
     let plugin = format!(
         "[[adapters.plugin]]\nname = 'own'\npath = {program:?}\nsha256 = '{sha256}'\nconfig = {{ runs_dir = '{{dir}}/runs' }}"
     );

@@ -3,14 +3,14 @@
 
 use super::formats::{self, Content};
 use crate::delivery::snapshot::read_whole;
+use crate::folder::{Hasher, Hashing};
 use crate::ranks::Rank;
 use cpi::ids::ContentDigest;
 use nix::fcntl::{OFlag, openat, readlinkat};
 use nix::sys::stat::Mode;
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
@@ -182,7 +182,7 @@ impl Listing {
     /// Writes the entries to a tar archive, and returns its digest and size. Links that leave the folder, whose
     /// absolute path for the run is `inside`, are left out: they could not be restored.
     pub fn pack(&self, archive: &Path, inside: &Path, rank: Option<Rank>) -> io::Result<(ContentDigest, u64)> {
-        let file = Hashing { file: File::create(archive)?, hash: Sha256::new(), bytes: 0 };
+        let file = Hashing::new(File::create(archive)?);
         let mut tar = tar::Builder::new(BufWriter::with_capacity(1 << 20, file));
         for Entry { path, meta, .. } in &self.entries {
             let mut header = tar::Header::new_gnu();
@@ -205,14 +205,14 @@ impl Listing {
             }
         }
         let file = tar.into_inner()?.into_inner().map_err(io::IntoInnerError::into_error)?;
-        Ok((ContentDigest(file.hash.finalize().into()), file.bytes))
+        Ok(file.finish())
     }
 }
 
 fn fingerprint<'a>(entries: impl Iterator<Item = &'a Entry>) -> ContentDigest {
-    let mut hash = Sha256::new();
-    entries.for_each(|entry| hash.update(entry.version()));
-    ContentDigest(hash.finalize().into())
+    let mut hash = Hasher::default();
+    entries.for_each(|entry| hash.update(entry.version().as_bytes()));
+    hash.finish()
 }
 
 pub(super) fn open(folder: &File, path: &Path) -> io::Result<File> {
@@ -270,23 +270,4 @@ fn relative_target(parent: &Path, target: &Path, inside: &Path) -> Option<PathBu
         Err(_) => target.to_owned(),
     };
     crate::archive::is_safe_link(&target, parent.components().count()).then_some(target)
-}
-
-struct Hashing {
-    file: File,
-    hash: Sha256,
-    bytes: u64,
-}
-
-impl Write for Hashing {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = self.file.write(bytes)?;
-        self.hash.update(&bytes[..count]);
-        self.bytes += count as u64;
-        Ok(count)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

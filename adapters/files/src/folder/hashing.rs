@@ -1,25 +1,57 @@
 //! Computes the content digest of what passes through a reader or writer.
 
 use cpi::ids::ContentDigest;
-use sha2::{Digest as _, Sha256};
 use std::io::{self, BufReader, Read, Write};
+
+/// SHA-256 in assembly, for bulk data.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Hasher(ring::digest::Context);
+
+impl Default for Hasher {
+    fn default() -> Self {
+        Self(ring::digest::Context::new(&ring::digest::SHA256))
+    }
+}
+
+#[doc(hidden)]
+impl Hasher {
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    pub fn finish(self) -> ContentDigest {
+        ContentDigest(self.0.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes"))
+    }
+}
+
+impl Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 /// A reader or writer that hashes and counts the bytes that pass.
 pub struct Hashing<T> {
     inner: T,
-    hash: Sha256,
+    hash: Hasher,
     size_bytes: u64,
 }
 
 impl<T> Hashing<T> {
     /// Wraps `inner`.
     pub fn new(inner: T) -> Self {
-        Self { inner, hash: Sha256::new(), size_bytes: 0 }
+        Self { inner, hash: Hasher::default(), size_bytes: 0 }
     }
 
     /// The digest and length of the bytes so far.
     pub fn finish(self) -> (ContentDigest, u64) {
-        (ContentDigest(self.hash.finalize().into()), self.size_bytes)
+        (self.hash.finish(), self.size_bytes)
     }
 
     fn add(&mut self, bytes: &[u8]) -> usize {

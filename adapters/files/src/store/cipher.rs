@@ -1,11 +1,10 @@
-//! Hashing and encryption of chunks. An object is one chunk under ChaCha20-Poly1305, with a key of its own.
+//! Encryption of chunks. An object is one chunk under ChaCha20-Poly1305, with a key of its own.
 //!
 //! ```text
 //! ciphertext, 16 bytes of tag, 12 random bytes of nonce, "CWC1"
 //! ```
 
 use super::invalid;
-use cpi::ids::ContentDigest;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use std::io;
@@ -54,36 +53,5 @@ impl ChunkKey {
         let length = plain.map_err(|_| damaged())?.len();
         object.truncate(length);
         Ok(object)
-    }
-}
-
-/// SHA-256 in assembly, for bulk data.
-#[derive(Clone)]
-pub struct Hasher(ring::digest::Context);
-
-impl Default for Hasher {
-    fn default() -> Self {
-        Self(ring::digest::Context::new(&ring::digest::SHA256))
-    }
-}
-
-impl Hasher {
-    pub fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
-    }
-
-    pub fn finish(self) -> ContentDigest {
-        ContentDigest(self.0.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes"))
-    }
-}
-
-impl io::Write for Hasher {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.update(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }

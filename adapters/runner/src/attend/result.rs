@@ -7,7 +7,6 @@ use adapter_contract::contract::{OutputFound, RunEnd, Usage};
 use adapter_files::outputs::{archive_name, is_result_of};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
-use sha2::Digest as _;
 use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -50,10 +49,7 @@ fn deduplicate(outputs: &mut Vec<proto::OutputFound>) {
 }
 
 fn hash(path: &Path) -> io::Result<(ContentDigest, u64)> {
-    let mut file = std::fs::File::open(path)?;
-    let mut hash = sha2::Sha256::new();
-    let size = io::copy(&mut file, &mut hash)?;
-    Ok((ContentDigest(hash.finalize().into()), size))
+    adapter_files::folder::digest_of(std::fs::File::open(path)?)
 }
 
 /// The reason that a runner reports; `None` for success.

@@ -7,9 +7,9 @@ use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
 use adapter_files::checkpoint::{self, Attempt, Checkpoints, Ending, Monitor};
 use adapter_files::ranks::Rank;
+use adapter_files::store::Hasher;
 use nix::sys::signal::Signal;
 use proto::runner_says::Says as ToGateway;
-use sha2::Digest as _;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::process::ExitStatusExt as _;
@@ -124,12 +124,12 @@ pub(super) struct Outgoing {
     pub sequence: u64,
     file: File,
     offset: u64,
-    hash: sha2::Sha256,
+    hash: Hasher,
 }
 
 impl Outgoing {
     pub fn open(found: &CheckpointFound) -> io::Result<Self> {
-        Ok(Self { sequence: found.sequence, file: File::open(&found.source)?, offset: 0, hash: sha2::Sha256::new() })
+        Ok(Self { sequence: found.sequence, file: File::open(&found.source)?, offset: 0, hash: Hasher::default() })
     }
 
     /// The next piece, or else the message that ends the checkpoint.
@@ -137,7 +137,7 @@ impl Outgoing {
         let mut bytes = Vec::with_capacity(PIECE_BYTES_MAX);
         (&self.file).take(PIECE_BYTES_MAX as u64).read_to_end(&mut bytes)?;
         if bytes.is_empty() {
-            let digest = self.hash.finalize_reset().to_vec();
+            let digest = std::mem::take(&mut self.hash).finish().0.to_vec();
             return Ok(ToGateway::CheckpointEnd(proto::CheckpointEnd { sequence: self.sequence, digest }));
         }
         self.hash.update(&bytes);

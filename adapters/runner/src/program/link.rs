@@ -18,7 +18,6 @@ use cpi::task::job::JobFeatures;
 use futures::future::OptionFuture;
 use proto::desk_says::Says as FromGateway;
 use proto::runner_says::Says as ToGateway;
-use sha2::Digest as _;
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -524,10 +523,7 @@ fn unwritable(input: &proto::Input, error: &std::io::Error) -> Fetched {
 
 /// Hashes on another thread, because a rank that stops serving its connection is taken for lost.
 async fn digest_of(path: &Path) -> std::io::Result<Vec<u8>> {
-    let mut file = std::fs::File::open(path)?;
-    let hashing = tokio::task::spawn_blocking(move || {
-        let mut hash = sha2::Sha256::new();
-        std::io::copy(&mut file, &mut hash).map(|_| hash.finalize().to_vec())
-    });
-    hashing.await?
+    let file = std::fs::File::open(path)?;
+    let (digest, _) = tokio::task::spawn_blocking(move || adapter_files::folder::digest_of(file)).await??;
+    Ok(digest.0.to_vec())
 }

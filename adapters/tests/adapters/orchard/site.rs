@@ -6,7 +6,6 @@ use adapters::contract::{Adapter as _, RunEnd, RunRequest, RunState};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapters::runner::RunnerGateway;
 use adapters::vault::{Secret, Vault};
-use cpi::ids::ContentDigest;
 use cpi::resource::PoolSpec;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -75,7 +74,7 @@ impl Site {
             launch: ProgramSpec {
                 path: PathBuf::from(REST),
                 args: Vec::new(),
-                sha256: ContentDigest::of(&std::fs::read(REST).unwrap()),
+                sha256: adapter_machine::internal::hash(REST.as_ref()).unwrap(),
             }
             .into(),
             config,

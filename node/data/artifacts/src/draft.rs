@@ -3,10 +3,10 @@
 
 use crate::error::PutError;
 use crate::store::ArtifactStore;
+use adapter_files::store::Hasher;
 use cpi::ids::{ContentDigest, MemberId};
 use node_storage::encrypted::cipher::{HEAD_BYTES, PIECE_BYTES, SEALED_PIECE_BYTES, Seal, offset_of};
 use node_storage::encrypted::keys::NodeKeys;
-use sha2::Digest as _;
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ pub(super) struct Draft {
     pieces: u64,
     /// Buffered plaintext, at most one piece. It is held back until we know whether it is the last piece.
     piece: Vec<u8>,
-    hash: sha2::Sha256,
+    hash: Hasher,
     size: u64,
     unseen: u64,
     /// The last background sync. The kernel reports a write error only once, so its result must not be lost.
@@ -93,7 +93,7 @@ impl Draft {
             seal,
             pieces: 0,
             piece: Vec::new(),
-            hash: sha2::Sha256::new(),
+            hash: Hasher::default(),
             size: 0,
             unseen: 0,
             write_back: None,
@@ -163,7 +163,7 @@ impl Draft {
     pub fn finish(mut self, store: &ArtifactStore, expected: Option<ContentDigest>) -> Result<Stored, PutError> {
         // From here on, the draft is either complete or useless.
         self.resumable = false;
-        let digest = ContentDigest(std::mem::take(&mut self.hash).finalize().into());
+        let digest = std::mem::take(&mut self.hash).finish();
         if let Some(expected) = expected.filter(|expected| *expected != digest) {
             return Err(PutError::Mismatch { found: digest, expected });
         }
@@ -205,7 +205,7 @@ impl Drop for Draft {
 struct PartialFile {
     file: File,
     seal: Seal,
-    hash: sha2::Sha256,
+    hash: Hasher,
     pieces: u64,
 }
 
@@ -218,7 +218,7 @@ impl PartialFile {
         file.read_exact_at(&mut head, 0).ok()?;
         let seal = Seal::of_file(keys, &head, digest)?;
         let sealed = file.metadata().ok()?.len().checked_sub(HEAD_BYTES)?;
-        let (mut hash, mut piece, mut pieces) = (sha2::Sha256::new(), Vec::new(), 0);
+        let (mut hash, mut piece, mut pieces) = (Hasher::default(), Vec::new(), 0);
         while pieces < sealed / SEALED_PIECE_BYTES {
             piece.resize(SEALED_PIECE_BYTES as usize, 0);
             file.read_exact_at(&mut piece, offset_of(pieces)).ok()?;

@@ -10,8 +10,8 @@
 //! ```
 
 use crate::error::{BackupError, at};
+use adapter_files::store::Hasher;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
@@ -49,14 +49,14 @@ pub struct Manifest {
     pub artifacts: bool,
 }
 
-fn begin_entry(hash: &mut Sha256, name: &Path, size: u64) {
+fn begin_entry(hash: &mut Hasher, name: &Path, size: u64) {
     hash.update(name.as_os_str().as_bytes());
-    hash.update([0]);
-    hash.update(size.to_be_bytes());
+    hash.update(&[0]);
+    hash.update(&size.to_be_bytes());
 }
 
-fn hex(hash: Sha256) -> String {
-    data_encoding::HEXLOWER.encode(&hash.finalize())
+fn hex(hash: Hasher) -> String {
+    data_encoding::HEXLOWER.encode(&hash.finish().0)
 }
 
 /// Copies and hashes exactly `size` bytes.
@@ -64,7 +64,7 @@ fn copy(
     from: &mut impl Read,
     to: &mut impl Write,
     size: u64,
-    hash: &mut Sha256,
+    hash: &mut Hasher,
     (read_error, write_error): (impl Fn(io::Error) -> BackupError, impl Fn(io::Error) -> BackupError),
 ) -> Result<(), BackupError> {
     let mut buffer = vec![0; size.min(256 << 10) as usize];
@@ -86,14 +86,14 @@ fn padding(size: u64) -> usize {
 /// Writes an archive.
 pub(crate) struct Writer<W> {
     out: W,
-    hash: Sha256,
+    hash: Hasher,
     pub files: u64,
     pub bytes: u64,
 }
 
 impl<W: Write> Writer<W> {
     pub fn new(out: W) -> Self {
-        Self { out, hash: Sha256::new(), files: 0, bytes: 0 }
+        Self { out, hash: Hasher::default(), files: 0, bytes: 0 }
     }
 
     fn add(
@@ -152,12 +152,12 @@ struct Entry {
 /// Reads an archive in bounded memory.
 pub(crate) struct Reader<R> {
     input: R,
-    hash: Sha256,
+    hash: Hasher,
 }
 
 impl<R: Read> Reader<R> {
     pub fn new(input: R) -> Self {
-        Self { input, hash: Sha256::new() }
+        Self { input, hash: Hasher::default() }
     }
 
     fn next(&mut self) -> Result<Entry, BackupError> {

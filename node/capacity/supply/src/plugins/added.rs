@@ -41,9 +41,10 @@ pub(crate) fn installed_program(config: &NodeConfig, kind: PlatformKind) -> Resu
     let next_to_node = own.with_file_name(kind.program());
     let in_folder = super::settings::plugins_dir(config).map(|folder| folder.join(kind.program()));
     let path = in_folder.filter(|path| !next_to_node.is_file() && path.is_file()).unwrap_or(next_to_node);
-    let content =
-        std::fs::read(&path).map_err(|error| format!("the plugin {} is not installed: {error}", path.display()))?;
-    Ok((path, ContentDigest::of(&content)))
+    let (digest, _) = std::fs::File::open(&path)
+        .and_then(adapter_files::folder::digest_of)
+        .map_err(|error| format!("the plugin {} is not installed: {error}", path.display()))?;
+    Ok((path, digest))
 }
 
 /// All registrations, the added ones with the program that is installed now.

@@ -1,10 +1,10 @@
 //! The `causeway-runner` that the runner gateway offers for download.
 
+use adapter_files::store::Hasher;
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use futures::{Stream, TryStreamExt as _};
 use node_telemetry::internal::spawn_blocking;
-use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -31,9 +31,11 @@ impl RunnerProgram {
     /// Its SHA-256, computed on first use.
     pub async fn digest(&self) -> io::Result<ContentDigest> {
         let compute = || async {
-            let add = |hash: Sha256, chunk: Bytes| std::future::ready(Ok(hash.chain_update(chunk)));
-            let hash = self.content()?.try_fold(Sha256::new(), add).await?;
-            io::Result::Ok(ContentDigest(hash.finalize().into()))
+            let add = |mut hasher: Hasher, chunk: Bytes| {
+                hasher.update(&chunk);
+                std::future::ready(Ok(hasher))
+            };
+            self.content()?.try_fold(Hasher::default(), add).await.map(Hasher::finish)
         };
         self.digest.get_or_try_init(compute).await.copied()
     }
