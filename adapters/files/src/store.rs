@@ -77,6 +77,9 @@ pub trait RunStore: ChunkSink + ChunkSource + Send + Debug {
     /// Where to read each chunk, or `None` to use `get`. Also use `get` after a failure, so that damage is recorded.
     fn download_addresses(&self, chunks: &[Chunk]) -> io::Result<Vec<Option<Direct>>>;
 
+    /// A chunk's encrypted object and its key, if decrypting it proves the content. Otherwise, or if that fails, use `get`.
+    fn get_object(&self, chunk: &Chunk) -> Option<(Vec<u8>, ChunkKey)>;
+
     /// Makes a folder a durable artifact, which is not pinned yet. Returns its digest and the size of its tar stream.
     fn commit_folder(&self, manifest: &FolderManifest, naming: Naming) -> io::Result<(ContentDigest, u64)>;
 

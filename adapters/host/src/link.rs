@@ -64,6 +64,7 @@ pub(super) async fn open(link: Link) -> Result<(Client, Arc<Lifecycle>), StartFa
     let endpoint = Endpoint::from_static("http://plugin.invalid")
         .http2_keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_TIMEOUT)
+        .max_frame_size(adapter_files::delivery::FRAME_BYTES_MAX)
         .keep_alive_while_idle(true);
     let channel = endpoint.connect_with_connector(connector).await;
     channel

@@ -103,6 +103,7 @@ impl RunnerGateway {
             let url = config.advertise.clone().unwrap_or_else(|| format!("{scheme}://{address}"));
             let mut server = tonic::transport::Server::builder()
                 .accept_http1(true)
+                .max_frame_size(adapter_files::delivery::FRAME_BYTES_MAX)
                 .http2_keepalive_interval(Some(KEEPALIVE))
                 .http2_keepalive_timeout(Some(KEEPALIVE));
             let inner = Arc::new(Inner {

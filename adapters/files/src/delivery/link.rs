@@ -44,6 +44,8 @@ pub enum Request {
     DownloadAddresses,
     /// Returns the content of the only chunk.
     Get,
+    /// Like `Get`, but may return the chunk's encrypted object with its key. Its tag then replaces the SHA-256 check.
+    GetObject,
 }
 
 /// A [`Direct`] on the wire.
@@ -64,6 +66,8 @@ impl From<Direct> for Address {
 #[serde(default)]
 pub struct Response {
     pub addresses: Vec<Option<Address>>,
+    /// Set if the body is an encrypted object.
+    pub key: Option<[u8; 32]>,
     #[serde(skip)]
     pub body: Vec<u8>,
 }
@@ -176,7 +180,15 @@ impl<'a> StoreClient<'a> {
             return Ok(bytes);
         }
 
-        let bytes = self.call(&Request::Get, encode_chunks(&[*chunk]))?.body;
+        let response = self.call(&Request::GetObject, encode_chunks(&[*chunk]))?;
+        let bytes = match response.key {
+            None => response.body,
+            Some(key) => match ChunkKey(key).decrypt(response.body) {
+                Ok(bytes) if bytes.len() as u64 == chunk.size_bytes => return Ok(bytes),
+                // The node records the damage when it reads the object itself.
+                _ => self.call(&Request::Get, encode_chunks(&[*chunk]))?.body,
+            },
+        };
         chunk.verify(&bytes)?;
         Ok(bytes)
     }

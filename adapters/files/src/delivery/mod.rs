@@ -34,6 +34,8 @@ use adapter_contract::contract::AdapterError;
 use cpi::reason::ReasonCode;
 use std::io;
 
+/// For HTTP/2 connections that carry chunks. The default of 16 KiB costs 64 frames and writes for each.
+pub const FRAME_BYTES_MAX: u32 = 256 << 10;
 /// Chunks that one rank moves at once.
 const TRANSFER_THREADS: usize = 8;
 /// Chunks whose addresses are requested together.

@@ -45,7 +45,7 @@ impl StoreLink for Store {
                 }
                 Request::Keep { .. } => assert!(decode_chunks(&body)?.iter().all(|it| store.chunks.contains_key(it))),
                 Request::Manifest { .. } => response.body = store.folder.as_bytes().to_vec(),
-                Request::Get => {
+                Request::Get | Request::GetObject => {
                     response.body = store.chunks.get(&decode_chunks(&body)?[0]).ok_or(io::ErrorKind::NotFound)?.clone();
                     store.moved_bytes += response.body.len();
                 }

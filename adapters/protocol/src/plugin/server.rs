@@ -90,7 +90,9 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
 }
 
 pub(super) fn builder() -> Server {
-    Server::builder().http2_max_header_list_size(HEADERS_BYTES_MAX)
+    Server::builder()
+        .http2_max_header_list_size(HEADERS_BYTES_MAX)
+        .max_frame_size(adapter_files::delivery::FRAME_BYTES_MAX)
 }
 
 /// Wraps `backend` as a gRPC service, for plugins with their own server. It offers no job features.

@@ -54,6 +54,7 @@ async fn open_channel(setting: &Setting, url: &str) -> Result<Channel, String> {
     let mut endpoint = Endpoint::from_shared(url.to_owned())
         .map_err(|error| format!("{}: {error}", super::URL_VARIABLE))?
         .connect_timeout(CONNECT_WITHIN)
+        .max_frame_size(adapter_files::delivery::FRAME_BYTES_MAX)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE);

@@ -139,6 +139,10 @@ fn addresses(all: Vec<Option<Direct>>) -> Vec<Option<Address>> {
     all.into_iter().map(|direct| direct.map(Address::from)).collect()
 }
 
+fn only_chunk(body: &[u8]) -> io::Result<Chunk> {
+    decode_chunks(body)?.pop().ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
 impl RankService {
     fn handle(&self, request: Request, body: &[u8]) -> io::Result<Response> {
         let parts = self.store.parts_of(self.key);
@@ -160,7 +164,17 @@ impl RankService {
             Request::DownloadAddresses => {
                 response.addresses = addresses(run.download_addresses(&decode_chunks(body)?)?)
             }
-            Request::Get => response.body = run.get(decode_chunks(body)?.first().ok_or(io::ErrorKind::InvalidData)?)?,
+            Request::Get => response.body = run.get(&only_chunk(body)?)?,
+            Request::GetObject => {
+                let chunk = only_chunk(body)?;
+                match run.get_object(&chunk) {
+                    Some((object, key)) => {
+                        response.body = object;
+                        response.key = Some(key.0);
+                    }
+                    None => response.body = run.get(&chunk)?,
+                }
+            }
         }
         Ok(response)
     }

@@ -10,7 +10,7 @@ use crate::store::ArtifactStore;
 use adapter_contract::contract::RunKey;
 use adapter_contract::sync::lock;
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
-use adapter_files::store::{Chunk, ChunkSink, ChunkSource, Direct, FolderManifest, Naming, RunStore};
+use adapter_files::store::{Chunk, ChunkKey, ChunkSink, ChunkSource, Direct, FolderManifest, Naming, RunStore};
 use cpi::ids::ContentDigest;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
@@ -285,6 +285,10 @@ impl RunStore for RunChunks {
 
     fn download_addresses(&self, chunks: &[Chunk]) -> io::Result<Vec<Option<Direct>>> {
         Ok(chunks.iter().map(|chunk| self.store.objects().download_address(self.id_of(chunk)?)).collect())
+    }
+
+    fn get_object(&self, chunk: &Chunk) -> Option<(Vec<u8>, ChunkKey)> {
+        self.store.objects().read_encrypted(self.id_of(chunk)?, chunk)
     }
 
     fn commit_folder(&self, manifest: &FolderManifest, naming: Naming) -> io::Result<(ContentDigest, u64)> {

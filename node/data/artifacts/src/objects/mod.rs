@@ -12,7 +12,7 @@ pub(crate) use index::Hold;
 pub(crate) use names::{ID_BYTES, ObjectId, Salt};
 
 use crate::room::Promise;
-use adapter_files::store::{Chunk, Direct, OBJECT_OVERHEAD_BYTES, for_each};
+use adapter_files::store::{Chunk, ChunkKey, Direct, OBJECT_OVERHEAD_BYTES, for_each};
 use index::{Fault, Index, State};
 use names::ObjectKeys;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -217,6 +217,15 @@ impl Objects {
                 Err(io::Error::new(io::ErrorKind::InvalidData, ChunkLost { object: id.name(), cause: error }))
             }
         }
+    }
+
+    /// An object on the disk with its key, if this node encrypted it after verifying `chunk`. It may be damaged.
+    pub fn read_encrypted(&self, id: ObjectId, chunk: &Chunk) -> Option<(Vec<u8>, ChunkKey)> {
+        if !self.index.is_stored(id) || id != self.keys.shared_id(chunk) {
+            return None;
+        }
+        let object = read_file(&self.path(id)).ok().filter(|object| object.len() as u64 == object_bytes(chunk))?;
+        Some((object, self.keys.key_of(id).ok()?))
     }
 
     /// Also returns the state that the object is in at least.

@@ -4,6 +4,8 @@ use super::chunks::Members;
 use super::*;
 use crate::objects::ObjectStore;
 use crate::upkeep::{Sweep, Upkeep};
+use adapter_contract::chunks::Restore;
+use adapter_files::delivery::restore;
 use adapter_files::store::{
     Chunk, ChunkSink, Content, Entry, FolderManifest, FolderWriter, Naming, RunStore, read_archive,
 };
@@ -204,6 +206,7 @@ fn a_run_knows_only_its_own_chunks_and_those_shared_with_it() {
     assert_eq!(other.put(&chunks[0], b"other bytes").unwrap_err().kind(), io::ErrorKind::InvalidData);
     assert_eq!(other.confirm(&chunks).unwrap_err().kind(), io::ErrorKind::NotFound);
     assert_eq!(other.get(&chunks[0]).unwrap_err().kind(), io::ErrorKind::NotFound);
+    assert!(other.get_object(&chunks[0]).is_none());
     assert_eq!(other.commit_folder(&manifest, Naming::Manifest).unwrap_err().kind(), io::ErrorKind::NotFound);
 
     // What it has not committed goes with it.
@@ -212,6 +215,27 @@ fn a_run_knows_only_its_own_chunks_and_those_shared_with_it() {
     assert_eq!(object_files(&kept).len(), before.len() + 1);
     kept.unpin(PinOwner::Run(run(3))).unwrap();
     assert_eq!(object_files(&kept), before);
+}
+
+#[test]
+fn a_rank_decrypts_what_it_restores_and_the_node_learns_of_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let kept = store(&dir, "a");
+    let (digest, _) = save(&kept, 1);
+    let chunks = kept.share_with_run(run(1), &digest).unwrap().unwrap().chunks();
+    assert!(kept.run_store(run(1)).get_object(&chunks[1]).is_some());
+
+    let checkpoint = Restore { digest, ranks: 1, own_shards: false };
+    let stage = |name: &str| restore::stage(&dir.path().join(name), 0, &checkpoint, &*kept.link_for(run(1)));
+    stage("first").unwrap();
+    assert!(std::fs::read(dir.path().join("first/files/state/weights")).unwrap() == noise(1, LARGE + 1));
+
+    let path = kept.objects().path(kept.objects().keys.shared_id(&chunks[1]));
+    let mut object = std::fs::read(&path).unwrap();
+    object[0] ^= 1;
+    std::fs::write(path, object).unwrap();
+    assert_eq!(stage("second").unwrap_err().kind(), io::ErrorKind::InvalidData);
+    assert!(!kept.has(&digest));
 }
 
 #[test]
