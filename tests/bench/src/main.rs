@@ -30,6 +30,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench checkpoint [MIB] [FILES]         saves of four ranks on disk and in S3, compared with restic; needs root
        bench checkpoint-costs|checkpoint-disk|checkpoint-s3 [MIB] [FILES]  one of its three parts
        bench distance [MIB] [RTT_MS]          one input through the lab's relay, compared with loopback
+       bench edit [MIB] [RTT_MS]              the same after a small edit, compared with its first transfer
        bench rsync [MIB] [RTT_MS] [LOSS_PER_MILLION]  one input on a long link, compared with rsync over ssh; needs root
        bench change [MIB]                     bytes sent again after an insertion; needs root
        bench transfer-latency [MIB] [RTT_MS]  decisions and lease renewals during a transfer, compared with idle ones
@@ -123,6 +124,7 @@ fn main() -> ExitCode {
             Some("checkpoint-costs") => saving(&[Part::ThreeRegions]).await.map(Some),
             Some("checkpoint-disk") => saving(&[Part::Disk]).await.map(Some),
             Some("checkpoint-s3") => saving(&[Part::S3]).await.map(Some),
+            Some("edit") => transfers::edit(or(1, 384), or(2, 117)).await.map(Some),
             Some("distance") => transfers::distance(or(1, 2048), or(2, 117)).await.map(Some),
             Some("rsync") => transfers::rsync(or(1, 1024), or(2, 117), or(3, 0)).await.map(Some),
             Some("change") => transfers::change(or(1, 1024)).await.map(Some),

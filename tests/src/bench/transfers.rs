@@ -22,6 +22,16 @@ fn write_input(folder: &Path, mib: u64) -> anyhow::Result<()> {
     Ok(write_random(&folder.join("input"), mib << 20)?.sync_all()?)
 }
 
+fn edit_input(folder: &Path, mib: u64) -> anyhow::Result<()> {
+    let mut old = File::open(folder.join("input"))?;
+    let mut new = File::create(folder.join("changed"))?;
+    std::io::copy(&mut (&mut old).take((mib << 20) / 3), &mut new)?;
+    new.write_all(b"an insertion")?;
+    std::io::copy(&mut old, &mut new)?;
+    new.sync_all()?;
+    Ok(std::fs::rename(folder.join("changed"), folder.join("input"))?)
+}
+
 /// Runs a task with the `input` of `folder` in the second region. The rate is that from the binding until the input is
 /// verified, stored and decrypted for the run.
 async fn stage(cli: &Shell, nodes: &[NodeProcess], folder: &Path, mib: u64) -> anyhow::Result<Value> {
@@ -64,6 +74,19 @@ pub async fn distance(mib: u64, rtt_ms: u64) -> anyhow::Result<Value> {
     }
     let ratio = rate(&results[1]) / rate(&results[0]);
     Ok(json!({ "mib": mib, "rtt_ms": rtt_ms, "loopback": results[0], "relayed": results[1], "ratio": ratio }))
+}
+
+/// The time at `rtt_ms` after an insertion into a file, compared with that of its first transfer.
+pub async fn edit(mib: u64, rtt_ms: u64) -> anyhow::Result<Value> {
+    let (ring, cli) = ring_at(rtt_ms, "").await?;
+    write_input(ring.folder(), mib)?;
+    let first = stage(&cli, &ring.nodes, ring.folder(), mib).await?;
+
+    edit_input(ring.folder(), mib)?;
+    let second = stage(&cli, &ring.nodes, ring.folder(), mib).await?;
+
+    let ratio = rate(&first) / rate(&second);
+    Ok(json!({ "mib": mib, "rtt_ms": rtt_ms, "first": first, "second": second, "time_ratio": ratio }))
 }
 
 async fn pair(link: impl FnOnce(&Network) -> anyhow::Result<()>) -> anyhow::Result<Network> {
@@ -112,11 +135,7 @@ pub async fn change(mib: u64) -> anyhow::Result<Value> {
     let (cli, folder) = (network.cli(0), network.folder());
     write_input(folder, mib)?;
     let first = stage(&cli, &network.nodes, folder, mib).await?;
-    let (mut old, mut new) = (File::open(folder.join("input"))?, File::create(folder.join("changed"))?);
-    std::io::copy(&mut (&mut old).take((mib << 20) / 3), &mut new)?;
-    new.write_all(b"an insertion")?;
-    std::io::copy(&mut old, &mut new)?;
-    std::fs::rename(folder.join("changed"), folder.join("input"))?;
+    edit_input(folder, mib)?;
     let received = |at: usize, device: &str| -> anyhow::Result<f64> {
         Ok(network.run(at, &format!("awk '$1 == \"{device}:\" {{ print $2 }}' /proc/net/dev"))?.trim().parse()?)
     };

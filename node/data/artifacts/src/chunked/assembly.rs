@@ -1,6 +1,7 @@
 //! Stores an artifact chunk by chunk, in order, from received chunks and from those that other artifacts have. All
 //! methods block. Discard an assembly after an error.
 
+use super::hashing::BackgroundHasher;
 use super::lists::Scope;
 use super::partial::{JOURNAL, Journal};
 use super::plan::{Place, Plan};
@@ -12,7 +13,7 @@ use crate::plain::PlainCopy;
 use crate::room::Promise;
 use crate::store::ArtifactStore;
 use adapter_files::chunks::{Chunk, ChunkList};
-use adapter_files::store::{Hasher, Naming, for_each};
+use adapter_files::store::{Naming, for_each};
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, TaskId};
 use std::io;
@@ -59,7 +60,7 @@ pub(crate) struct Assembly {
     batch: Vec<Step>,
     /// The chunks before the batch, and the hash of their bytes unless they are a folder's.
     rows: Vec<(Chunk, ObjectId)>,
-    hasher: Hasher,
+    hasher: BackgroundHasher,
     pub plan: Arc<Plan>,
     /// Gets the chunks that are copied. Whoever verifies a missing chunk writes it there.
     pub plain: Option<Arc<PlainCopy>>,
@@ -96,7 +97,7 @@ impl Assembly {
             space: store.promise_as_needed(),
             batch: Vec::new(),
             rows: Vec::new(),
-            hasher: Hasher::default(),
+            hasher: BackgroundHasher::default(),
             plan,
             plain: None,
             next: 0,
@@ -144,6 +145,7 @@ impl Assembly {
     /// Writes the batch, and gives up the reserved space.
     pub fn pause(&mut self) -> Result<(), PutError> {
         self.flush()?;
+        self.hasher.pause();
         self.space = self.store.promise_as_needed();
         Ok(())
     }

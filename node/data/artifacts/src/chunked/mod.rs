@@ -9,6 +9,7 @@
 
 pub(crate) mod assembly;
 mod fetch;
+mod hashing;
 pub(crate) mod lists;
 pub(crate) mod partial;
 mod plan;
