@@ -72,7 +72,7 @@ impl Checkpoints {
 
         let mut base = Base::read(&self.store).unwrap_or_default();
         let stored = base.files.values().flatten().copied().collect();
-        let spool = SpoolWriter::create(&self.spool(sequence), stored, Some(Ledger::of(&self.store).reserve(0)?))?;
+        let spool = SpoolWriter::create(&self.spool(sequence), stored, Ledger::of(&self.store).reserve(0)?)?;
         let mut snapshot = Snapshot::new(&spool, self.origin(listing, state));
         for listed in &listing.entries {
             let Entry { path, meta, .. } = listed;

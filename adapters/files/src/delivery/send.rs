@@ -105,11 +105,7 @@ impl Sender<'_> {
     fn read_spooled(&self, chunk: &Chunk) -> Option<Vec<u8>> {
         let location = self.spooled.get(chunk)?;
         let file = File::open(self.spool.data(location.file)).ok()?;
-
-        match location.copy_crc {
-            Some(crc) => read_at(&file, location.offset, chunk).filter(|bytes| crc32c::crc32c(bytes) == crc),
-            None => read_verified(&file, location.offset, chunk),
-        }
+        read_at(&file, location.offset, chunk).filter(|bytes| crc32c::crc32c(bytes) == location.crc)
     }
 
     /// The store may have lost a chunk that the snapshot left out as unchanged.

@@ -4,18 +4,26 @@ use super::spool::{Origin, SpoolWriter};
 use super::{Descriptor, Header};
 use crate::chunks::CHUNK_BYTES_MIN;
 use crate::store::{Chunk, ChunkSink, Content, Entry, FolderWriter, cut};
+use adapter_contract::sync::lock;
 use cpi::ids::ContentDigest;
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Mutex;
 
 const HASHING_THREADS_MAX: usize = 8;
+/// Space for small files is claimed in steps, because each claim may be a request to another process.
+const CLAIM_STEP_BYTES: u64 = 1 << 20;
 
-/// For chunks that stay in their file.
-struct InPlace;
+/// Records the CRC-32C of chunks that stay in their file.
+#[derive(Default)]
+struct InPlace(Mutex<HashMap<Chunk, u32>>);
 
 impl ChunkSink for InPlace {
-    fn put(&self, _: &Chunk, _: &[u8]) -> io::Result<()> {
+    fn put(&self, chunk: &Chunk, bytes: &[u8]) -> io::Result<()> {
+        let crc = crc32c::crc32c(bytes);
+        lock(&self.0).insert(*chunk, crc);
         Ok(())
     }
 }
@@ -27,13 +35,15 @@ pub(crate) struct Snapshot<'a> {
     threads: usize,
     /// The number of the last file in the spool.
     last_file: u32,
+    /// The length of the small final files that were copied. `None` once the disk has had no space for one.
+    packed_bytes: Option<u64>,
     pub origin: Origin,
 }
 
 impl<'a> Snapshot<'a> {
     pub fn new(spool: &'a SpoolWriter, origin: Origin) -> Self {
         let threads = std::thread::available_parallelism().map_or(1, usize::from).min(HASHING_THREADS_MAX);
-        Self { spool, folder: FolderWriter::new(spool, threads), threads, last_file: 0, origin }
+        Self { spool, folder: FolderWriter::new(spool, threads), threads, last_file: 0, packed_bytes: Some(0), origin }
     }
 
     /// Adds a folder, a link, or a file whose chunks the store has.
@@ -54,12 +64,20 @@ impl<'a> Snapshot<'a> {
         self.add_copy(entry, file, length)
     }
 
-    /// Adds a file that stays as it is at `path`, which is relative to the run's folder and has no links.
+    /// Adds a file that stays as it is at `path`, which is relative to the run's folder and has no links. A small
+    /// one is copied into a pack if the disk has the space.
     pub fn add_final(&mut self, entry: Entry, file: &File, length: u64, path: &Path) -> io::Result<()> {
-        if length < CHUNK_BYTES_MIN as u64 {
+        if length == 0 || (length < CHUNK_BYTES_MIN as u64 && self.claim_packed(length)) {
             return self.add_copy(entry, file, length);
         }
         self.add_unpacked(entry, file, length, path)
+    }
+
+    fn claim_packed(&mut self, length: u64) -> bool {
+        let total = self.packed_bytes.map(|bytes| bytes + length);
+        self.packed_bytes =
+            total.filter(|total| self.spool.claim_total(total.next_multiple_of(CLAIM_STEP_BYTES)).is_ok());
+        self.packed_bytes.is_some()
     }
 
     /// Like [`Self::add_final`], and gives even a small file chunks of its own.
@@ -82,9 +100,10 @@ impl<'a> Snapshot<'a> {
 
     /// Adds a file that has just become the spool's next.
     fn cut_in_place(&mut self, entry: Entry, file: &File, length: u64) -> io::Result<()> {
-        let chunks = read_whole(&entry.path, file, length, |content| cut(content, &InPlace, self.threads))?;
+        let crcs = InPlace::default();
+        let chunks = read_whole(&entry.path, file, length, |content| cut(content, &crcs, self.threads))?;
         self.last_file += 1;
-        self.spool.add_file(self.last_file, &chunks);
+        self.spool.add_file(self.last_file, &chunks, &lock(&crcs.0));
         self.add(Entry { content: Content::File(chunks), ..entry })
     }
 

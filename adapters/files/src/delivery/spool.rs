@@ -3,8 +3,8 @@
 //! ```text
 //! descriptor    the part's manifest
 //! origin.json   where and when its files were written
-//! index         for each chunk here: its list entry, its file in `data` (u32), its offset (u64) and, for a copy, its
-//!               CRC-32C; locked while it is sent
+//! index         for each chunk here: its list entry, its file in `data` (u32), its offset (u64) and its CRC-32C;
+//!               locked while it is sent
 //! data/0        copied chunks
 //! data/N        a clone of a large file, or a link to one that no longer changes
 //! delivered     the store has the part, and `data` is deleted
@@ -57,8 +57,8 @@ impl Origin {
 pub(super) struct Location {
     pub file: u32,
     pub offset: u64,
-    /// Only a disk can change a copy, so this replaces its SHA-256 as the check before it is sent.
-    pub copy_crc: Option<u32>,
+    /// Only a disk can change the file, so this replaces SHA-256 as the check before it is sent.
+    pub crc: u32,
 }
 
 #[derive(Debug, Clone)]
@@ -141,7 +141,7 @@ impl Spool {
             let file = u32::from_be_bytes(*rest.first_chunk()?);
             let offset = u64::from_be_bytes(*rest[4..].first_chunk()?);
             let crc = u32::from_be_bytes(*rest.last_chunk()?);
-            Some((Chunk::of_entry(entry), Location { file, offset, copy_crc: (file == COPIES).then_some(crc) }))
+            Some((Chunk::of_entry(entry), Location { file, offset, crc }))
         });
         Ok(records.collect())
     }
@@ -156,7 +156,8 @@ impl Spool {
 pub(crate) struct SpoolWriter {
     pub(super) spool: Spool,
     copies: File,
-    claim: Option<Claim>,
+    claim: Claim,
+    claimed_bytes: Mutex<u64>,
     index: Mutex<Index>,
 }
 
@@ -171,13 +172,13 @@ impl Index {
         self.records.extend_from_slice(&chunk.to_entry());
         self.records.extend_from_slice(&location.file.to_be_bytes());
         self.records.extend_from_slice(&location.offset.to_be_bytes());
-        self.records.extend_from_slice(&location.copy_crc.unwrap_or(0).to_be_bytes());
+        self.records.extend_from_slice(&location.crc.to_be_bytes());
     }
 }
 
 impl SpoolWriter {
     /// Replaces whatever the spool has. The store has the chunks `stored`, and `claim` grows with each copy.
-    pub fn create(spool: &Spool, stored: HashSet<Chunk>, claim: Option<Claim>) -> io::Result<Self> {
+    pub fn create(spool: &Spool, stored: HashSet<Chunk>, claim: Claim) -> io::Result<Self> {
         spool.remove();
         std::fs::create_dir_all(spool.0.join(DATA))?;
 
@@ -185,16 +186,27 @@ impl SpoolWriter {
             spool: spool.clone(),
             copies: File::create(spool.data(COPIES))?,
             claim,
+            claimed_bytes: Mutex::new(0),
             index: Mutex::new(Index { known: stored, records: Vec::new(), copied_bytes: 0 }),
         })
     }
 
+    /// Claims space until the copies may have `bytes` in total.
+    pub(super) fn claim_total(&self, bytes: u64) -> io::Result<()> {
+        let mut claimed_bytes = lock(&self.claimed_bytes);
+        if bytes > *claimed_bytes {
+            self.claim.grow(bytes - *claimed_bytes)?;
+            *claimed_bytes = bytes;
+        }
+        Ok(())
+    }
+
     /// Records that a file in `data` consists of `chunks`.
-    pub(super) fn add_file(&self, file: u32, chunks: &[Chunk]) {
+    pub(super) fn add_file(&self, file: u32, chunks: &[Chunk], crcs: &HashMap<Chunk, u32>) {
         let mut index = lock(&self.index);
         let mut offset = 0;
         for chunk in chunks {
-            index.push(chunk, Location { file, offset, copy_crc: None });
+            index.push(chunk, Location { file, offset, crc: crcs[chunk] });
             offset += chunk.size_bytes;
         }
     }
@@ -209,7 +221,7 @@ impl SpoolWriter {
 
 impl ChunkSink for SpoolWriter {
     fn put(&self, chunk: &Chunk, bytes: &[u8]) -> io::Result<()> {
-        let copy_crc = Some(crc32c::crc32c(bytes));
+        let crc = crc32c::crc32c(bytes);
 
         let mut index = lock(&self.index);
         if !index.known.insert(*chunk) {
@@ -217,13 +229,12 @@ impl ChunkSink for SpoolWriter {
         }
         let offset = index.copied_bytes;
         index.copied_bytes += chunk.size_bytes;
-        index.push(chunk, Location { file: COPIES, offset, copy_crc });
+        index.push(chunk, Location { file: COPIES, offset, crc });
         drop(index);
 
-        let Some(claim) = &self.claim else { return self.copies.write_all_at(bytes, offset) };
-        claim.grow(chunk.size_bytes)?;
+        self.claim_total(offset + chunk.size_bytes)?;
         self.copies.write_all_at(bytes, offset)?;
-        claim.written(chunk.size_bytes);
+        self.claim.written(chunk.size_bytes);
         Ok(())
     }
 }

@@ -5,15 +5,16 @@ use crate::checkpoint::gang::GangProgress;
 use crate::checkpoint::{Attempt, Checkpoints, Monitor, Outcome};
 use crate::outputs::Ending;
 use crate::ranks::Rank;
-use crate::store::{Chunk, FolderManifest, decode_chunks, encode_chunks};
-use adapter_contract::chunks::{Restore, StoreLink, StoreMessage};
+use crate::space::Ledger;
+use crate::store::{Chunk, Content, Entry, FolderManifest, decode_chunks, encode_chunks};
+use adapter_contract::chunks::{Part, PartName, Restore, StoreLink, StoreMessage};
 use adapter_contract::contract::RunOutput;
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::job::{RunCheckpoint, RunOptions};
 use adapter_contract::sync::lock;
 use cpi::ids::ContentDigest;
 use rand::{Rng as _, SeedableRng as _};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -280,4 +281,28 @@ fn large_outputs_leave_without_a_copy_and_none_passes_for_a_descriptor() {
     assert_eq!(store.receive(&spools, &found[0].source).manifest.chunks(), [Chunk::of(MAGIC)]);
     store.receive(&spools, &found[1].source);
     assert!(Server::new().restore(&store, 0, 1).read("model") == random(9 << 20));
+}
+
+#[test]
+fn small_outputs_leave_a_full_disk_without_a_copy() {
+    for (floor, copied) in [(0, "result"), (u64::MAX, "")] {
+        let store = Store::default();
+        let server = Server::new();
+        server.write("small", "result");
+
+        let part = Part { rank: 0, name: PartName::Output(0) };
+        let spool = spool::Spool::of(server.folder.path(), part.name);
+        let claim = Ledger::of(&spool.0).keeping(floor).empty_claim();
+        let writer = spool::SpoolWriter::create(&spool, HashSet::new(), claim).unwrap();
+        let mut snapshot = snapshot::Snapshot::new(&writer, spool::Origin::of_output(&server.path("work")));
+
+        let entry = Entry::new("small".into(), 0o600, 0, Content::Folder);
+        let file = fs::File::open(server.path("work/ck/small")).unwrap();
+        snapshot.add_final(entry, &file, 6, Path::new("ck/small")).unwrap();
+        snapshot.finish(Header { parts: vec![part], ..Header::default() }).unwrap();
+        assert_eq!(fs::read_to_string(spool.data(0)).unwrap(), copied);
+
+        store.receive(server.folder.path(), &spool.descriptor_path());
+        assert_eq!(Server::new().restore(&store, 0, 1).texts(), ["small:result"]);
+    }
 }

@@ -7,6 +7,7 @@ use crate::delivery::snapshot::Snapshot;
 use crate::delivery::spool::{Origin, Spool, SpoolWriter};
 use crate::delivery::{Header, Kind, MAGIC};
 use crate::ranks::Rank;
+use crate::space::Ledger;
 use crate::store::{Content, Entry};
 use adapter_contract::chunks::{Part, PartName};
 use adapter_contract::contract::OutputFound;
@@ -113,8 +114,8 @@ impl Packing<'_> {
         add: impl FnOnce(&mut Snapshot<'_>) -> Result<T, ArchiveError>,
     ) -> Result<(T, OutputFound), ArchiveError> {
         let spool = Spool::of(self.archives, name);
-        // Only small files are copied. Results are not given up for the sake of the disk's floor.
-        let writer = SpoolWriter::create(&spool, HashSet::new(), None).map_err(ArchiveError::Write)?;
+        let claim = Ledger::of(self.archives).empty_claim();
+        let writer = SpoolWriter::create(&spool, HashSet::new(), claim).map_err(ArchiveError::Write)?;
         let mut snapshot = Snapshot::new(&writer, Origin::of_output(self.work));
         let added = add(&mut snapshot).inspect_err(|_| spool.remove())?;
 

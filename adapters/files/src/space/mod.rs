@@ -213,9 +213,14 @@ impl Ledger {
 
     /// Claims `bytes`, and evicts as much as that takes. Nothing is evicted for a claim that cannot fit.
     pub fn reserve(&self, bytes: u64) -> Result<Claim, NoSpace> {
-        let claim = Claim::empty(self.clone());
+        let claim = self.empty_claim();
         claim.grow(bytes)?;
         Ok(claim)
+    }
+
+    /// A claim that grows later. Unlike `reserve(0)`, this succeeds on a disk that is below its floor.
+    pub(crate) fn empty_claim(&self) -> Claim {
+        Claim::empty(self.clone())
     }
 
     /// Like [`Self::reserve`], for a write that follows at once.
