@@ -36,8 +36,8 @@ use cpi::reason::{Reason, ReasonCode};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The default limit on the entries of one archive.
-pub const ENTRIES_MAX: u64 = 1_000_000;
+/// The default limit on the entries of one archive: enough for a million files, each in a folder of its own.
+pub const ENTRIES_MAX: u64 = 2_000_000;
 
 /// Where a run in a sandbox or an image sees its folder. An absolute link below this path stays inside that folder.
 pub const SANDBOX_FOLDER: &str = "/run/causeway/run";

@@ -98,7 +98,7 @@ impl<C> Names<C> {
         }
         self.0.insert(path.clone(), content);
         if self.0.len() as u64 > ENTRIES_MAX {
-            return Err(io::Error::other(format!("the ranks have more than {ENTRIES_MAX} files together")));
+            return Err(io::Error::other(format!("the ranks have more than {ENTRIES_MAX} files and folders together")));
         }
         Ok(Place::At(path))
     }

@@ -1,7 +1,7 @@
 //! The files of a cached folder: sealing them, splitting them into parts, and putting parts together again. Memory does
 //! not grow with the number of files.
 
-use crate::archive::{self, ArchiveError, ENTRIES_MAX, Limits, UnpackOptions, header};
+use crate::archive::{self, ArchiveError, Limits, UnpackOptions, header};
 use crate::folder::{Hashing, digest_of};
 use adapter_contract::contract::RunInput;
 use adapter_contract::job::FolderParts;
@@ -18,8 +18,9 @@ const SYNCED_SINGLY_MAX: u64 = 64;
 const LARGE_BYTES: u64 = 64 << 20;
 const LARGE_FILES_MAX: usize = 500;
 const LARGE_PATH_BYTES_MAX: usize = 700;
-/// An archive ends after this many bytes, or before it has too many entries to be unpacked.
+/// An archive ends after this many bytes or entries. Workers of earlier releases unpack at most a million.
 const ARCHIVE_BYTES: u64 = 64 << 30;
+const ARCHIVE_ENTRIES: u64 = 500_000;
 
 type Visit<'a> = dyn FnMut(&Path, &Metadata) -> io::Result<()> + 'a;
 
@@ -122,7 +123,7 @@ pub(super) fn split(folder: &Path, archives: &Path) -> io::Result<FolderParts> {
             parts.files.push(RunInput { path: path.to_owned(), source: source.to_owned(), digest, executable });
             return Ok(());
         }
-        if archive.entries >= ENTRIES_MAX / 2 || archive.bytes >= ARCHIVE_BYTES {
+        if archive.entries >= ARCHIVE_ENTRIES || archive.bytes >= ARCHIVE_BYTES {
             let next = Archive::create(archives, parts.archives.len() + 1)?;
             parts.archives.push(std::mem::replace(&mut archive, next).finish()?);
         }

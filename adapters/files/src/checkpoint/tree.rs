@@ -2,6 +2,7 @@
 //! opened one name at a time, relative to its parent's descriptor.
 
 use super::formats::{self, Content};
+use crate::archive::ENTRIES_MAX;
 use crate::delivery::snapshot::read_whole;
 use crate::folder::{Hasher, Hashing};
 use crate::ranks::Rank;
@@ -16,7 +17,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-const ENTRIES_MAX: usize = 1_000_000;
 const DEPTH_MAX: usize = 64;
 /// The paths of all entries together. A listing is held in memory, outside the run's limit.
 const PATH_BYTES_MAX: usize = 128 << 20;
@@ -254,8 +254,8 @@ fn walk(
         });
         match listed {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ if entries.len() > ENTRIES_MAX => {
-                return Err(io::Error::other(format!("it has more than {ENTRIES_MAX} files")));
+            _ if entries.len() as u64 > ENTRIES_MAX => {
+                return Err(io::Error::other(format!("it has more than {ENTRIES_MAX} files and folders")));
             }
             _ => {}
         }

@@ -23,7 +23,7 @@ const BYTES_MAX: u64 = 256 << 30;
 const FILES_MAX: usize = 100_000;
 pub(super) const NAMED_MAX: usize = 20;
 /// Entries that one walk examines.
-const VISITS_MAX: u64 = 4 * ENTRIES_MAX;
+const VISITS_MAX: u64 = 2 * ENTRIES_MAX;
 /// An upper bound on what tar adds to an entry besides its path, and to an archive.
 const HEADER_BYTES: u64 = 2048;
 /// The file, next to the archives, that lists what existed before the command.
