@@ -117,7 +117,8 @@ impl Inner {
             return Ok(None);
         };
         let parts = found.into_iter().enumerate().filter_map(|(rank, found)| Some((rank, found?))).collect();
-        let whole = combine_saves(parts, &progress.writers(), sequence, folder.0.join(COMBINED))?;
+        let whole = combine_saves(parts, &progress.writers(), sequence, folder.0.join(COMBINED))
+            .inspect_err(|error| progress.refused(error))?;
         progress.made(&whole);
         Ok(Some(whole))
     }

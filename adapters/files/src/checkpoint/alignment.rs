@@ -73,6 +73,16 @@ impl Alignment {
         (0..self.ranks.len()).filter(|rank| self.ranks[*rank].is_writer).collect()
     }
 
+    /// Counts further saves from these reports, whose archives are known to belong together.
+    pub fn settle(&mut self, reports: &[RankCheckpoint]) {
+        for (history, report) in self.ranks.iter_mut().zip(reports) {
+            history.settled = report.saves;
+            history.at_rest = report.saves;
+        }
+        self.partial_since_ms = None;
+        self.is_in_doubt = false;
+    }
+
     /// Records the ranks' reports, and returns whether their latest archives belong together.
     pub fn observe(&mut self, reports: &[RankCheckpoint], now_ms: u64) -> bool {
         self.ranks.resize(reports.len(), RankHistory::default());

@@ -4,7 +4,7 @@
 use super::tree::{Entry, Listing};
 use crate::ranks::{Rank, series_of};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -45,10 +45,18 @@ impl Baseline {
 
     /// A rank is given the shards of all ranks and saves only its own, so it need not write as much as it has inherited.
     pub fn of_rank<'a>(entries: impl Iterator<Item = &'a Entry>, rank: Option<Rank>) -> Self {
+        let is_own = |entry: &Entry| rank.is_none_or(|rank| entry.changed > rank.since);
+        let entries: Vec<&Entry> = entries.collect();
+
+        // A folder with other ranks' shards is larger than this rank's next ones, even if the rank has written into it.
+        let inherited = entries.iter().copied().filter(|entry| !is_own(entry));
+        let inherited_folders: HashSet<&Path> =
+            inherited.flat_map(|entry| entry.path.ancestors().skip(usize::from(!entry.is_folder()))).collect();
+
         let mut baseline = Self::default();
-        for entry in entries.filter(|entry| !entry.is_log) {
-            let is_own = rank.is_none_or(|rank| entry.changed > rank.since);
-            if entry.is_folder() && !is_own {
+        for entry in entries.into_iter().filter(|entry| !entry.is_log) {
+            let is_own = is_own(entry);
+            if inherited_folders.contains(entry.path.as_path()) {
                 continue;
             }
             if entry.is_state() {

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 const STATE: &str = "checkpoint-ranks.json";
+const DIFFERENT_STEPS: &str = "the ranks are at different steps";
 
 /// What has been seen of a gang's checkpoints.
 #[derive(Debug, Default)]
@@ -30,6 +31,18 @@ pub struct GangProgress {
     stored: Vec<u8>,
     began: Option<Instant>,
     last: Option<LastCheckpoint>,
+    mismatch: Option<Mismatch>,
+    /// The latest archives belong together only if their paths say so.
+    needs_names: bool,
+}
+
+/// The counts of saves have put different steps together. They may stay out of phase for good, so until the next
+/// checkpoint the paths are compared whenever a rank has packed something new.
+#[derive(Debug, Clone, Copy)]
+struct Mismatch {
+    sequence: u64,
+    /// The ranks had unpacked changes, because they never rest together.
+    is_restless: bool,
 }
 
 #[derive(Debug)]
@@ -95,7 +108,9 @@ impl GangProgress {
         is_abandoned: bool,
     ) -> Result<Option<u64>, AdapterError> {
         let (is_together, is_due) = (self.observe(ranks), self.is_due(after, every_ms));
-        let sequence = ranks.iter().map(|rank| rank.sequence).fold(0, u64::saturating_add);
+        let sequence = self.sequence();
+        self.needs_names = !is_together && has_failed.is_none() && self.may_have_caught_up();
+
         // A rank's first part may have only what was restored.
         let is_new = sequence > after && (after > 0 || ranks.iter().any(|rank| rank.sequence > 1 || rank.saves > 0));
         if has_failed.is_some() && is_new && !is_together {
@@ -108,16 +123,41 @@ impl GangProgress {
         }
         let is_last = ranks.iter().all(|rank| rank.has_ended);
         let is_wanted = has_failed.is_some() || if is_last { is_abandoned } else { is_due };
-        Ok((is_new && is_together && is_wanted).then_some(sequence))
+        Ok((is_new && (is_together || self.needs_names) && is_wanted).then_some(sequence))
+    }
+
+    fn may_have_caught_up(&self) -> bool {
+        let Some(mismatch) = self.mismatch else { return false };
+        let is_ready =
+            |rank: &RankCheckpoint| !rank.is_stale && !rank.has_ended && (mismatch.is_restless || !rank.is_behind);
+        self.sequence() > mismatch.sequence && self.ranks.iter().all(is_ready)
+    }
+
+    /// Records a failure of [`combine_saves`].
+    #[doc(hidden)]
+    pub fn refused(&mut self, error: &AdapterError) {
+        if error.reason.detail.starts_with(DIFFERENT_STEPS) {
+            let was_restless = self.mismatch.is_some_and(|mismatch| mismatch.is_restless);
+            let is_restless = was_restless || self.ranks.iter().any(|rank| rank.is_behind);
+            self.mismatch = Some(Mismatch { sequence: self.sequence(), is_restless });
+        }
     }
 
     /// Records the checkpoint that was made.
     pub fn made(&mut self, found: &CheckpointFound) {
+        if self.mismatch.take().is_some() {
+            self.alignment.settle(&self.ranks);
+        }
+
         let saves = self.saves();
         let made_at = Instant::now();
         let saved_at = self.last.as_ref().filter(|last| last.saves == saves).map_or(made_at, |last| last.saved_at);
         let size_bytes = content_bytes(&found.source).unwrap_or(found.size_bytes);
         self.last = Some(LastCheckpoint { sequence: found.sequence, size_bytes, saves, made_at, saved_at });
+    }
+
+    fn sequence(&self) -> u64 {
+        self.ranks.iter().map(|rank| rank.sequence).fold(0, u64::saturating_add)
     }
 
     fn saves(&self) -> u64 {
@@ -132,7 +172,7 @@ impl GangProgress {
     /// The ranks that have a share in each save.
     #[doc(hidden)]
     pub fn writers(&self) -> Writers {
-        Writers { ranks: self.alignment.writers(), is_in_doubt: self.alignment.is_in_doubt }
+        Writers { ranks: self.alignment.writers(), is_in_doubt: self.alignment.is_in_doubt || self.needs_names }
     }
 
     /// Keeps this state in the run's `folder`, and at the first call continues from what is there. Reads a small file.
@@ -211,7 +251,7 @@ pub fn combine_saves(
         return Err(incomplete());
     }
     if let Some(name) = find_mismatch(&archives, &writers.ranks).map_err(failed)? {
-        let why = format!("the ranks are at different steps of {name:?}, so the previous checkpoint stays");
+        let why = format!("{DIFFERENT_STEPS} of {name:?}, so the previous checkpoint stays");
         return Err(AdapterError::fatal(ReasonCode::OutputMissing, why));
     }
 

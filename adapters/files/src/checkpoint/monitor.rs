@@ -17,6 +17,8 @@ const BUSY_POLL_MS: u64 = 50;
 /// A poll is followed by a pause this many times as long, up to [`POLL_MS_MAX`].
 const POLL_COST_FACTOR: u64 = 20;
 const POLL_MS_MAX: u64 = 60_000;
+/// The fastest of this many polls counts. One that a busy machine has held up must not make a rank miss the next saves.
+const POLLS_COMPARED: usize = 3;
 /// Ranks wait no longer for a quiet folder, so that they pack the same save even if saves are frequent.
 const RANK_QUIET_MAX: Duration = Duration::from_secs(1);
 
@@ -29,6 +31,8 @@ pub struct Monitor {
     began_ms: u64,
     due_ms: u64,
     staged_ms: u64,
+    /// How long the latest polls took, newest first.
+    polls_ms: [u64; POLLS_COMPARED],
     /// The file that last kept the folder from being saved.
     busy: PathBuf,
     error: Option<String>,
@@ -53,6 +57,7 @@ impl Monitor {
             began_ms: now_ms,
             due_ms: now_ms + POLL_MS,
             staged_ms: now_ms,
+            polls_ms: [0; POLLS_COMPARED],
             busy: PathBuf::new(),
             error: None,
             warning: None,
@@ -85,9 +90,15 @@ impl Monitor {
             None
         });
         let is_urgent = self.schedule.attempt(now_ms) == Some(Attempt::Paused);
-        let pause_ms = began.elapsed().as_millis() as u64 * POLL_COST_FACTOR;
+        let pause_ms = self.pause_after(began.elapsed().as_millis() as u64);
         self.due_ms = now_ms + pause_ms.clamp(if is_urgent { BUSY_POLL_MS } else { POLL_MS }, POLL_MS_MAX);
         attempt
+    }
+
+    fn pause_after(&mut self, poll_ms: u64) -> u64 {
+        self.polls_ms.rotate_right(1);
+        self.polls_ms[0] = poll_ms;
+        self.polls_ms.into_iter().fold(poll_ms, u64::min) * POLL_COST_FACTOR
     }
 
     fn examine(&mut self, now_ms: u64, pids: &[i32]) -> io::Result<Option<Attempt>> {
@@ -234,6 +245,16 @@ fn failure(error: &io::Error) -> String {
 mod tests {
     use super::*;
     use adapter_contract::job::RunCheckpoint;
+
+    #[test]
+    fn only_polls_that_are_always_slow_become_rare() {
+        let store = tempfile::tempdir().unwrap();
+        let checkpoint = RunCheckpoint { path: "ck".to_owned(), every_ms: 5000 };
+        let mut monitor = Monitor::new(Checkpoints::new(store.path(), &checkpoint, store.path(), u64::MAX), false, 0);
+
+        let pauses = [0, 3000, 0, 1000, 1000, 1000].map(|poll_ms| monitor.pause_after(poll_ms));
+        assert_eq!(pauses, [0, 0, 0, 0, 0, 20_000]);
+    }
 
     #[test]
     fn a_finished_save_does_not_wait_for_the_interval() {

@@ -1,6 +1,7 @@
 //! Checkpoint tests in which the test process acts as the run.
 
 mod crashes;
+mod starvation;
 
 use super::damage::SIGNAL_DELAY;
 use super::*;

@@ -77,7 +77,8 @@ impl Workers {
         let writers = self.with_gang(key, |gang| gang.checkpoints.writers());
         let made =
             spawn_blocking(move || combine_saves(parts, &writers, sequence, folder.join("checkpoint.tar"))).await;
-        let found = made.map_err(|error| AdapterError::passing(ReasonCode::Internal, error.to_string()))??;
+        let made = made.map_err(|error| AdapterError::passing(ReasonCode::Internal, error.to_string()))?;
+        let found = made.inspect_err(|error| self.with_gang(key, |gang| gang.checkpoints.refused(error)))?;
         self.with_gang(key, |gang| gang.checkpoints.made(&found));
         Ok(Some(found))
     }

@@ -1,0 +1,70 @@
+//! Gangs that keep saving must keep getting checkpoints.
+
+use super::*;
+use crate::checkpoint::gang::{GangProgress, combine_saves};
+
+fn write(folder: &Path, path: &str) {
+    let path = folder.join(path);
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(path, "state").unwrap();
+}
+
+#[test]
+fn a_restored_step_that_a_rank_has_changed_does_not_make_its_next_ones_look_unfinished() {
+    let (_store, folder, checkpoints) = setup();
+    for path in ["step-1/shard-0", "step-1/shard-1", "step-1/rng", ".causeway-ranks/1/step-1/rng"] {
+        write(&folder, path);
+    }
+    let checkpoints = checkpoints.of_rank(Some(Rank::begin(1)));
+    checkpoints.begin(true).unwrap();
+
+    std::thread::sleep(SIGNAL_DELAY);
+    write(&folder, "step-2/shard-1");
+    write(&folder, "step-2/rng");
+    std::fs::remove_dir_all(folder.join("step-1")).unwrap();
+    assert_eq!(contents(checkpoints.save(Attempt::Paused, &own))[1..], ["step-2/rng:state", "step-2/shard-1:state"]);
+}
+
+/// Whether a checkpoint is made of two ranks that have packed `saves` times, and last packed `steps`.
+fn is_made(gang: &mut GangProgress, saves: [u64; 2], steps: [u32; 2], is_behind: bool) -> bool {
+    let reports = saves.map(|saves| {
+        let mut report = RankCheckpoint::default();
+        report.sequence = saves;
+        report.saves = saves;
+        report.is_behind = is_behind;
+        report
+    });
+    let Some(sequence) = gang.due(&reports, (0, 0), None, false).unwrap() else { return false };
+
+    let [(store, first), (_other, second)] = [0, 1].map(|rank| {
+        let (store, folder, checkpoints) = setup();
+        write(&folder, &format!("step-{}/shard-{rank}", steps[rank]));
+        checkpoints.save(Attempt::Forced, &Vec::new).unwrap();
+        let found = latest(store.path()).unwrap().unwrap();
+        (store, (rank, found))
+    });
+    let whole = combine_saves(vec![first, second], &gang.writers(), sequence, store.path().join("whole"));
+    whole.inspect(|found| gang.made(found)).inspect_err(|error| gang.refused(error)).is_ok()
+}
+
+#[test]
+fn counts_that_are_out_of_phase_are_corrected_by_the_steps() {
+    let gang = &mut GangProgress::default();
+    assert!(is_made(gang, [1, 1], [1, 1], false));
+
+    // Rank 0 packs step 1 a second time, and notices step 2 after rank 1 has packed it.
+    assert!(!is_made(gang, [2, 2], [1, 2], false));
+    assert!(!is_made(gang, [3, 2], [2, 2], true));
+    assert!(is_made(gang, [3, 2], [2, 2], false));
+
+    assert!(!is_made(gang, [3, 3], [2, 3], false));
+    assert!(is_made(gang, [4, 3], [3, 3], false));
+}
+
+#[test]
+fn ranks_that_never_rest_are_combined_as_soon_as_their_steps_agree() {
+    let gang = &mut GangProgress::default();
+    assert!(!is_made(gang, [3, 3], [5, 4], true));
+    assert!(!is_made(gang, [3, 4], [5, 6], true));
+    assert!(is_made(gang, [4, 4], [6, 6], true));
+}
