@@ -3,6 +3,7 @@
 use super::arrays::{get, start, task};
 use crate::accounts::ownership::text;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, output, until};
+use futures::TryStreamExt as _;
 use serde_json::json;
 
 /// Runs a command at the first node, expects `code`, and returns both streams.
@@ -99,4 +100,21 @@ async fn a_large_result_has_a_second_copy_is_repaired_from_it_and_becomes_a_data
     let folder = ring.folder().join("got");
     cli(&ring, 0, &format!("data get weights {}", folder.display()));
     assert!(std::fs::read(folder.join("weights")).unwrap() == vec![0; 65 << 20]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_at_the_only_custodian_is_reported_as_one_copy() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    let client = ring.client(0).unwrap();
+    let fields = json!({ "checkpoint": { "path": "ck" }, "placement": { "regions": ["r0"] } });
+    let id = start(&client, &task("model", "mkdir -p ck; echo 1 > ck/weights", fields)).await;
+    assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
+    assert_eq!(get(&client, "model/results").await["checkpoint_in"], json!(["r0"]));
+
+    let is_reported = || async {
+        let (_, pieces) = client.bytes("/metrics", vec![]).await.unwrap();
+        let pieces: Vec<_> = pieces.try_collect().await.unwrap();
+        String::from_utf8_lossy(&pieces.concat()).contains(r#"causeway_faults{kind="one_copy"} 1"#)
+    };
+    until(WAIT_TIMEOUT, is_reported).await.unwrap();
 }

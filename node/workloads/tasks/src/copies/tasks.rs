@@ -15,9 +15,10 @@ use crate::service::TaskService;
 use adapter_contract::sync::lock;
 use async_trait::async_trait;
 use consensus_core::custody::CustodyRecord;
-use consensus_core::negotiation::{FileRef, TaskState};
+use consensus_core::negotiation::{FileRef, TaskState, read_document};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::Durability;
 use futures::future::join_all;
 use node_api::time::now_ms;
 use node_artifacts::PinOwner;
@@ -34,6 +35,8 @@ use std::time::Duration;
 const HOLDING: Endpoint<HoldingRequest, Holding> = Endpoint::new("tasks.holding").timeout(Duration::from_secs(5));
 const SCAN_INTERVAL: Duration = Duration::from_secs(3600);
 const COPIES: usize = 2;
+/// The results of a shorter run are cheap to make again.
+const LONG_RUN_MS: u64 = 3_600_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct HoldingRequest {
@@ -128,6 +131,13 @@ impl TaskService {
     }
 }
 
+/// Whether the copies of a task's results are counted. Small ones reach all custodians, which is no help if there is one.
+fn has_counted_results(custody: &CustodyRecord) -> bool {
+    let run = custody.binding.as_ref().zip(custody.end.as_ref());
+    let is_long = run.is_some_and(|(binding, end)| end.at.0.saturating_sub(binding.at.0) >= LONG_RUN_MS);
+    has_large_results(custody) || (is_long && custody.seats().count() <= 1 && !outputs_of(custody).is_empty())
+}
+
 pub(super) struct TaskFiles {
     me: MemberId,
     service: Arc<TaskService>,
@@ -209,9 +219,17 @@ impl TaskFiles {
     }
 
     fn needs_survey(&self, custody: &CustodyRecord) -> Result<bool, RepairError> {
-        Ok(has_large_results(custody)
+        Ok(has_counted_results(custody)
             || self.resting_checkpoint(custody)?.is_some()
             || self.records().kept_until_ms(custody.task)?.is_some())
+    }
+
+    /// Whether the owner of a task without other custodians relies on a second copy. Nobody does in a single region.
+    fn expects_second_copy(&self, task: &TaskEntry) -> Result<bool, RepairError> {
+        let has_declined = read_document(&task.record.document)
+            .is_ok_and(|spec| spec.job.copies.is_none() && spec.durability == Some(Durability::Local));
+        let has_other_regions = self.service.parts.members.load().values().filter(|member| member.active).count() > 1;
+        Ok(has_other_regions && !has_declined && !self.service.is_fetched(task)?)
     }
 
     /// A provider that is no custodian does not know that the task still waits, or that its owner keeps the results.
@@ -235,7 +253,7 @@ impl TaskFiles {
         let mut fewest = COPIES;
         let mut result = Ok(());
 
-        if has_large_results(custody) {
+        if has_counted_results(custody) {
             let holders = self.service.output_holders(custody, survey).await?;
             fewest = holders.len();
             if custody.origin != self.me && survey.is_turn_of(self.me, &holders) {
@@ -357,8 +375,8 @@ impl Repairer for TaskFiles {
             let copies = self.make_copies(&task, &survey).await?;
             let has_peers = custody.seats().count() > 1;
             outcome.is_pending |= copies < COPIES && (has_peers || lock(&self.failed).contains(&id));
-            if is_origin && copies == 1 && has_peers {
-                let next_step = "Download them. `causeway result show TASK` lists the copies; the other custodians may be full or away.";
+            if is_origin && copies == 1 && (has_peers || self.expects_second_copy(&task)?) {
+                let next_step = "Download them. `causeway result show TASK` lists the copies; a task may have no other custodians, or they may be full or away.";
                 outcome
                     .faults
                     .push((ONE_COPY, fault_of(&task, "results or checkpoints have only one copy", next_step)));
