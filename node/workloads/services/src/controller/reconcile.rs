@@ -86,11 +86,16 @@ impl Controller {
         numbers.iter().any(|number| self.state.replicas[number].version == self.state.current)
     }
 
+    /// Whether a replica has shown that the current version works. One whose requests fail is ready for a while too.
+    pub(super) fn has_working(&self, now: u64) -> bool {
+        let mut ready = self.numbers(now, &[Ready]);
+        ready.retain(|number| self.is_settled(now, *number));
+        self.has_current(&ready)
+    }
+
     /// Whether the current version has failed so often that no more of its replicas are started.
     fn is_suspect(&self, now: u64) -> bool {
-        self.state.failures >= FAILURES_MAX
-            && !self.version().is_proven
-            && !self.has_current(&self.numbers(now, &[Ready]))
+        self.state.failures >= FAILURES_MAX && !self.version().is_proven && !self.has_working(now)
     }
 
     fn judge_version(&mut self, now: u64) {
@@ -98,8 +103,8 @@ impl Controller {
         if now >= failure.at_ms + FORGET_AFTER_MS && self.has_current(&self.numbers(now, &[Ready])) {
             (self.state.failures, self.state.denials) = (0, 0);
         }
-        // A replica that is still starting may show that the others failed through their pools.
-        if !self.is_suspect(now) || self.has_current(&self.numbers(now, &[Starting])) {
+        // A replica that is still starting or settling may show that the others failed through their pools.
+        if !self.is_suspect(now) || self.has_current(&self.numbers(now, &[Starting, Ready])) {
             return;
         }
         let broken = self.cause_of_failures(now, &failure.cause);

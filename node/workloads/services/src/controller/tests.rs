@@ -387,6 +387,18 @@ fn a_version_whose_requests_fail_is_given_up_while_the_old_one_serves() {
 }
 
 #[test]
+fn failing_replicas_that_are_ready_in_turns_do_not_keep_their_version() {
+    let mut world = World::serving(spec(8, 8));
+    world.capacity = 9;
+    world.update(spec(8, 8), Program::FailsRequests);
+    world.run(15);
+
+    world.capacity = 100;
+    assert_eq!(world.run(MINUTE).0, 8);
+    assert_eq!((world.stored.current, world.tasks.len()), (1, 10));
+}
+
+#[test]
 fn a_replica_whose_requests_fail_is_replaced_and_its_version_stays() {
     let mut world = World::serving(spec(1, 1));
     world.update(spec(1, 1), Program::Good);

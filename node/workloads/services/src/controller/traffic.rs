@@ -2,7 +2,7 @@
 
 use super::reconcile::FAILURES_MAX;
 use super::{Controller, Health};
-use node_api::services::ReplicaState::{Ready, Unready};
+use node_api::services::ReplicaState::Unready;
 use node_gateway::internal::Verdict;
 
 impl Controller {
@@ -50,7 +50,7 @@ impl Controller {
             self.fail(now, number, cause);
 
             let version = self.state.replicas[&number].version;
-            if self.is_on_trial(version) && !self.has_current(&self.numbers(now, &[Ready])) {
+            if self.is_on_trial(version) && !self.has_working(now) {
                 self.state.failures = self.state.failures.max(FAILURES_MAX);
                 self.state.versions.entry(version).or_default().is_proven = false;
             }
