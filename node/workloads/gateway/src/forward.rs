@@ -3,6 +3,7 @@
 use crate::call::Call;
 use crate::connection::Connection;
 use crate::engine_api::Kind;
+use crate::failure::{is_failure, status_of};
 use crate::health::Suspicion;
 use crate::link::Link;
 use crate::meter::Meter;
@@ -15,7 +16,6 @@ use cpi::ids::TaskId;
 use foldhash::fast::FixedState;
 use futures::future::join_all;
 use http::{HeaderMap, Method, Response, StatusCode, Uri, header};
-use serde_json::Value;
 use std::hash::BuildHasher as _;
 use std::pin::pin;
 use std::sync::Arc;
@@ -138,19 +138,6 @@ async fn exchange(
     Ok((response, first))
 }
 
-/// The status of a response. Engines begin a stream with 200 before they work on it, and report a failure as its first event.
-fn status_of(response: &Response<()>, first: &[u8]) -> StatusCode {
-    let event = first.strip_prefix(b"data:").map(<[u8]>::trim_ascii_start);
-    let Some(event) = event.filter(|event| response.status().is_success() && event.starts_with(b"{\"error\"")) else {
-        return response.status();
-    };
-
-    let line = event.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let code = serde_json::from_slice::<Value>(line).unwrap_or_default()["error"]["code"].as_u64();
-    let status = code.and_then(|code| StatusCode::from_u16(u16::try_from(code).ok()?).ok());
-    status.unwrap_or(StatusCode::BAD_REQUEST)
-}
-
 /// Checks a replica. If it is down, checks the others of its region too, so that a lost region costs one attempt.
 async fn is_up(service: &Service, link: &Link, since: Instant) -> bool {
     if link.check(since).await {
@@ -230,13 +217,12 @@ impl Forwarding<'_> {
     }
 
     fn judge(&self, mut begun: Begun, sent: Instant) -> Result<Begun, Failure> {
-        let status = status_of(&begun.response, &begun.first);
+        let status = status_of(begun.response.status(), &begun.first);
         let served =
             Served { fingerprint: self.fingerprint, kind: self.outgoing.kind, is_streamed: self.outgoing.is_streamed };
         begun.lease.note_first_byte((status.as_u16() < 400).then_some(served), sent.elapsed());
 
-        // With 501, an engine reports that its model cannot do what is asked.
-        if !status.is_server_error() || status == StatusCode::NOT_IMPLEMENTED {
+        if !is_failure(status, self.outgoing.kind.is_some()) {
             return Ok(begun);
         }
 

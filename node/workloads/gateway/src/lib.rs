@@ -14,6 +14,7 @@ mod check;
 mod connection;
 mod dependants;
 mod engine_api;
+mod failure;
 mod forward;
 #[doc(hidden)] // for the fuzz targets
 pub mod fuzzing;

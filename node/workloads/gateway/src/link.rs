@@ -8,8 +8,8 @@ use http::HeaderValue;
 use node_mesh::MeshHandle;
 use node_streams::Streams;
 use node_telemetry::internal::spawn_task;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 /// The user in the provider's audit log.
@@ -35,8 +35,11 @@ pub(crate) struct Link {
     /// Unset if the replica closes its connections: an unused one might block such a server.
     warm_until: Mutex<Option<Instant>>,
     is_down: AtomicBool,
-    /// Set by every piece of a response.
+    /// Set by every piece of a response, except the opening of a stream.
     has_progressed: AtomicBool,
+    awaited: AtomicU32,
+    /// Whether it runs in another region. It is kept, because finding the region reads the task's record.
+    is_remote: OnceLock<bool>,
     /// When the last check ended. Locked during a check, so that waiting requests share one.
     checked: tokio::sync::Mutex<Option<Instant>>,
 }
@@ -54,6 +57,8 @@ impl Link {
             warm_until: Mutex::default(),
             is_down: AtomicBool::new(false),
             has_progressed: AtomicBool::new(false),
+            awaited: AtomicU32::new(0),
+            is_remote: OnceLock::new(),
             checked: tokio::sync::Mutex::default(),
         }
     }
@@ -65,6 +70,19 @@ impl Link {
     /// Whether it has sent anything since the last call.
     pub fn take_progress(&self) -> bool {
         self.has_progressed.swap(false, Ordering::Relaxed)
+    }
+
+    /// How many of its model's responses have begun, and wait for their next piece.
+    pub fn awaited(&self) -> u32 {
+        self.awaited.load(Ordering::Relaxed)
+    }
+
+    pub fn count_awaited(&self, begins_to_wait: bool) {
+        if begins_to_wait {
+            self.awaited.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.awaited.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 
     pub fn is_region_connected(&self) -> bool {
@@ -121,7 +139,7 @@ impl Link {
 
     fn is_warm(&self) -> bool {
         let is_wanted = lock(&self.warm_until).is_some_and(|until| Instant::now() < until);
-        is_wanted && self.region().is_some_and(|member| member != self.mesh.me())
+        is_wanted && *self.is_remote.get_or_init(|| self.region().is_some_and(|member| member != self.mesh.me()))
     }
 
     /// Opens a connection to a remote replica ahead of the next request, unless one is idle.

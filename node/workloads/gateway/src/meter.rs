@@ -5,7 +5,9 @@
 //! arguments or schema. The highest count wins, so that cannot lower the usage.
 
 use crate::engine_api::{RESPONSE_ID_BYTES_MAX, is_response_id};
+use crate::failure::{StreamError, is_failure};
 use bytes::Bytes;
+use http::StatusCode;
 use memchr::memmem::Finder;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -36,6 +38,8 @@ const VALUE_BYTES_MAX: usize = 32;
 const OVERLAP_BYTES: usize = 64 + RESPONSE_ID_BYTES_MAX;
 /// A longer line is passed on in pieces.
 const LINE_BYTES_MAX: usize = 256 << 10;
+/// An engine's HTTP server may send this many events before its model has done anything, as `response.created`.
+const OPENING_EVENTS: u64 = 4;
 
 #[derive(Clone, Copy)]
 enum Count {
@@ -74,6 +78,7 @@ pub(crate) struct Meter {
     is_id_taken: bool,
     names_events: bool,
     is_complete: bool,
+    error: StreamError,
 }
 
 /// The complete number after a name. The name may also occur as a string value, with no number after it.
@@ -131,6 +136,7 @@ impl Meter {
 
     /// Returns whether the client gets the line.
     fn read_line(&mut self, line: &[u8]) -> bool {
+        self.error.read_line(line);
         if let Some(name) = line.strip_prefix(b"event:") {
             self.names_events = true;
             self.is_complete |= LAST_LINES.contains(&name.trim_ascii());
@@ -198,6 +204,16 @@ impl Meter {
     /// Whether the last event has passed.
     pub fn is_complete(&self) -> bool {
         self.is_complete
+    }
+
+    /// Whether the stream has yet to show that the model works.
+    pub fn is_opening(&self) -> bool {
+        self.is_events && !self.is_complete && self.events <= OPENING_EVENTS
+    }
+
+    /// Whether an event has reported a failure of the engine, other than overload.
+    pub fn has_failed(&self) -> bool {
+        self.error.status.is_some_and(|status| is_failure(status, true) && status != StatusCode::SERVICE_UNAVAILABLE)
     }
 
     pub fn names_events(&self) -> bool {
@@ -271,6 +287,21 @@ mod tests {
                 assert_eq!(pass(Meter::default(), body, size).1, Tokens { prompt, completion, is_estimate: false });
             }
         }
+    }
+
+    #[test]
+    fn a_stream_that_has_begun_well_can_still_fail() {
+        let mut meter = Meter { is_events: true, ..Meter::default() };
+        meter.pass(Bytes::from(TEXT));
+        assert!(meter.is_opening());
+
+        meter.pass(Bytes::from(TEXT.repeat(4)));
+        assert!(!meter.is_opening() && !meter.has_failed());
+
+        for piece in b"event: error\ndata: {\"type\":\"server_error\"}\n\n".chunks(3) {
+            meter.pass(Bytes::copy_from_slice(piece));
+        }
+        assert!(meter.has_failed());
     }
 
     #[test]

@@ -4,6 +4,7 @@ use crate::call::{Call, Outcome};
 use crate::connection::Connection;
 use crate::forward::Begun;
 use crate::link::Link;
+use crate::meter::Meter;
 use crate::rejection::Rejection;
 use crate::service::{Home, Lease};
 use adapter_contract::attach::RunStream;
@@ -13,7 +14,7 @@ use http::Response;
 use hyper::body::{Body, Frame};
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 /// The body of a replica's response.
 pub(crate) struct Relayed {
@@ -75,7 +76,7 @@ impl Relayed {
     }
 
     /// Returns what the client gets of a piece.
-    fn meter(&mut self, piece: Bytes) -> Bytes {
+    fn meter(&mut self, piece: Bytes, is_last: bool) -> Bytes {
         let Some(meter) = &mut self.call.meter else { return piece };
         let piece = meter.pass(piece);
 
@@ -85,8 +86,24 @@ impl Relayed {
             self.call.service.set_home(id, Home { task: self.task, is_unmetered });
         }
 
-        let rest = if self.held.is_none() { meter.take_rest() } else { Bytes::new() };
+        let rest = if is_last { meter.take_rest() } else { Bytes::new() };
         if rest.is_empty() { piece } else { Bytes::from([&piece[..], &rest[..]].concat()) }
+    }
+
+    /// Records what the piece that was just metered shows of the replica.
+    fn note_health(&mut self, is_last: bool) {
+        let Some((_, lease)) = &mut self.held else { return };
+        let meter = self.call.meter.as_ref();
+
+        if is_last || !meter.is_some_and(Meter::is_opening) {
+            lease.link.note_progress();
+        }
+
+        if meter.is_some_and(Meter::has_failed) {
+            lease.note_cut(Some("it reported an error during a response"));
+            self.is_failure = true;
+            self.call.outcome = Outcome::Failed;
+        }
     }
 }
 
@@ -101,20 +118,24 @@ impl Body for Relayed {
                 return Poll::Ready(Some(this.fail("the key was revoked".to_owned())));
             }
             let next = match std::mem::take(&mut this.first) {
-                first if first.is_empty() => ready!(connection.poll_data(context)),
-                first => Ok(first),
+                first if first.is_empty() => connection.poll_data(context),
+                first => Poll::Ready(Ok(first)),
             };
+            lease.set_awaiting(next.is_pending());
+
             let piece = match next {
-                Ok(piece) => piece,
-                Err(cause) => {
-                    lease.note_cut(connection.is_closed());
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(Ok(piece)) => piece,
+                Poll::Ready(Err(cause)) => {
+                    lease.note_cut(connection.is_closed().then_some("it closed the connection during a response"));
                     return Poll::Ready(Some(this.fail(format!("the replica failed during its response: {cause}"))));
                 }
             };
 
-            lease.link.note_progress();
+            let is_last = connection.is_ended();
+            let piece = this.meter(piece, is_last);
+            this.note_health(is_last);
             this.finish_if_empty();
-            let piece = this.meter(piece);
             if !piece.is_empty() {
                 return Poll::Ready(Some(Ok(Frame::data(piece))));
             }

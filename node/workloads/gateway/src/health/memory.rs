@@ -32,7 +32,8 @@ pub(crate) struct Memory {
     pub served: u64,
     pub last_request: Option<Instant>,
     budget: u32,
-    good: LruCache<u64, ()>,
+    /// The requests that were served, each with whether it has failed since.
+    good: LruCache<u64, bool>,
     crashes: LruCache<u64, Crash>,
     /// The longest recent wait for a first byte, without and with streaming.
     slowest: [Duration; 2],
@@ -74,12 +75,18 @@ impl Memory {
 
     pub fn note_served(&mut self, request: u64) {
         self.served += 1;
-        self.good.insert(request, ());
+        self.good.insert(request, false);
         self.crashes.remove(&request);
     }
 
     pub fn is_good(&self, request: u64) -> bool {
         self.good.contains_key(&request)
+    }
+
+    /// Records a failure, and returns whether it is the first since the request was served. Only that one counts against
+    /// a replica, because a request can go bad, as when the image at its URL is deleted.
+    pub fn note_failure(&mut self, request: u64) -> bool {
+        self.good.peek_mut(&request).is_some_and(|has_failed| !std::mem::replace(has_failed, true))
     }
 
     /// Records that a replica has died with a request that it got at `sent`.

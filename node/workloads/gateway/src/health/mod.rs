@@ -2,7 +2,7 @@
 //!
 //! A failure alone proves nothing, because the request may be at fault. A replica is taken out on evidence against it:
 //!
-//! - it fails requests that are served elsewhere, or were served before;
+//! - it fails requests that are served elsewhere, or were served the last time;
 //! - it fails a check after failing requests;
 //! - it fails many different requests in a row, where no check can decide;
 //! - it sends nothing while copies of all its requests are served elsewhere; or
@@ -59,6 +59,8 @@ pub(crate) struct Surroundings {
     pub has_check: bool,
     /// The replica has requests without a first byte.
     pub is_waited_for: bool,
+    /// Its responses that have begun, and wait for their next piece.
+    pub streams: u32,
     /// Its version has never served a request, and there is an earlier one.
     pub is_on_trial: bool,
     pub stall_timeout: Duration,
@@ -105,7 +107,7 @@ pub(crate) struct Health {
     next_trial: Option<Instant>,
     next_check: Option<Instant>,
     is_checking: bool,
-    /// For how long it has had requests without a first byte, since it last sent anything.
+    /// For how long it has had requests that wait for it, since it last sent anything.
     silence: Duration,
     unanswered: u32,
     /// How many of those requests were served elsewhere meanwhile, and when the last was.
@@ -137,6 +139,10 @@ impl Health {
 
     pub fn silence(&self) -> Duration {
         self.silence
+    }
+
+    pub fn is_checking(&self) -> bool {
+        self.is_checking
     }
 
     fn is_doubtful(&self) -> bool {
@@ -255,14 +261,16 @@ impl Health {
         !is_waited_for && self.overtaken > 0 && (ignores_check || self.overtaken >= UNANSWERED_MIN)
     }
 
-    /// Records time in which it had requests without a first byte, and sent nothing.
+    /// Records time in which requests waited for it, and it sent nothing.
     pub fn waited(&mut self, time: Duration) {
         self.silence += time;
     }
 
     /// Applies the rules that do not wait for an event. Call it about once a second.
     pub fn review(&mut self, now: Instant, around: Surroundings) {
-        if self.silence >= around.stall_timeout && self.unanswered >= UNANSWERED_MIN {
+        let ignores_many = self.unanswered.max(around.streams) >= UNANSWERED_MIN;
+        let ignores_stream_and_check = around.streams > 0 && self.is_checking;
+        if self.silence >= around.stall_timeout && (ignores_many || ignores_stream_and_check) {
             let cause = format!("it has requests, and sent nothing for {} s (`stall_timeout`)", self.silence.as_secs());
             return self.take_out(now, cause, Return::TrialsOrCheck);
         }
@@ -286,8 +294,8 @@ impl Health {
     }
 
     /// Returns whether to check it now. If so, report the outcome to [`Self::checked`].
-    pub fn begins_check(&mut self, now: Instant, is_waited_for: bool) -> bool {
-        let is_silent = is_waited_for && self.silence >= SILENCE / 2;
+    pub fn begins_check(&mut self, now: Instant, owes_output: bool) -> bool {
+        let is_silent = owes_output && self.silence >= SILENCE / 2;
         let may_return = self.out.as_ref().is_some_and(|out| out.returns != Return::Trials) && !self.stays_out();
         let is_wanted = is_silent || may_return || (self.is_doubtful() && self.out.is_none());
 

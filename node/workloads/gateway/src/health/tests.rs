@@ -7,6 +7,7 @@ const AROUND: Surroundings = Surroundings {
     served: 0,
     has_check: true,
     is_waited_for: true,
+    streams: 0,
     is_on_trial: false,
     stall_timeout: Duration::from_secs(300),
 };
@@ -94,6 +95,31 @@ fn long_requests_are_no_stall_while_checks_pass() {
 }
 
 #[test]
+fn streams_that_stop_flowing_are_a_stall_unless_checks_pass() {
+    for (streams, outcome, is_out) in [
+        (1, None, true),
+        (1, Some(Checked::Unclear), false),
+        (3, Some(Checked::Unclear), true),
+        (3, Some(Checked::Passed), false),
+    ] {
+        let mut now = Instant::now();
+        let mut health = Health::default();
+
+        for _ in 0..400 {
+            now += SECOND;
+            health.waited(SECOND);
+            health.review(now, Surroundings { is_waited_for: false, streams, ..AROUND });
+            if health.begins_check(now, true)
+                && let Some(outcome) = outcome.clone()
+            {
+                health.checked(now, outcome);
+            }
+        }
+        assert_eq!(health.fault().is_some(), is_out, "{streams} streams, {outcome:?}");
+    }
+}
+
+#[test]
 fn a_replica_that_is_overtaken_has_stalled_only_once_no_request_keeps_it_busy() {
     let start = Instant::now();
     let mut health = Health::default();
@@ -125,6 +151,18 @@ fn retries_that_fail_add_a_fifth_and_those_that_help_are_free() {
             }
         }
         assert!(expected.contains(&retries), "{retries}");
+    }
+}
+
+#[test]
+fn a_request_that_has_gone_bad_counts_once() {
+    let mut memory = Memory::default();
+    assert!(!memory.note_failure(1));
+
+    for _ in 0..2 {
+        memory.note_served(1);
+        assert!(memory.note_failure(1));
+        assert!(!memory.note_failure(1));
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) use slot::{Need, Rank};
 use crate::check::Check;
 use crate::engine_api::Kind;
 use crate::gateway::Load;
-use crate::health::Memory;
+use crate::health::{Memory, SILENCE};
 use crate::internal::{ReplicaAddress, ServiceRoute};
 use crate::link::Link;
 use crate::rejection::Rejection;
@@ -209,7 +209,7 @@ impl Service {
     }
 
     fn lease(self: &Arc<Self>, Assigned { link, unread_bytes }: Assigned) -> Lease {
-        Lease { service: Arc::clone(self), link, unread_bytes: Some(unread_bytes), served: None }
+        Lease { service: Arc::clone(self), link, unread_bytes: Some(unread_bytes), served: None, is_awaiting: false }
     }
 
     /// Waits for a replica. A retry has been admitted before, so a full queue does not refuse it. `demand` is notified if
@@ -284,6 +284,8 @@ pub(crate) struct Lease {
     unread_bytes: Option<u64>,
     /// It counts in the replica's favour when the lease is dropped.
     served: Option<Served>,
+    /// It is counted in [`Link::awaited`].
+    is_awaiting: bool,
 }
 
 impl Lease {
@@ -295,7 +297,11 @@ impl Lease {
         {
             slot.estimate.has_read(bytes);
             slot.waiting -= 1;
-            slot.health.progressed();
+
+            // An engine whose model hangs may still open streams.
+            if served.is_none_or(|served| !served.is_streamed) {
+                slot.health.progressed();
+            }
         }
 
         if let Some(served) = served {
@@ -304,10 +310,18 @@ impl Lease {
         self.served = served;
     }
 
-    /// Records that the response was cut off. It counts against the replica if that closed the connection.
-    pub fn note_cut(&mut self, is_closed: bool) {
-        if let Some(served) = self.served.take().filter(|_| is_closed) {
-            self.service.note_failure(&self.link, served.fingerprint, "it closed the connection during a response");
+    /// Records whether the response waits for the replica, and not for its client. Only a model's must keep flowing.
+    pub fn set_awaiting(&mut self, is_awaiting: bool) {
+        let is_awaiting = is_awaiting && self.served.and_then(|served| served.kind).is_some_and(Kind::is_inference);
+        if std::mem::replace(&mut self.is_awaiting, is_awaiting) != is_awaiting {
+            self.link.count_awaited(is_awaiting);
+        }
+    }
+
+    /// Records that the response was cut off. With a `fault`, it counts against the replica.
+    pub fn note_cut(&mut self, fault: Option<&str>) {
+        if let Some((served, cause)) = self.served.take().zip(fault) {
+            self.service.note_failure(&self.link, served.fingerprint, cause);
             self.service.note_lone_failure(&self.link, served.fingerprint);
         }
     }
@@ -315,6 +329,9 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        let was_awaiting = self.is_awaiting;
+        self.set_awaiting(false);
+
         let mut state = lock(&self.service.state);
         state.in_flight -= 1;
         if let Some(slot) = state.slot(&self.link) {
@@ -323,6 +340,11 @@ impl Drop for Lease {
                 slot.waiting -= 1;
             }
             slot.estimate.release();
+
+            // Its client has given up on a silent replica.
+            if was_awaiting && slot.health.silence() >= SILENCE {
+                self.served = None;
+            }
         }
 
         if let Some(served) = self.served {

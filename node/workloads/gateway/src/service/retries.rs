@@ -68,15 +68,16 @@ impl Service {
         let mut state = lock(&self.state);
         let served = state.memory.served;
         let is_good = state.memory.is_good(fingerprint);
+        let is_to_blame = state.memory.note_failure(fingerprint);
         let Some(slot) = state.slot(link) else { return Noted::default() };
 
         let now = Instant::now();
         let may_have_broken_it = !is_good && !slot.health.is_failing();
         slot.health.failed(now, fingerprint, cause, served);
-        if is_good {
+        if is_to_blame {
             slot.health.blame(now, cause);
         }
-        Noted { awaits_blame: !is_good, may_have_broken_it }
+        Noted { awaits_blame: !is_to_blame, may_have_broken_it }
     }
 
     pub fn note_lone_failure(&self, link: &Arc<Link>, fingerprint: u64) {

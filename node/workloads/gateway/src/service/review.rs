@@ -53,17 +53,20 @@ impl State {
 
         let mut due = Vec::new();
         for (index, slot) in self.slots.iter_mut().enumerate().filter(|(_, slot)| slot.is_usable()) {
+            let streams = slot.link.awaited();
+            let is_waited_for = slot.waiting > 0;
+            let owes_output = is_waited_for || streams > 0;
             if slot.link.take_progress() {
                 slot.health.progressed();
-            } else if slot.waiting > 0 {
+            } else if owes_output {
                 slot.health.waited(elapsed);
             }
 
             let is_on_trial = slot.route.is_on_trial && !slot.health.has_answered();
-            let is_waited_for = slot.waiting > 0;
             let served = self.memory.served;
-            slot.health.review(now, Surroundings { served, has_check, is_waited_for, is_on_trial, stall_timeout });
-            if has_check && !slot.route.models.is_empty() && slot.health.begins_check(now, is_waited_for) {
+            let around = Surroundings { served, has_check, is_waited_for, streams, is_on_trial, stall_timeout };
+            slot.health.review(now, around);
+            if has_check && !slot.route.models.is_empty() && slot.health.begins_check(now, owes_output) {
                 due.push(index);
             }
         }

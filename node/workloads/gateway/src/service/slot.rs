@@ -80,7 +80,8 @@ impl Slot {
     }
 
     pub fn rank(&self, need: &Need<'_>, now: Instant) -> Rank {
-        let is_silent = self.waiting > 0 && self.health.silence() >= SILENCE;
+        let owes_output = self.waiting > 0 || (self.link.awaited() > 0 && self.health.is_checking());
+        let is_silent = owes_output && self.health.silence() >= SILENCE;
         if self.health.fault().is_some() {
             let is_trial = need.is_repeatable && need.tried.is_empty() && !is_silent && self.health.takes_trial(now);
             return if is_trial { Rank::Good } else { Rank::Out };
