@@ -3,8 +3,10 @@ name: qwen
 image: lmsysorg/sglang
 inputs: [{ path: model, from: "hf://Qwen/Qwen3-8B" }]
 run: |
+  # On a shared machine, other users could read the key in a command line.
+  (umask 077; echo "api-key: '$ENGINE_KEY'" >key.yaml)
   exec python3 -m sglang.launch_server --model-path model --served-model-name qwen \
-    --host 127.0.0.1 --port $PORT --api-key "$ENGINE_KEY"
+    --host 127.0.0.1 --port $PORT --config key.yaml
 resources: { gpus: "H800:1" }
 service:
   model: qwen
