@@ -1,6 +1,7 @@
 """Three regions on loopback: beijing has the services, dalian has two workers, and jinhua has one."""
 
 import contextlib
+import http.client
 import json
 import os
 import signal
@@ -48,6 +49,15 @@ class Federation:
 
     def shown(self, region, *arguments):
         return json.loads(self.run(region, *arguments, "-o", "json").stdout)
+
+    def get(self, path):
+        """Reads from beijing's API, which costs far less than starting the command."""
+        key = (self.folder / "beijing/api.key").read_text().strip()
+        with contextlib.closing(http.client.HTTPConnection(self.url.removeprefix("http://"), timeout=60)) as connection:
+            connection.request("GET", path, headers={"Authorization": f"Bearer {key}"})
+            response = connection.getresponse()
+            assert response.status == 200, response.read()
+            return json.load(response)
 
     def spawn(self, name, *arguments):
         with open(self.folder / f"{name}.log", "a") as log:

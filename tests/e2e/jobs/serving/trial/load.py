@@ -1,22 +1,29 @@
-"""Calls a service without a pause, with the official clients and without their retries."""
+"""Calls a service again and again, with the official clients and without their retries."""
 
 import itertools
 import threading
 import time
-import uuid
 from collections import Counter
 
 import anthropic
 import openai
 
-TOKENS = 3
+TOKENS = 2
+TIMEOUT = 60
+
+
+def is_last(event):
+    if hasattr(event, "choices"):
+        return any(choice.finish_reason for choice in event.choices)
+    return event.type == "message_stop"
 
 
 class Load:
-    def __init__(self, url, model, key, threads, pause):
-        self.model = model
-        self.openai = openai.OpenAI(base_url=f"{url}/openai/v1", api_key=key, max_retries=0, timeout=180)
-        self.anthropic = anthropic.Anthropic(base_url=f"{url}/openai", api_key=key, max_retries=0, timeout=180)
+    def __init__(self, url, model, key, threads, pause, fields=None):
+        self.options = {"model": model, "extra_body": fields}
+        self.openai = openai.OpenAI(base_url=f"{url}/openai/v1", api_key=key, max_retries=0, timeout=TIMEOUT)
+        self.anthropic = anthropic.Anthropic(base_url=f"{url}/openai", api_key=key, max_retries=0, timeout=TIMEOUT)
+        self.prompts = itertools.count()
         self.lock = threading.Lock()
         self.counts = Counter()
         self.slowest = 0
@@ -29,25 +36,25 @@ class Load:
             thread.start()
 
     def chat(self, messages):
-        assert self.openai.chat.completions.create(model=self.model, messages=messages, max_tokens=TOKENS).choices
+        assert self.openai.chat.completions.create(**self.options, messages=messages, max_tokens=TOKENS).choices
 
     def chat_stream(self, messages):
-        return self.openai.chat.completions.create(model=self.model, messages=messages, max_tokens=TOKENS, stream=True)
+        return self.openai.chat.completions.create(**self.options, messages=messages, max_tokens=TOKENS, stream=True)
 
     def response(self, messages):
-        assert self.openai.responses.create(model=self.model, input=messages, max_output_tokens=TOKENS).id
+        assert self.openai.responses.create(**self.options, input=messages, max_output_tokens=TOKENS).id
 
     def message(self, messages):
-        assert self.anthropic.messages.create(model=self.model, messages=messages, max_tokens=TOKENS).usage
+        assert self.anthropic.messages.create(**self.options, messages=messages, max_tokens=TOKENS).usage
 
     def message_stream(self, messages):
-        return self.anthropic.messages.create(model=self.model, messages=messages, max_tokens=TOKENS, stream=True)
+        return self.anthropic.messages.create(**self.options, messages=messages, max_tokens=TOKENS, stream=True)
 
     def call_once(self, request):
         stream = None
         try:
-            stream = request([{"role": "user", "content": f"Repeat {uuid.uuid4().hex[:6]}"}])
-            assert stream is None or list(stream)
+            stream = request([{"role": "user", "content": str(next(self.prompts))}])
+            assert stream is None or [event for event in stream if is_last(event)], "the stream is incomplete"
         except Exception as error:  # noqa: BLE001 (whatever a client raises is a failed request)
             if stream and stream.response.headers["x-causeway-replica"] in self.killed:
                 return "cut"

@@ -1,5 +1,6 @@
 """Puts llama.cpp and a stand-in through faults and planned events. Usage: main.py [EVENT...]; see docs/internals/trials.md."""
 
+import contextlib
 import json
 import os
 import shutil
@@ -7,8 +8,10 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from federation import WORKERS, Federation, until
@@ -16,8 +19,11 @@ from huggingface_hub import snapshot_download
 from load import Load
 
 ROOT = Path(__file__).parents[5]
-WEIGHTS = Path(sys.prefix, "share", "smol.gguf")
+WEIGHTS = Path(sys.prefix, "share", "smol-q8.gguf")
 SERVICES = ["llama", "volume"]
+# The stand-in sleeps on each request, so every event meets requests in flight.
+LOADS = {"llama": {"threads": 2, "pause": 3}, "volume": {"threads": 6, "pause": 0, "fields": {"delay": 0.8}}}
+PLANNED = ["drain", "reboot", "update", "bad_update"]
 SUCCESS_MIN = 0.999
 
 
@@ -25,16 +31,20 @@ def prepare_weights():
     if not WEIGHTS.exists():
         files = ["config.json", "tokenizer*.json", "model.safetensors"]
         folder = snapshot_download("HuggingFaceTB/SmolLM2-135M-Instruct", allow_patterns=files)
-        draft = WEIGHTS.with_suffix(".draft")
-        subprocess.run([sys.executable, ROOT / "examples/serve/to_gguf.py", folder, draft], check=True)
-        draft.rename(WEIGHTS)
+        with tempfile.TemporaryDirectory(dir=WEIGHTS.parent) as drafts:
+            full = Path(drafts, "full.gguf")
+            small = Path(drafts, "small.gguf")
+            subprocess.run([sys.executable, ROOT / "examples/serve/to_gguf.py", folder, full], check=True)
+            subprocess.run([f"{sys.prefix}/bin/llama-quantize", full, small, "Q8_0"], check=True, capture_output=True)
+            small.rename(WEIGHTS)
 
 
 def document(name, version):
     """Both have a fixed port. In the version `failing` they pass their probes and fail their requests."""
     if name == "llama":
         key = "--api-key unknown" if version == "failing" else ""
-        options = f"--alias smol --host 127.0.0.1 --port $PORT --threads 1 --ctx-size 1024 --parallel 2 --offline {key}"
+        options = f"--alias smol --host 127.0.0.1 --port $PORT --ctx-size 512 --parallel 2 --offline {key}"
+        options += " --threads 1 --poll 0 --no-warmup --cache-ram 0 --chat-template chatml"
         task = {"run": f"echo $$ > pid; exec {sys.prefix}/bin/llama-server --model {WEIGHTS} {options}"}
     else:
         task = {"run": "exec python3 engine.py", "inputs": [{"path": "engine.py", "from": "engine.py"}]}
@@ -53,9 +63,11 @@ class Trial:
     def __init__(self, federation):
         self.federation = federation
         self.loads = {}
+        # The replicas of a lost region remain until their leases expire.
+        self.is_region_lost = False
 
     def status(self, name):
-        return self.federation.shown("beijing", "service", "status", name)
+        return self.federation.get(f"/v1/services/{name}")
 
     def tasks(self, name, region=None):
         replicas = self.status(name)["replicas"]
@@ -65,13 +77,32 @@ class Trial:
         def is_settled():
             status = self.status(name)
             ready = [one for one in status["replicas"] if one["state"] == "ready" and one["task"] not in without]
-            return status["state"] == "ready" and len(ready) == 2
+            return (
+                status["state"] == "ready" and len(ready) == 2 and (self.is_region_lost or len(status["replicas"]) == 2)
+            )
 
-        try:
-            until(is_settled)
-        except AssertionError as error:
-            error.add_note(self.federation.run("beijing", "service", "status", name).stdout)
-            raise
+        until(is_settled)
+
+    @contextlib.contextmanager
+    def planned(self):
+        """Fails if a service has fewer than two ready replicas meanwhile. The gateway's queue would hide that."""
+        ended = threading.Event()
+
+        def watch():
+            while not ended.wait(1):
+                for name in SERVICES:
+                    status = self.status(name)
+                    assert status["ready"] >= 2, f"a replica left before its replacement was ready: {status}"
+
+        with ThreadPoolExecutor() as pool:
+            watching = pool.submit(watch)
+            try:
+                yield
+                for name in SERVICES:
+                    self.settle(name)
+            finally:
+                ended.set()
+            watching.result()
 
     def up(self, version):
         for name in SERVICES:
@@ -79,10 +110,10 @@ class Trial:
 
     def start(self):
         self.up("one")
-        for name, threads, pause in [("llama", 2, 1), ("volume", 4, 0.1)]:
+        for name in SERVICES:
             self.settle(name)
             key = self.federation.run("beijing", "service", "key", "create", name, "trial").stdout.strip()
-            self.loads[name] = Load(self.federation.url, "smol", key, threads, pause)
+            self.loads[name] = Load(self.federation.url, "smol", key, **LOADS[name])
 
     def broken(self):
         """The stand-in returns 500, and llama.cpp freezes."""
@@ -93,7 +124,6 @@ class Trial:
 
         for name in SERVICES:
             self.settle(name, without={victims[name]})
-            until(lambda name=name: victims[name] not in self.tasks(name))
 
     def busiest_worker(self):
         workers = self.federation.shown("dalian", "worker", "list")["items"]
@@ -117,13 +147,17 @@ class Trial:
         self.federation.start_worker(worker)
 
     def update(self):
+        old = {name: self.tasks(name) for name in SERVICES}
         self.up("two")
+        for name in SERVICES:
+            self.settle(name, without=old[name])
 
     def bad_update(self):
         good = {name: self.status(name)["version"] for name in SERVICES}
         self.up("failing")
         for name in SERVICES:
             until(lambda name=name: self.status(name)["version"] == good[name])
+            assert "its requests fail" in self.status(name)["versions"][-1]["broken"]
 
     def lost_region(self):
         lost = {name: self.tasks(name, "dalian") for name in SERVICES}
@@ -133,17 +167,24 @@ class Trial:
 
         for name in ["dalian", *(worker for worker, region in WORKERS.items() if region == "dalian")]:
             self.federation.kill(name)
+        self.is_region_lost = True
+
         for name in SERVICES:
             self.settle(name, without=lost[name])
+
+    def describe(self):
+        for name in SERVICES:
+            print(self.federation.run("beijing", "service", "status", name, check=False).stdout)
+        for load in self.loads.values():
+            print(*load.errors[:10], sep="\n")
 
     def run(self, events):
         totals = {name: Counter() for name in SERVICES}
         for event in events:
             began = time.monotonic()
             time.sleep(2)
-            getattr(self, event)()
-            for name in SERVICES:
-                self.settle(name)
+            with self.planned() if event in PLANNED else contextlib.nullcontext():
+                getattr(self, event)()
 
             for name, load in self.loads.items():
                 counts, slowest = load.take()
@@ -177,11 +218,14 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     print(f"the nodes' logs are in {folder}")
     federation = Federation(folder, int(os.environ.get("FIRST_PORT", "24720")))
+    trial = Trial(federation)
     try:
         federation.start()
-        trial = Trial(federation)
         trial.start()
-        has_held = trial.run(sys.argv[1:] or ["broken", "drain", "reboot", "update", "bad_update", "lost_region"])
+        has_held = trial.run(sys.argv[1:] or ["broken", *PLANNED, "lost_region"])
+    except Exception:
+        trial.describe()
+        raise
     finally:
         federation.close()
 
