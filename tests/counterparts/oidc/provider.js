@@ -1,5 +1,6 @@
 // A real OpenID provider on a free loopback port. Prints its issuer, and stops when standard input closes.
 // ACCOUNTS names a JSON file of claims by subject, which is read at each login. Any password is accepted.
+// A subject whose claims are null has been removed.
 // AUTH_METHOD, if set, is the only way in which the client may send its secret.
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
@@ -29,12 +30,15 @@ const server = createServer().listen(0, '127.0.0.1', () => {
       client_id: 'causeway',
       ...(CLIENT_SECRET ? { client_secret: CLIENT_SECRET } : { token_endpoint_auth_method: 'none' }),
       redirect_uris: [REDIRECT_URI],
-      grant_types: ['authorization_code', 'urn:ietf:params:oauth:grant-type:device_code'],
+      grant_types: ['authorization_code', 'refresh_token', 'urn:ietf:params:oauth:grant-type:device_code'],
     }],
     features: { deviceFlow: { enabled: true } },
     pkce: { required: () => true },
     claims: { openid: ['sub'], profile: ['preferred_username', 'groups'], email: ['email'] },
-    findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, ...JSON.parse(readFileSync(ACCOUNTS))[sub] }) }),
+    findAccount: (_, sub) => {
+      const claims = JSON.parse(readFileSync(ACCOUNTS))[sub];
+      return claims === null ? undefined : { accountId: sub, claims: () => ({ sub, ...claims }) };
+    },
   });
   const handle = provider.callback();
   server.on('request', async (request, response) => {

@@ -68,6 +68,9 @@ pub(crate) struct Token {
     /// Set for a session that each use renews: it ends this long after the last, or at `expires`.
     #[serde(default)]
     pub idle_s: Option<u64>,
+    /// Set for a session that the identity provider must keep confirming, until it is revoked.
+    #[serde(default)]
+    pub renewal: Option<crate::sso::Renewal>,
     pub revoked: Option<Timestamp>,
     /// Set for a session that a login link began.
     #[serde(default)]

@@ -5,6 +5,7 @@
 
 use crate::directory::{Change, Directory, Token};
 use crate::service::{Access, now};
+use crate::sso::Renewal;
 use jiff::{SignedDuration, Timestamp};
 use node_api::access::{Identity, token_id};
 use node_api::problem::{ApiError, Code};
@@ -13,8 +14,8 @@ use node_http::audited;
 use node_http::caller::Caller;
 use node_http::guard::PasswordGate;
 
-/// Of a browser's session.
-const LIFETIME: SignedDuration = SignedDuration::from_hours(12);
+/// Of a session that is not renewed, such as a browser's.
+pub(crate) const LIFETIME: SignedDuration = SignedDuration::from_hours(12);
 /// Active sessions of one user. A further login ends the oldest.
 const ACTIVE_MAX: usize = 50;
 
@@ -77,14 +78,14 @@ impl Access {
             .await
     }
 
-    /// Lets each use renew a session that has just begun.
-    pub(crate) async fn make_renewing(&self, started: Started) -> Result<Started, ApiError> {
+    /// Lets each use renew a session that has just begun. After single sign-on, it also needs its `renewal`.
+    pub(crate) async fn make_renewing(&self, started: Started, renewal: Option<Renewal>) -> Result<Started, ApiError> {
         self.change(&Caller::operator(), |directory| {
             let found = token_id(&started.token).and_then(|id| directory.tokens.get_key_value(id));
             let Some((id, token)) = found else { return Ok((Vec::new(), started)) };
 
             let expires = token.created + seconds(directory.sessions.max_s);
-            let renewing = Token { expires, idle_s: Some(directory.sessions.idle_s), ..token.clone() };
+            let renewing = Token { expires, idle_s: Some(directory.sessions.idle_s), renewal, ..token.clone() };
             Ok((vec![Change::Token(id.clone(), Some(renewing))], Started { expires, ..started }))
         })
         .await

@@ -185,7 +185,7 @@ async fn a_login_is_renewed_by_use_up_to_its_bound_and_can_be_revoked() {
     let log_in = async || {
         let operator = Caller::operator();
         let begun = access.change(&operator, |directory| Ok(directory.begin_session("ann", "password")));
-        access.make_renewing(begun.await.unwrap()).await.unwrap().token
+        access.make_renewing(begun.await.unwrap(), None).await.unwrap().token
     };
     let works_on = |token: &str, day: i64| {
         let at = Timestamp::now() + SignedDuration::from_hours(24 * day);

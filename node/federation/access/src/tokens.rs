@@ -43,6 +43,7 @@ impl Token {
             created: now(),
             expires,
             idle_s: None,
+            renewal: None,
             revoked: None,
             issuer: None,
             last_used: Arc::default(),
@@ -55,7 +56,7 @@ impl Token {
     pub fn revoke(&self, id: &str) -> Option<Change> {
         self.revoked
             .is_none()
-            .then(|| Change::Token(id.to_owned(), Some(Self { revoked: Some(now()), ..self.clone() })))
+            .then(|| Change::Token(id.to_owned(), Some(Self { revoked: Some(now()), renewal: None, ..self.clone() })))
     }
 
     /// Whether its holder logged in as the user, rather than presenting an API token or key, or a link made with one.
@@ -63,14 +64,15 @@ impl Token {
         self.session && self.issuer.as_ref().is_none_or(|issuer| issuer.is_login)
     }
 
-    /// When it expires, unless a use renews it before.
+    /// When it expires, unless it is renewed before.
     pub fn ends(&self) -> Timestamp {
-        let Some(idle_s) = self.idle_s else { return self.expires };
+        let latest = self.renewal.as_ref().map_or(self.expires, |renewal| renewal.deadline().min(self.expires));
+        let Some(idle_s) = self.idle_s else { return latest };
         let used_s = self.last_used.load(Ordering::Relaxed).max(self.created.as_second());
 
         // The last use is known only to the second.
         let idle_until = Timestamp::from_second(used_s.saturating_add_unsigned(idle_s + 1));
-        idle_until.map_or(self.expires, |until| until.min(self.expires))
+        idle_until.map_or(latest, |until| until.min(latest))
     }
 
     pub fn is_active(&self, now: Timestamp) -> bool {

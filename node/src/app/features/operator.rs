@@ -41,7 +41,9 @@ pub(super) async fn access(app: &mut App) -> anyhow::Result<()> {
     limited.map_err(|error| anyhow::anyhow!("applying `sessions` to the stored logins: {}", error.detail))?;
     app.provide(access.authority());
     if let Some(sso) = node_access::Sso::new(&app.config.oidc, &access)? {
-        app.provide(sso);
+        let vault = Arc::clone(app.placement()?.plugins.vault());
+        let sso = app.provide(sso);
+        background::spawn("sso", sso.renew_sessions(vault, app.stop.clone()));
     }
     background::spawn("tokens", access.maintain(app.stop.clone()));
     Ok(())

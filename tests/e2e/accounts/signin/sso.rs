@@ -2,7 +2,9 @@
 
 use super::provider::{Browser, PUBLIC_URL, Provider, location};
 use super::*;
+use e2e::ring::until;
 use std::io::{BufRead as _, BufReader, Read as _};
+use std::time::Duration;
 
 const CLIENT_SECRET: &str = "a client+secret:%";
 
@@ -113,6 +115,34 @@ async fn the_cli_logs_in_with_the_device_flow() {
     let (code, text) = log_in("login").await;
     assert!(code == Some(4) && text.contains("is disabled"), "{text}");
     person.run("login --timeout 1s", "", 6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_device_login_ends_once_its_user_is_removed_at_the_provider() {
+    let provider = Provider::start("");
+    provider.set_accounts(&json!({ "u4": { "preferred_username": "zhao", "groups": ["/ml"] } }));
+    let mut ring = region_with(&provider, r#"scopes = ["openid", "profile", "offline_access"]"#).await;
+
+    let client = ring.client(0).unwrap();
+    let begun = client.post("/v1/sso/device", json!({})).await.unwrap();
+    Browser::new(client.base()).approve(begun["verification_uri_complete"].as_str().unwrap(), "u4").await;
+    client.post("/v1/sso/device:poll", json!({ "handle": begun["handle"] })).await.unwrap();
+    let first = only_session(&ring).await;
+
+    // A node checks its sessions when it starts. Their ends are whole seconds.
+    let limit = Duration::from_secs(60);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    ring.kill_and_restart(0).await.unwrap();
+    until(limit, || async { only_session(&ring).await["expires_at"] != first["expires_at"] }).await.unwrap();
+    assert_eq!(only_session(&ring).await["state"], "active");
+
+    provider.set_accounts(&json!({ "u4": null }));
+    ring.kill_and_restart(0).await.unwrap();
+    until(limit, || async { only_session(&ring).await["state"] == "revoked" }).await.unwrap();
+}
+
+async fn only_session(ring: &Ring) -> Value {
+    ring.client(0).unwrap().get("/v1/tokens", Vec::new()).await.unwrap()["items"][0].take()
 }
 
 /// Starts a node whose client has `secret`.

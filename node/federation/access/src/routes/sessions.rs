@@ -20,7 +20,7 @@ pub(super) fn set_cookie(state: &AppState, scheme: Scheme, token: &str, lifetime
     [(header::SET_COOKIE, format!("{name}={token}; Path=/; Max-Age={lifetime_s}; HttpOnly; SameSite=Lax{secure}"))]
 }
 
-/// The response to a login.
+/// The response to a login that this node has checked by itself. Unless its session is a cookie, each use renews it.
 pub(super) async fn respond(
     state: &AppState,
     scheme: Scheme,
@@ -28,7 +28,17 @@ pub(super) async fn respond(
     started: Started,
     as_cookie: bool,
 ) -> Result<Response, ApiError> {
-    let started = if as_cookie { started } else { access.make_renewing(started).await? };
+    let started = if as_cookie { started } else { access.make_renewing(started, None).await? };
+    Ok(session_response(state, scheme, access, started, as_cookie))
+}
+
+pub(super) fn session_response(
+    state: &AppState,
+    scheme: Scheme,
+    access: &Access,
+    started: Started,
+    as_cookie: bool,
+) -> Response {
     let Started { user, token, expires } = started;
     let cookie =
         as_cookie.then(|| set_cookie(state, scheme, &token, expires.as_second() - jiff::Timestamp::now().as_second()));
@@ -38,7 +48,7 @@ pub(super) async fn respond(
         principal: access.principal(&user),
         expires_at: expires.to_string(),
     };
-    Ok((StatusCode::CREATED, cookie, [(header::CACHE_CONTROL, "no-store")], Json(session)).into_response())
+    (StatusCode::CREATED, cookie, [(header::CACHE_CONTROL, "no-store")], Json(session)).into_response()
 }
 
 /// Logs in with a password. A cookie's session lasts 12 hours. Each use renews another, until its `expires_at`.

@@ -1,7 +1,7 @@
 //! `/v1/login-methods` and `/v1/sso`.
 
 use super::scheme::Scheme;
-use super::sessions::{respond, set_cookie};
+use super::sessions::{session_response, set_cookie};
 use crate::sso::{CALLBACK_PATH, Callback, LOGIN_PATH, LOGIN_S, Polled};
 use crate::{Access, Sso};
 use axum::body::Body;
@@ -140,6 +140,6 @@ pub(super) async fn poll_device(
 ) -> Result<Response, ApiError> {
     Ok(match configured(&state)?.poll_device(address, &request.handle).await.inspect_err(log_failure)? {
         Polled::Pending(interval_s) => (StatusCode::ACCEPTED, Json(DevicePending { interval_s })).into_response(),
-        Polled::Approved(started) => respond(&state, scheme, &access, started, false).await?,
+        Polled::Approved(started) => session_response(&state, scheme, &access, started, false),
     })
 }

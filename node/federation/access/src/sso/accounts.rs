@@ -83,6 +83,13 @@ fn stem(name: &str) -> Option<String> {
 }
 
 impl Access {
+    /// Whether `profile` is that of `user`, and still has all the groups that the last login added.
+    pub(super) fn is_backed_by(&self, user: &str, profile: &Profile) -> bool {
+        let directory = self.read();
+        let link = directory.users.get(user).and_then(|user| user.external.as_ref());
+        link.is_some_and(|link| link.subject == profile.subject && link.groups.is_subset(&profile.groups))
+    }
+
     /// Finds or creates the user's account, synchronises its groups and begins a session.
     pub(super) async fn log_in_external(&self, profile: &Profile, config: &OidcSection) -> Result<Started, ApiError> {
         self.change(&Caller::operator(), |directory| {

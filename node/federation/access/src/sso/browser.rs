@@ -5,6 +5,7 @@
 
 use super::credentials::Endpoint;
 use super::pending::Key;
+use super::provider::Tokens;
 use super::rejection::Rejection;
 use super::{Sso, already_used, quoted, refused};
 use crate::sessions::Started;
@@ -124,8 +125,8 @@ impl Sso {
             ("code_verifier", &verifier),
         ];
         let metadata = self.0.provider.metadata().await?;
-        let tokens = self.0.provider.post(Endpoint::Token, &metadata.token_endpoint, &form).await??;
-        Ok((self.complete(key, tokens, Some(&key.nonce())).await?, self.url_of(&return_to)?))
+        let tokens: Tokens = self.0.provider.post(Endpoint::Token, &metadata.token_endpoint, &form).await??;
+        Ok((self.complete(key, &tokens, Some(&key.nonce())).await?, self.url_of(&return_to)?))
     }
 }
 

@@ -5,6 +5,7 @@
 
 use super::credentials::Endpoint;
 use super::pending::Key;
+use super::provider::Tokens;
 use super::{Sso, already_used, refused};
 use crate::sessions::Started;
 use node_api::access::DeviceLogin;
@@ -106,8 +107,11 @@ impl Sso {
             ("code_verifier", &verifier),
         ];
         let metadata = self.0.provider.metadata().await?;
-        match self.0.provider.post(Endpoint::Token, &metadata.token_endpoint, &form).await? {
-            Ok(tokens) => self.complete(key, tokens, None).await.map(Polled::Approved),
+        match self.0.provider.post::<Tokens>(Endpoint::Token, &metadata.token_endpoint, &form).await? {
+            Ok(tokens) => {
+                let started = self.complete(key, &tokens, None).await?;
+                self.begin_renewal(started, tokens.refresh_token).await.map(Polled::Approved)
+            }
             Err(rejection) if rejection.error == "authorization_pending" => Ok(Polled::Pending(interval_s)),
             Err(rejection) if rejection.error == "slow_down" => {
                 let interval_s = interval_s + INTERVAL_STEP_S;

@@ -1,7 +1,8 @@
 //! Single sign-on: the node as an OpenID Connect client.
 //!
 //! Browsers use the authorisation code flow with PKCE, and the CLI uses the device flow. Both end in a verified ID token,
-//! from which the node finds or creates an account and begins its own session. The provider's tokens are not kept.
+//! from which the node finds or creates an account and begins its own session. Of the provider's tokens, it keeps only
+//! the refresh token of a device login (`renewal`).
 //!
 //! Anyone can begin a login, so the node stores nothing for one: its state is encrypted and carried by the client.
 
@@ -15,6 +16,7 @@ mod id_token;
 mod pending;
 mod provider;
 mod rejection;
+mod renewal;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -22,10 +24,12 @@ mod tests;
 pub(crate) use accounts::External;
 pub(crate) use browser::{CALLBACK_PATH, Callback, LOGIN_PATH, LOGIN_S};
 pub(crate) use device::Polled;
+pub(crate) use renewal::Renewal;
 
 use crate::Access;
 use crate::sessions::Started;
 use accounts::Profile;
+use adapter_contract::vault::Vault;
 use consensus_core::internal::Shared;
 use node_api::problem::{ApiError, Code};
 use node_config::OidcSection;
@@ -35,6 +39,7 @@ use reqwest::Url;
 use serde_json::Value;
 use slots::Slots;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
 /// A file that the `[oidc]` section names cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +64,8 @@ struct Inner {
     completed: Recent<()>,
     polls: Recent<device::Pace>,
     slots: Slots,
+    /// Encrypts refresh tokens. Without it, no session is renewed.
+    vault: OnceLock<Arc<Vault>>,
 }
 
 impl Sso {
@@ -76,6 +83,7 @@ impl Sso {
             completed: Recent::default(),
             polls: Recent::default(),
             slots: Slots::default(),
+            vault: OnceLock::new(),
         }))))
     }
 
@@ -85,13 +93,23 @@ impl Sso {
     }
 
     /// Verifies the provider's tokens and begins a session.
-    async fn complete(&self, login: pending::Key, tokens: Tokens, nonce: Option<&str>) -> Result<Started, ApiError> {
+    async fn complete(&self, login: pending::Key, tokens: &Tokens, nonce: Option<&str>) -> Result<Started, ApiError> {
         let Inner { config, provider, access, completed, .. } = &*self.0;
-        let mut claims = id_token::verify(provider, config, &tokens.id_token, nonce).await?;
-        // Some providers release the name and groups only at their UserInfo endpoint.
+        let claims = id_token::verify(provider, config, &tokens.id_token, nonce).await?;
+        let claims = self.with_user_info(claims, tokens.access_token.as_deref()).await?;
+
+        if completed.update(login, |entry| entry.replace(()).is_some()) {
+            return Err(already_used());
+        }
+        access.log_in_external(&Profile::of(&claims, config), config).await
+    }
+
+    /// Completes an ID token's claims. Some providers release the name and groups only at their UserInfo endpoint.
+    async fn with_user_info(&self, mut claims: Claims, access_token: Option<&str>) -> Result<Claims, ApiError> {
+        let Inner { config, provider, .. } = &*self.0;
         let lacks = |name| claim(&claims, name).is_null();
         if (lacks(&config.user_claim) || (!config.groups.is_empty() && lacks(&config.groups_claim)))
-            && let Some(mut more) = provider.user_info(&tokens).await?
+            && let Some(mut more) = provider.user_info(access_token).await?
         {
             if more.get("sub") != claims.get("sub") {
                 return Err(refused("the provider's UserInfo response is about another subject than its ID token"));
@@ -99,10 +117,7 @@ impl Sso {
             more.append(&mut claims);
             claims = more;
         }
-        if completed.update(login, |entry| entry.replace(()).is_some()) {
-            return Err(already_used());
-        }
-        access.log_in_external(&Profile::of(&claims, config), config).await
+        Ok(claims)
     }
 }
 

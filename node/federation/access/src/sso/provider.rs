@@ -24,7 +24,7 @@ const FAILURE_CACHED_FOR: Duration = Duration::from_secs(2);
 /// The shortest interval between refreshes that an unknown key causes.
 const REFRESH_EVERY: Duration = Duration::from_secs(60);
 /// Form fields whose values must not reach a message.
-const SECRET_FIELDS: [&str; 3] = ["code_verifier", "device_code", "code"];
+const SECRET_FIELDS: [&str; 4] = ["refresh_token", "code_verifier", "device_code", "code"];
 
 /// The discovery document, with the keys that it refers to.
 #[derive(Deserialize)]
@@ -50,7 +50,8 @@ struct KeySet {
 #[derive(Deserialize)]
 pub(super) struct Tokens {
     pub id_token: String,
-    access_token: Option<String>,
+    pub access_token: Option<String>,
+    pub refresh_token: Option<String>,
 }
 
 #[derive(Default)]
@@ -200,10 +201,10 @@ impl Provider {
     }
 
     /// The user's claims, or `None` if the provider has no such endpoint.
-    pub async fn user_info(&self, tokens: &Tokens) -> Result<Option<Claims>, ApiError> {
+    pub async fn user_info(&self, access_token: Option<&str>) -> Result<Option<Claims>, ApiError> {
         let metadata = self.metadata().await?;
-        let (Some(url), Some(token)) = (&metadata.userinfo_endpoint, &tokens.access_token) else { return Ok(None) };
-        get("UserInfo endpoint", self.http.get(url).bearer_auth(token), &[token.as_str()]).await.map(Some)
+        let (Some(url), Some(token)) = (&metadata.userinfo_endpoint, access_token) else { return Ok(None) };
+        get("UserInfo endpoint", self.http.get(url).bearer_auth(token), &[token]).await.map(Some)
     }
 }
 

@@ -4,6 +4,7 @@ mod accounts;
 mod credentials;
 mod mock;
 mod refusals;
+mod renewal;
 
 use super::*;
 use mock::{DISCOVERY, Mock, signed};
