@@ -21,6 +21,8 @@ pub(crate) use environment::usual_file;
 pub(crate) use inputs::{LinkArgs, read_inputs};
 
 use crate::output::{Column, Kind, Output, column};
+use adapter_files::folder::Entry;
+use adapter_files::portable::{path_bytes, path_from_bytes};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use node_api::tasks::TaskView;
 
@@ -45,6 +47,15 @@ pub(crate) fn progress(output: &Output, total: Option<u64>, what: &'static str) 
     };
     let style = ProgressStyle::with_template(template).expect("the template is valid").progress_chars("=> ");
     bar.with_style(style).with_message(what).with_finish(ProgressFinish::AndClear)
+}
+
+/// Gives listed entries the separator of a run's paths. A manifest names large files by the text of their paths.
+fn use_slashes(entries: &mut [Entry]) {
+    if cfg!(windows) {
+        for entry in entries {
+            entry.path = path_from_bytes(&path_bytes(&entry.path));
+        }
+    }
 }
 
 /// `"a", "b" and 3 more`.

@@ -7,12 +7,13 @@ fn is_absolute(path: &str) -> bool {
     matches!(path.as_bytes(), [drive, b':', b'/', ..] if drive.is_ascii_alphabetic()) || path.starts_with("//")
 }
 
-/// Replaces backslashes in the paths of the document of `causeway run`. A word of the command counts as a path only if
+/// Replaces backslashes in the paths of a document that flags stand for. A word of the command counts as a path only if
 /// it is relative and `exists` here.
 pub(super) fn convert(document: &mut Value, exists: &dyn Fn(&str) -> bool) {
-    let with_slashes = |path: &str| path.strip_prefix(".\\").unwrap_or(path).replace('\\', "/");
+    let with_slashes =
+        |path: &str| path.strip_prefix(".\\").filter(|rest| !rest.is_empty()).unwrap_or(path).replace('\\', "/");
 
-    for pointer in ["/workdir", "/checkpoint", "/checkpoint/path"] {
+    for pointer in ["/workdir", "/environment/file", "/checkpoint", "/checkpoint/path"] {
         if let Some(Value::String(path)) = document.pointer_mut(pointer) {
             *path = with_slashes(path);
         }
@@ -52,6 +53,7 @@ mod tests {
         let mut document = json!({
             "command": ["python", r".\src\train.py", r"--pattern=\d+"],
             "inputs": [r"data\rows.csv", r"D:\sets\reviews\", "hf://a/b"],
+            "workdir": r".\",
             "outputs": [r".\out\model\"],
         });
         convert(&mut document, &|path| path.ends_with(".py"));
@@ -59,6 +61,7 @@ mod tests {
         let expected = json!({
             "command": ["python", "./src/train.py", r"--pattern=\d+"],
             "inputs": ["data/rows.csv", { "from": "D:/sets/reviews/", "path": "reviews" }, "hf://a/b"],
+            "workdir": "./",
             "outputs": ["out/model/"],
         });
         assert_eq!(document, expected);

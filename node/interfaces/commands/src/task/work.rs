@@ -102,6 +102,9 @@ impl WorkArgs {
             "env": self.env.variables()?,
         });
         remove_empty_fields(&mut fields);
+        if cfg!(windows) {
+            super::slashes::convert(&mut fields, &|_| false);
+        }
         Ok(fields)
     }
 

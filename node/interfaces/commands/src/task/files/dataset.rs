@@ -5,7 +5,7 @@ use super::download::{receive_digest, report_reuse};
 use super::partial::{Download, download};
 use super::reuse::LocalFiles;
 use super::upload::Inputs;
-use super::{progress, some_of};
+use super::{progress, some_of, use_slashes};
 use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::Output;
@@ -73,7 +73,8 @@ pub(crate) async fn upload_folder(
     follows_links: bool,
     new: &mut NewDataset,
 ) -> Result<(), CliError> {
-    let entries = entries_of(source, follows_links, output)?;
+    let mut entries = entries_of(source, follows_links, output)?;
+    use_slashes(&mut entries);
     let files = entries.iter().filter(|entry| matches!(entry.kind, EntryKind::File(_))).count();
     if files == 0 {
         return Err(CliError::usage(format!("{} has no files", source.display())));

@@ -110,6 +110,9 @@ async fn fetch_selected(
     target: &Path,
     submitted: Option<SystemTime>,
 ) -> Result<(), CliError> {
+    let name = name.map(|name| if cfg!(windows) { name.replace('\\', "/") } else { name.to_owned() });
+    let name = name.as_deref();
+
     let (selected, inside) = select(items, name);
     let names = items.iter().map(shown_name).collect::<Vec<_>>().join(", ");
     let absent =

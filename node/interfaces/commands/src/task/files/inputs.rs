@@ -2,7 +2,7 @@
 //! digests.
 
 use super::upload::Inputs;
-use super::{progress, some_of};
+use super::{progress, some_of, use_slashes};
 use crate::exit::CliError;
 use crate::output::Output;
 use adapter_files::archive::ArchiveError;
@@ -259,6 +259,7 @@ impl Reader<'_> {
             Selection { folder: source, pattern: pattern.as_deref(), base: &base, replaced, is_named: *is_named };
         let mut listing = list(&selection, self.links.follow_links).map_err(|error| refused(label, &error))?;
         let found = &mut listing.scan;
+        use_slashes(&mut found.entries);
         let is_replaced = || replaced.iter().any(|path| source.join(path).is_file());
         if pattern.is_some() && found.entries.is_empty() && !is_replaced() {
             return Err(CliError::usage(format!("{label}: nothing in {} matches", source.display())));

@@ -13,7 +13,7 @@ use std::path::Path;
 pub(super) struct Names {
     ignores_case: bool,
     is_windows: bool,
-    /// The files by their paths in lower case.
+    /// The files by their local paths in lower case.
     files: HashMap<String, String>,
     /// How those are written that Windows does not allow.
     escaped: Vec<String>,
@@ -37,16 +37,20 @@ impl Names {
     pub fn add_file(&mut self, path: &[u8]) -> io::Result<()> {
         let path = path.strip_prefix(b"./").unwrap_or(path);
         let name = String::from_utf8_lossy(path).into_owned();
-        if self.is_windows && windows_path(path) != name {
-            self.escaped.push(windows_path(path));
+        let written = if self.is_windows { windows_path(path) } else { name.clone() };
+        if written != name {
+            self.escaped.push(written.clone());
         }
         if !self.ignores_case {
             return Ok(());
         }
 
-        let first = self.files.entry(name.to_lowercase()).or_insert_with(|| name.clone());
+        let first = self.files.entry(written.to_lowercase()).or_insert_with(|| name.clone());
         if *first == name {
             return Ok(());
+        }
+        if first.to_lowercase() != name.to_lowercase() {
+            return Err(io::Error::other(format!("{first:?} and {name:?} would both be saved as {written:?}")));
         }
         Err(io::Error::other(format!(
             "{first:?} and {name:?} differ only in case, which this disk ignores; download into a folder that is \
@@ -126,5 +130,12 @@ mod tests {
         let mut names = Names { is_windows: true, ..Names::default() };
         names.add_archive(".", &archive_of(&["log-10:00", "model.pt"])).unwrap();
         assert_eq!(names.escaped, ["log-10%3A00"]);
+    }
+
+    #[test]
+    fn an_escaped_name_replaces_no_other_file() {
+        let mut names = Names { is_windows: true, ignores_case: true, ..Names::default() };
+        let error = names.add_archive(".", &archive_of(&["a:b", "a%3Ab"])).unwrap_err().to_string();
+        assert!(error.contains("would both be saved"), "{error}");
     }
 }

@@ -38,7 +38,9 @@ impl LocalFiles {
 
     /// Splits `folder` as an upload would, for a dataset of `size_bytes`.
     pub fn of_dataset(folder: &Path, size_bytes: u64, bar: &ProgressBar) -> Self {
-        let Ok((manifest, parts)) = split(&entries_at(folder, size_bytes), &|count| bar.inc(count)) else {
+        let mut entries = entries_at(folder, size_bytes);
+        super::use_slashes(&mut entries);
+        let Ok((manifest, parts)) = split(&entries, &|count| bar.inc(count)) else {
             return Self::default();
         };
         let manifest = if let Content::Bytes(bytes) = &manifest.content { Manifest::parse(bytes).ok() } else { None };
