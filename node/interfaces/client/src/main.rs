@@ -12,6 +12,9 @@ const COMMIT: &str = include_str!(concat!(env!("CAUSEWAY_STAMP"), "/commit"));
 #[cfg(not(stamped))]
 const COMMIT: &str = env!("BUILT_FROM_COMMIT");
 
+/// The stack of the main thread on Linux and macOS. On Windows it has 2 MiB at most.
+const STACK_BYTES: usize = 8 << 20;
+
 /// Runs jobs in a Causeway federation.
 #[derive(Debug, Parser)]
 #[command(
@@ -60,6 +63,15 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    if !cfg!(windows) {
+        return run();
+    }
+
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(run).expect("a thread can be started");
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn run() -> ExitCode {
     // This fails only if a provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let first = std::env::args_os().nth(1).unwrap_or_default();
