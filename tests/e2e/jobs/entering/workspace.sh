@@ -8,6 +8,10 @@ causeway exec busy -- sh -c 'nohup sh -c "while :; do :; done" > /dev/null 2>&1 
 sleep 600 | causeway exec idle --tty > terminal 2>&1 &
 
 fails 0 'home: 64 MiB in r0, free' create lab --gpus H800:1
+# Choosing the place of its home left no other chip on hold.
+causeway gpus --columns FREE,TOTAL | awk 'NR == 2 { taken = $2 - $1 } END { exit NR < 2 || taken > 1 }'
+# Its own script has no parameters to compare.
+[[ $(causeway ps --sort name -o json) != *WORKSPACE_READY_FILE* ]]
 fails 5 'already exists' create lab
 # A name leads to one thing, and a home goes only with its workspace.
 fails 5 'name of a workspace' causeway run --name lab --no-workdir --detach -- true

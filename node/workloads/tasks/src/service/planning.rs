@@ -28,8 +28,24 @@ impl TaskService {
     pub(crate) async fn plan_in(
         &self,
         project: &str,
+        spec: TaskDocument,
+        hidden: &[ContentDigest],
+    ) -> Result<PricedPlanView, TaskError> {
+        self.make_plan(project, spec, hidden, true).await
+    }
+
+    /// A plan that will not be submitted. It holds nothing, so the task that follows it need not wait for its capacity.
+    #[doc(hidden)]
+    pub async fn plan_without_hold(&self, project: &str, spec: TaskDocument) -> Result<PlanView, TaskError> {
+        Ok(self.make_plan(project, spec, &[], false).await?.plan)
+    }
+
+    async fn make_plan(
+        &self,
+        project: &str,
         mut spec: TaskDocument,
         hidden: &[ContentDigest],
+        may_hold: bool,
     ) -> Result<PricedPlanView, TaskError> {
         self.pin_datasets(project, &mut spec).await?;
         self.plan_environment(project, &mut spec, hidden).await?;
@@ -46,7 +62,7 @@ impl TaskService {
         let quota = quota.filter(|_| spec.job.booking.is_none());
         let quota = quota.or_else(|| self.parts.store.project_bytes().check(project).err());
         let quota = quota.or_else(|| self.check_secrets(project, &spec).err());
-        request.hold = quota.is_none() && spec.job.start.unwrap_or_default() == StartTime::Now;
+        request.hold = may_hold && quota.is_none() && spec.job.start.unwrap_or_default() == StartTime::Now;
         let starts = self.compare_starts(project, &spec, request.clone()).await?;
         let (result, purchase) = self.collect_offers(project, &spec, request).await?;
         self.plan_owners.insert(result.plan, project);

@@ -184,7 +184,9 @@ impl TaskService {
         // An element has the commit of its array.
         let submitted = view.element.as_ref().and_then(|element| element.array.parse().ok()).unwrap_or(id);
         let readable = entry.as_ref().filter(|_| caller.may(Permission::Outputs, &view.project));
-        let service = match entry.as_ref().and_then(|entry| group_of(entry, &view.name)) {
+        let group = entry.as_ref().and_then(|entry| group_of(entry, &view.name));
+        let parameters = document.as_ref().map(|document| parameters::of_document(document, group.as_ref()));
+        let service = match group {
             Some(TaskGroup::Service(name)) => Some(name),
             _ => None,
         };
@@ -196,7 +198,7 @@ impl TaskService {
             chip_ms: run_ms.saturating_mul(chip_milli) / 1000,
             cost: caller.may(Permission::Cost, &view.project).then_some(TaskCostView { totals: charged.cost }),
             git_commit: records.git_commit(submitted).ok().flatten(),
-            parameters: document.as_ref().map(parameters::of_document).unwrap_or_default(),
+            parameters: parameters.unwrap_or_default(),
             metrics: readable.map(|entry| metrics::of_task(records, &self.parts.store, entry)).unwrap_or_default(),
             service,
             results_expire_at: self.results_expiry_ms(id, entry.as_ref()).map(|ms| rfc3339(Timestamp(ms))),

@@ -1,5 +1,6 @@
 //! Finds the parameters of a task in its command and its variables.
 
+use super::TaskGroup;
 use crate::checkpoints::ResumeSource;
 use cpi::task::job::JobFeatures;
 use cpi::task::{TaskDocument, script_of};
@@ -12,9 +13,9 @@ const CREDENTIALS: [&str; 6] = ["token", "secret", "password", "passwd", "key", 
 
 type Parameters = BTreeMap<String, String>;
 
-pub(super) fn of_document(document: &TaskDocument) -> Parameters {
-    // The command of a build is Causeway's own script.
-    if document.features().contains(JobFeatures::BUILDS) {
+pub(super) fn of_document(document: &TaskDocument, group: Option<&TaskGroup>) -> Parameters {
+    // The command of a build or a workspace is Causeway's own script.
+    if document.features().contains(JobFeatures::BUILDS) || matches!(group, Some(TaskGroup::Workspace(_))) {
         return Parameters::new();
     }
 
@@ -23,8 +24,13 @@ pub(super) fn of_document(document: &TaskDocument) -> Parameters {
     words.extend(document.job.args.iter().flatten().map(String::as_str));
 
     let variables = document.env.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    let variables = variables.filter(|(name, _)| !name.starts_with("CAUSEWAY_"));
+    let variables = variables.filter(|(name, _)| !is_set_by_causeway(name, group));
     collect(options(&words).into_iter().chain(variables))
+}
+
+fn is_set_by_causeway(variable: &str, group: Option<&TaskGroup>) -> bool {
+    let is_replica = matches!(group, Some(TaskGroup::Service(_)));
+    variable.starts_with("CAUSEWAY_") || (is_replica && (variable == "PORT" || variable.starts_with("SERVICE_")))
 }
 
 /// The words of a command, or those of the script that it passes to a shell.
