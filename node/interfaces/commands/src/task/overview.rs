@@ -159,12 +159,23 @@ pub(super) fn print(output: &Output, task: &Reply<TaskView>) -> Result<(), CliEr
     let status = status_rows(task.array.is_some());
     let follows = |row: &&Column| !PROTOCOL.contains(&row.title) && LEADING.iter().all(|one| one.title != row.title);
     let rows: Vec<Column> = LEADING.iter().chain(status.iter().filter(follows)).copied().collect();
-    output.one(&task.json, &rows, "id")
+    output.one(&with_full_advice(output, task), &rows, "id")
 }
 
 /// Prints a status without the rows that [`complete`] adds for a terminal.
 pub(super) fn print_plain(output: &Output, task: &Reply<TaskView>) -> Result<(), CliError> {
-    output.one(&task.json, &status_rows(task.array.is_some() && output.columns.is_empty()), "id")
+    output.one(&with_full_advice(output, task), &status_rows(task.array.is_some() && output.columns.is_empty()), "id")
+}
+
+/// For a table, completes the commands that the next step names.
+fn with_full_advice(output: &Output, task: &Reply<TaskView>) -> Value {
+    let mut shown = task.json.clone();
+    if matches!(output.format, Format::Table | Format::Wide)
+        && let Some(Value::String(advice)) = shown.pointer_mut("/reason/next_step")
+    {
+        *advice = super::with_commands(advice, task);
+    }
+    shown
 }
 
 /// An array has no runs of its own: its elements have them.
