@@ -4,7 +4,7 @@
 //! It is only a cache: every run still plans its view, and builds it in full if the plan differs from the template's.
 //! All that runs share through it is read-only.
 
-use super::{Bind, MQUEUE, NONE, OWN_ETC, PLAIN, PROC, PTS, SHM, View, at};
+use super::{Bind, MQUEUE, OWN_ETC, PLAIN, PROC, PTS, SHM, View, at};
 use crate::local::supervisor::sys;
 use nix::mount::mount;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
