@@ -11,7 +11,7 @@ use adapter_contract::job::CheckpointFound;
 use adapter_contract::run_key::key_of;
 use adapter_contract::sync::lock;
 use adapter_contract::vault::replace_file;
-use adapter_files::checkpoint::gang::{combine_saves, note_restored};
+use adapter_files::checkpoint::gang::{CombineError, combine_saves, note_restored};
 use cpi::reason::ReasonCode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -118,7 +118,8 @@ impl Inner {
         };
         let parts = found.into_iter().enumerate().filter_map(|(rank, found)| Some((rank, found?))).collect();
         let whole = combine_saves(parts, &progress.writers(), sequence, folder.0.join(COMBINED))
-            .inspect_err(|error| progress.refused(error))?;
+            .inspect_err(|error| progress.refused(error))
+            .map_err(CombineError::into_adapter_error)?;
         progress.made(&whole);
         Ok(Some(whole))
     }

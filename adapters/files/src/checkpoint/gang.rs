@@ -18,7 +18,6 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 const STATE: &str = "checkpoint-ranks.json";
-const DIFFERENT_STEPS: &str = "the ranks are at different steps";
 
 /// What has been seen of a gang's checkpoints.
 #[derive(Debug, Default)]
@@ -63,6 +62,26 @@ pub struct Writers {
     pub(super) ranks: Vec<usize>,
     /// Their archives belong together only if their paths name the same step.
     pub(super) is_in_doubt: bool,
+}
+
+/// Why the ranks' archives were not combined.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+pub enum CombineError {
+    #[error("the ranks are at different steps of {name:?}, so the previous checkpoint stays")]
+    DifferentSteps { name: String },
+    #[error(transparent)]
+    Other(#[from] AdapterError),
+}
+
+impl CombineError {
+    /// The error for the node.
+    pub fn into_adapter_error(self) -> AdapterError {
+        match self {
+            Self::DifferentSteps { .. } => AdapterError::fatal(ReasonCode::OutputMissing, self.to_string()),
+            Self::Other(error) => error,
+        }
+    }
 }
 
 fn incomplete() -> AdapterError {
@@ -135,8 +154,8 @@ impl GangProgress {
 
     /// Records a failure of [`combine_saves`].
     #[doc(hidden)]
-    pub fn refused(&mut self, error: &AdapterError) {
-        if error.reason.detail.starts_with(DIFFERENT_STEPS) {
+    pub fn refused(&mut self, error: &CombineError) {
+        if matches!(error, CombineError::DifferentSteps { .. }) {
             let was_restless = self.mismatch.is_some_and(|mismatch| mismatch.is_restless);
             let is_restless = was_restless || self.ranks.iter().any(|rank| rank.is_behind);
             self.mismatch = Some(Mismatch { sequence: self.sequence(), is_restless });
@@ -223,21 +242,20 @@ pub fn combine(
     sequence: u64,
     source: PathBuf,
 ) -> Result<CheckpointFound, AdapterError> {
-    combine_saves(parts, &Writers::default(), sequence, source)
+    combine_saves(parts, &Writers::default(), sequence, source).map_err(CombineError::into_adapter_error)
 }
 
-/// Like [`combine`], and records the [`GangProgress::writers`] for the run that restores it. Fails with
-/// `output_missing` if their paths show different steps.
+/// Like [`combine`], and records the [`GangProgress::writers`] for the run that restores it.
 #[doc(hidden)]
 pub fn combine_saves(
     parts: Vec<(usize, CheckpointFound)>,
     writers: &Writers,
     sequence: u64,
     source: PathBuf,
-) -> Result<CheckpointFound, AdapterError> {
+) -> Result<CheckpointFound, CombineError> {
     let header = parts.first().and_then(|(_, found)| Header::read(&found.source).ok()?).unwrap_or_default();
     if !header.shard_holders.iter().all(|holder| parts.iter().any(|(rank, _)| *rank == *holder as usize)) {
-        return Err(incomplete());
+        return Err(incomplete().into());
     }
 
     if let [(_, only)] = parts.as_slice() {
@@ -248,11 +266,10 @@ pub fn combine_saves(
         AdapterError::passing(ReasonCode::DiskFull, format!("failed to combine the ranks' checkpoints: {error}"))
     };
     if writers.is_in_doubt && !have_common_name(&archives, &writers.ranks).map_err(failed)? {
-        return Err(incomplete());
+        return Err(incomplete().into());
     }
     if let Some(name) = find_mismatch(&archives, &writers.ranks).map_err(failed)? {
-        let why = format!("{DIFFERENT_STEPS} of {name:?}, so the previous checkpoint stays");
-        return Err(AdapterError::fatal(ReasonCode::OutputMissing, why));
+        return Err(CombineError::DifferentSteps { name });
     }
 
     std::fs::create_dir_all(source.parent().unwrap_or(&source)).map_err(failed)?;

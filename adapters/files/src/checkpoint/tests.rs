@@ -129,7 +129,7 @@ fn resumed_ranks_save_only_their_shards_and_different_steps_are_not_combined() {
     let writers = gang::Writers { ranks: vec![0, 1], is_in_doubt: true };
     let combine = |other| gang::combine_saves(vec![first.clone(), other], &writers, 2, store.path().join("whole"));
 
-    assert!(combine(ahead).unwrap_err().reason.detail.contains("different steps"));
+    assert!(combine(ahead).unwrap_err().into_adapter_error().reason.detail.contains("different steps"));
     let whole = combine(second).unwrap();
     assert_eq!(Vec::from_iter(crate::ranks::writers_of(&whole.source).unwrap()), [0, 1]);
     assert_eq!(contents(Ok(Outcome::Saved(whole)))[1..], ["step-2/shard-0:new", "step-2/shard-1:new"]);

@@ -4,7 +4,7 @@ use crate::workers::{Worker, Workers};
 use adapter_contract::contract::{Adapter as _, AdapterError, RunKey, RunRequest};
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::job::CheckpointFound;
-use adapter_files::checkpoint::gang::{combine_saves, note_restored};
+use adapter_files::checkpoint::gang::{CombineError, combine_saves, note_restored};
 use cpi::reason::ReasonCode;
 use futures::future::join_all;
 use node_telemetry::internal::spawn_blocking;
@@ -78,7 +78,9 @@ impl Workers {
         let made =
             spawn_blocking(move || combine_saves(parts, &writers, sequence, folder.join("checkpoint.tar"))).await;
         let made = made.map_err(|error| AdapterError::passing(ReasonCode::Internal, error.to_string()))?;
-        let found = made.inspect_err(|error| self.with_gang(key, |gang| gang.checkpoints.refused(error)))?;
+        let found = made
+            .inspect_err(|error| self.with_gang(key, |gang| gang.checkpoints.refused(error)))
+            .map_err(CombineError::into_adapter_error)?;
         self.with_gang(key, |gang| gang.checkpoints.made(&found));
         Ok(Some(found))
     }
