@@ -300,7 +300,8 @@ impl Sandbox {
         let readable = self.readable().chain(grant.readable.iter().map(PathBuf::as_path));
         let view = View::plan(own, readable, &self.hidden_paths);
         let own_proc = match &self.template {
-            Some(template) if template.enter(&view)? => true,
+            // A transfer has closed the descriptors that it inherited, including the template's.
+            Some(template) if child.is_command && template.enter(&view)? => true,
             _ => view.enter()?,
         };
         let in_image = child.image.is_some();
