@@ -15957,7 +15957,9 @@ export interface operations {
 	};
 	projects_set_policy: {
 		parameters: {
-			query?: never;
+			query?: {
+				cascade?: boolean;
+			};
 			header?: never;
 			path: {
 				project: string;

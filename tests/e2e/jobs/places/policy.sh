@@ -6,7 +6,7 @@ causeway project create clinic
 member bea clinic
 causeway --project clinic volume create old --size 10MiB --in r2
 
-# A new policy waits for a run that cannot save its work, and stops the other tasks that could leave it.
+# A cascade waits for a run that cannot save its work, and stops the other tasks that could leave it.
 export CAUSEWAY_PROJECT=clinic
 is() { prints "$2" causeway task status "$1" --columns STATE; }
 begin() {
@@ -19,9 +19,11 @@ idle='echo begun; exec sleep 600'
 begin inside "$idle" 'placement: { regions: [r1] }\ndurability: local'
 begin unsaved "$idle" 'placement: { regions: [r2] }'
 begin saving "cat state/a && exit; mkdir -p state; echo kept > state/a; $idle" 'checkpoint: { path: state }'
-fails 5 'cannot save their work' causeway project policy clinic --providers r1
+prints '"task ' causeway project policy clinic --providers r1 -o json
+fails 5 'cannot save their work' causeway project policy clinic --cascade
+is saving running
 causeway cancel unsaved --yes
-prints 'volume old' causeway project policy clinic --providers r1 -o json
+prints 'volume old' causeway project policy clinic --cascade -o json
 fails 4 'permission `users`' causeway --api-key-file bea.key project policy clinic --providers all
 eventually is saving cancelled
 is inside running

@@ -33,6 +33,9 @@ pub struct PolicyArgs {
     /// The countries or provinces in which both must lie, such as CN or CN-LN, or `all`. In a new policy: all.
     #[arg(long, value_name = "AREAS", value_delimiter = ',')]
     areas: Vec<String>,
+    /// Cancel the open tasks that could reach an excluded region.
+    #[arg(long, conflicts_with = "remove")]
+    cascade: bool,
     /// Remove the policy.
     #[arg(long, conflicts_with_all = ["providers", "custodians", "areas"])]
     remove: bool,
@@ -75,9 +78,10 @@ pub(super) async fn run(args: PolicyArgs, context: &Context) -> Result<(), CliEr
     }
 
     let mut view: Reply<ProjectPolicyView> = client.get_as(&path, Vec::new()).await?;
-    if args.is_change() {
+    if args.is_change() || (args.cascade && view.policy.is_some()) {
         let policy = args.applied_to(view.policy.clone().unwrap_or_default());
-        view = client.call_as(Method::PUT, &path, Extra::json(&policy)).await?;
+        let query = vec![("cascade", args.cascade.then(|| "true".to_owned()))];
+        view = client.call_as(Method::PUT, &path, Extra { query, ..Extra::json(&policy) }).await?;
     }
     show(&context.output, &view)
 }
@@ -114,6 +118,7 @@ fn show(output: &Output, view: &Reply<ProjectPolicyView>) -> Result<(), CliError
     if !view.outside.is_empty() {
         output
             .warn_always(&format!("these are older than the policy, and do not meet it: {}", view.outside.join(", ")));
+        output.say("--cascade cancels such tasks, and `causeway task retry` continues them; move or delete the rest");
     }
     Ok(())
 }

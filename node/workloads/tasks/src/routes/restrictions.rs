@@ -12,7 +12,7 @@ use node_api::problem::{ApiError, Code};
 use node_dependencies::internal::Dependencies;
 use node_http::audited;
 use node_http::caller::Caller;
-use node_http::extract::{Json, Path, Service};
+use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
 use std::sync::Arc;
 
@@ -91,24 +91,38 @@ pub(super) async fn get_policy(
     view(&state, &tasks, &project).await
 }
 
-/// Replaces a project's policy. Open tasks that could reach an excluded region are cancelled. It is refused while one of
-/// those runs without a checkpoint.
+#[derive(serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PolicyQuery {
+    /// Cancel the open tasks that could reach an excluded region. Refused while one of them runs without a checkpoint.
+    #[serde(default)]
+    cascade: bool,
+}
+
+/// Replaces a project's policy. It binds all that is submitted, created or copied from now on.
 #[utoipa::path(put, path = "/v1/projects/{project}/policy", tag = "projects", request_body = ProjectPolicy,
-    params(("project" = String, Path, description = "The project's name")),
+    params(("project" = String, Path, description = "The project's name"), PolicyQuery),
     responses((status = 200, description = "The policy", body = ProjectPolicyView)))]
 pub(super) async fn set_policy(
     State(state): State<AppState>,
     tasks: AfterBody,
     caller: Caller,
     Path(project): Path<String>,
+    Query(query): Query<PolicyQuery>,
     Json(policy): Json<ProjectPolicy>,
 ) -> Result<Json<ProjectPolicyView>, ApiError> {
     check_project(&state, &caller, &project)?;
     let tasks = tasks?.0;
+    if query.cascade {
+        caller.require(Permission::Cancel, Some(project.as_str()))?;
+    }
 
-    tasks.set_policy(&project, Some(&policy)).await?;
+    tasks.set_policy(&project, Some(&policy), query.cascade).await?;
     audited::note("policy", &policy);
-    tasks.enforce_policy(&project, caller.user(), state.extension::<Alerts>()).await?;
+    if query.cascade {
+        tasks.enforce_policy(&project, caller.user(), state.extension::<Alerts>()).await?;
+    }
     view(&state, &tasks, &project).await
 }
 
@@ -123,6 +137,6 @@ pub(super) async fn remove_policy(
     Path(project): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     check_project(&state, &caller, &project)?;
-    tasks.set_policy(&project, None).await?;
+    tasks.set_policy(&project, None, false).await?;
     Ok(StatusCode::NO_CONTENT)
 }

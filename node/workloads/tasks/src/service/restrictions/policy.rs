@@ -15,11 +15,18 @@ fn invalid(field: &str, message: impl Into<String>) -> ApiError {
 }
 
 impl TaskService {
-    /// Replaces or removes a policy. Durable on return.
-    pub(crate) async fn set_policy(&self, project: &str, rules: Option<&ProjectPolicy>) -> Result<(), ApiError> {
+    /// Replaces or removes a policy. Durable on return. A cascade is refused if it would lose work.
+    pub(crate) async fn set_policy(
+        &self,
+        project: &str,
+        rules: Option<&ProjectPolicy>,
+        is_cascade: bool,
+    ) -> Result<(), ApiError> {
         if let Some(rules) = rules {
             self.check_policy(rules)?;
-            self.check_no_work_is_lost(project, &Policy::new(&self.parts.members, project, Some(rules.clone())))?;
+            if is_cascade {
+                self.check_no_work_is_lost(project, &Policy::new(&self.parts.members, project, Some(rules.clone())))?;
+            }
         }
         Ok(POLICIES.write(self.store_of_records(), project, rules).await.map_err(failed)?)
     }

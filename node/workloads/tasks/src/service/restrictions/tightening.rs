@@ -1,7 +1,7 @@
 //! Applies a changed policy to the open tasks of its project.
 //!
-//! A task's places are fixed at its submission, and its custodians may place it by them. So a task that could reach an
-//! excluded region is cancelled, and its retry continues under the new policy.
+//! A task's places are fixed at its submission, and its custodians may place it by them. So a cascade cancels each task
+//! that could reach an excluded region, and its retry continues under the new policy.
 
 use crate::negotiation::TaskEntry;
 use crate::places::{Policy, failed};
@@ -99,7 +99,8 @@ impl TaskService {
         }
 
         let detail = format!("the policy would stop these tasks, which cannot save their work: {}", describe(&tasks));
-        Err(ApiError::new(Code::Conflict, detail).hint("Wait for them or cancel them, and set the policy again."))
+        Err(ApiError::new(Code::Conflict, detail)
+            .hint("Wait for them, cancel them, or set the policy without --cascade."))
     }
 
     /// Cancels the tasks outside the stored policy on behalf of `user`. After a failure, a repetition cancels the rest.
