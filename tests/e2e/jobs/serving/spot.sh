@@ -3,7 +3,7 @@
 
 causeway pool change main --spot-discount 50 --spot-notice 10s
 # The engine ignores SIGTERM, so it keeps serving during the notice.
-sed -i '1a import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN)' engine.py
+sed -i '1i import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN)' engine.py
 up one 'replicas: 2, guaranteed: 1' $'capacity: spot\ngrace_period: 10s\nresources: { cpu: 3 }'
 holds "[r['spot'] for r in ready] == [False, True]"
 causeway run --detach --no-workdir --cpu 4 -- true
