@@ -42,12 +42,13 @@ async fn forks_and_mounts_are_bounded(machine: Machine) {
     let log = fs::read_to_string(log).unwrap();
     let calls: Vec<&str> = log.lines().skip_while(|line| !line.starts_with(&supervisor)).collect();
     let created = calls.iter().filter(|call| ["clone(", "clone3(", "fork("].iter().any(|name| call.contains(name)));
-    let (sharing, forks): (Vec<&str>, Vec<&str>) = created.partition(|call| call.contains("CLONE_VM"));
+    let forks = created.count();
     let mounts = calls.iter().filter(|call| call.contains("mount(")).count();
 
-    // Without root, a run also needs a process 1, and builds its whole view.
-    let (forks_max, mounts_max) = if machine.user == User::Root { (1, 16) } else { (2, 44) };
-    assert!((1..=forks_max).contains(&forks.len()) && sharing.len() <= 2, "{calls:#?}");
+    // The command takes one fork, and the entry server two. Without root, a run also needs a process 1,
+    // and builds its whole view.
+    let (forks_max, mounts_max) = if machine.user == User::Root { (3, 16) } else { (4, 44) };
+    assert!((1..=forks_max).contains(&forks), "{forks} forks: {calls:#?}");
     assert!((1..=mounts_max).contains(&mounts), "{mounts} mounts: {calls:#?}");
 }
 

@@ -1,9 +1,9 @@
 //! The entry server of a run, for `exec`, SSH and ports.
 //!
-//! A Landlock domain cannot be joined from outside, so the command's process leaves a placeholder in the finished
-//! sandbox, which starts the server when the first client arrives. Either counts as one of the run's processes.
+//! A Landlock domain cannot be joined from outside, so the server is forked from the command's process, in the finished
+//! sandbox. It counts as one of the run's processes, and costs no more than its fork until the first client arrives.
 
-use super::{placeholder, sys};
+use super::sys;
 use crate::command::variables::Variables;
 use crate::local::{Network, folder};
 use adapter_entry::{Entry, Listeners, Ranks};
@@ -12,25 +12,24 @@ use nix::sys::signal::SigSet;
 use nix::sys::socket::{
     AddressFamily, Backlog, SockFlag, SockType, UnixAddr, bind, getsockopt, listen, socket, sockopt,
 };
-use std::io::{self, PipeReader, PipeWriter};
-use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd, RawFd};
+use std::io::{self, PipeReader, PipeWriter, Read as _};
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::path::Path;
-use std::time::Duration;
 
 const DRAFT: &str = ".entry.sock";
-/// The pause between attempts to start the server in a run that has used up its processes.
-const FORK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The server's socket before it is bound. The placeholder sleeps until the supervisor has dropped this.
+/// The server's socket before it is bound. The server sleeps until the supervisor has dropped this.
 pub(super) struct EntrySocket {
     socket: OwnedFd,
-    gate: (PipeReader, PipeWriter),
+    gate: PipeReader,
+    _gate_writer: PipeWriter,
 }
 
 impl EntrySocket {
     pub fn new() -> io::Result<Self> {
         let socket = socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
-        Ok(Self { socket, gate: io::pipe()? })
+        let (gate, writer) = io::pipe()?;
+        Ok(Self { socket, gate, _gate_writer: writer })
     }
 
     /// Binds the socket of the run `name`, in a folder that only the node can open.
@@ -42,67 +41,64 @@ impl EntrySocket {
         std::fs::rename(draft, Path::new(name).join(folder::ENTRY))
     }
 
-    /// Call this in the command's process, just before the `exec`. If it fails, the run cannot be entered.
-    pub fn leave_placeholder(&self, variables: &mut Variables, network: Network) -> io::Result<()> {
+    /// Call this just before the `exec`. It forks twice, because a command may wait for all its children.
+    pub fn start_server(&self, variables: &mut Variables, network: Network) {
         let ranks = Ranks::prepare(variables).unwrap_or_else(|error| {
             eprintln!("causeway: causeway-ssh and causeway-mpirun are not available: {error}");
             None
         });
 
-        let server = Server { socket: self.socket.try_clone()?, variables: variables.clone(), network, ranks };
-        let kept = server.socket.as_raw_fd();
-        placeholder::leave(&self.gate, &|| detach(kept), Box::new(move || server.start_on_first_use()))
+        match sys::fork() {
+            Ok(Some(between)) => {
+                let _ = nix::sys::wait::waitpid(between, None);
+            }
+            Ok(None) => {
+                // The server has a copy of the supervisor's memory, with credentials that the command does not get.
+                if nix::sys::prctl::set_dumpable(false).is_ok() && matches!(sys::fork(), Ok(None)) {
+                    sys::exit_after(|| i32::from(self.serve(variables, network, ranks).is_err()));
+                }
+                sys::exit_now(0)
+            }
+            Err(_) => {}
+        }
     }
-}
 
-/// Gives up what the command loses at its `exec`, and what ties this process to the command.
-fn detach(kept: RawFd) -> io::Result<()> {
-    // It has a copy of the supervisor's memory, with credentials that the command does not get.
-    nix::sys::prctl::set_dumpable(false)?;
-    sys::close_others(kept)?;
-    nix::unistd::setsid()?;
-    let _ = nix::sys::prctl::set_name(c"causeway-entry");
+    fn serve(&self, variables: &Variables, network: Network, ranks: Option<Ranks>) -> io::Result<()> {
+        self.detach()?;
 
-    // The command keeps the capabilities of its user namespace only if it is root there.
-    if !nix::unistd::geteuid().is_root() {
-        sys::drop_capabilities()?;
-    }
-    Ok(SigSet::empty().thread_set_mask()?)
-}
-
-struct Server {
-    socket: OwnedFd,
-    variables: Variables,
-    network: Network,
-    ranks: Option<Ranks>,
-}
-
-impl Server {
-    fn start_on_first_use(self) -> io::Result<()> {
+        // A socket that does not listen yet cannot be polled.
+        io::stdin().read_to_end(&mut Vec::new())?;
         if !getsockopt(&self.socket, sockopt::AcceptConn)? {
             return Ok(());
         }
 
-        // The other ranks connect to a port that only the server opens.
-        if self.ranks.is_none() {
+        // The other ranks connect to a port that is not open yet.
+        if ranks.is_none() {
             while poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE).is_err() {}
         }
 
-        loop {
-            match sys::fork() {
-                Ok(Some(_)) => return Ok(()),
-                Ok(None) => return self.serve(),
-                Err(_) => std::thread::sleep(FORK_INTERVAL),
-            }
-        }
+        let listeners =
+            if network == Network::Host { Listeners::OwnedBy(visible_processes) } else { Listeners::Loopback };
+        let entry = Entry::new(variables.clone(), std::env::current_dir()?, listeners);
+        entry.serve_blocking(self.socket.try_clone()?.into(), ranks)
     }
 
-    fn serve(self) -> io::Result<()> {
-        nix::unistd::setsid()?;
+    /// Keeps only the socket, and the gate as the standard input.
+    fn detach(&self) -> io::Result<()> {
+        // The run ends when its logs are closed, and the supervisor's descriptors must not be reachable through /proc/self.
+        nix::unistd::dup2_stdout(io::stdin())?;
+        nix::unistd::dup2_stderr(io::stdin())?;
+        nix::unistd::dup2_stdin(&self.gate)?;
+        sys::close_others(self.socket.as_raw_fd())?;
 
-        let listeners =
-            if self.network == Network::Host { Listeners::OwnedBy(visible_processes) } else { Listeners::Loopback };
-        Entry::new(self.variables, std::env::current_dir()?, listeners).serve_blocking(self.socket.into(), self.ranks)
+        nix::unistd::setsid()?;
+        let _ = nix::sys::prctl::set_name(c"causeway-entry");
+
+        // The command loses the capabilities of its user namespace at the `exec`, unless it is root there.
+        if !nix::unistd::geteuid().is_root() {
+            sys::drop_capabilities()?;
+        }
+        Ok(SigSet::empty().thread_set_mask()?)
     }
 }
 

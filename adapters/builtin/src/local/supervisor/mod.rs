@@ -14,7 +14,6 @@ mod layers;
 mod loader;
 mod logs;
 mod namespaces;
-mod placeholder;
 mod pressure;
 mod root;
 mod run;

@@ -37,7 +37,7 @@ impl Supervision<'_> {
             Ok(main) => self.child = Some(main),
             Err(reason) => {
                 self.cause = Some(reason);
-                // The entry server's placeholder may have started.
+                // The entry server may have started.
                 self.kill_all();
                 return Ok(());
             }
@@ -79,7 +79,7 @@ impl Supervision<'_> {
                 }
                 rank_warning::write(warning_file, &variables);
                 if let Some(entry) = &self.entry {
-                    let _ = entry.leave_placeholder(&mut variables, sandbox.network);
+                    entry.start_server(&mut variables, sandbox.network);
                 }
                 child::exec(&start.command, &variables)
             });
