@@ -17,7 +17,7 @@ const t = texts({
   income: ['Income', '收入明细'],
   runs: ['Runs now', '当前运行数'],
   chips: ['Chips in use', '在用加速卡'],
-  earned: ['Confirmed in the last 31 days', '最近 31 天已确认的收入'],
+  earned: ['Confirmed in 31 days', '最近 31 天已确认的收入'],
 });
 
 const SHOWN_MAX = 6;
