@@ -12,11 +12,12 @@ mod relays;
 
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column};
-use crate::{Context, NodeFile, Reply};
+use crate::{Context, Reply};
 use clap::Args;
 use node_api::adapters::AdapterView;
 use node_api::identifiers::RegistryStatusView;
 use node_api::members::MemberView;
+use node_api::node_file::NodeFile;
 use node_api::storage::{ENGINE_ADVICE, EngineView, FULL_STORE_ADVICE, StorageView};
 use node_api::system::{Readiness, Version};
 use node_config::internal::Config;

@@ -95,7 +95,6 @@ pub use output::{Column, Format, Kind, Output};
 pub use reply::Reply;
 
 use clap::Args;
-use node_api::node_file::NodeFile;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

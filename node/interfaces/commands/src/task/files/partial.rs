@@ -105,8 +105,8 @@ pub(super) async fn download(
     let (file, hash) = written.map_err(anyhow::Error::new)?.with_context(failed)?;
     let reused_bytes = forwarded?;
     if cfg!(windows) {
-        // There, the lock would also keep the merge from reading the file.
-        file.unlock()?;
+        // There, the lock would also keep the merge from reading the file. Wine unlocks it, yet reports an error.
+        let _ = file.unlock();
     }
     let downloaded = Downloaded { path, file, reused_bytes };
     if ContentDigest(hash.finalize().into()) != digest {
