@@ -306,6 +306,10 @@ marathon: build $(PYTORCH)/bin/torchrun ## torchrun through 20 disruptions, on w
 wheel: ## a wheel with the Python SDK and a client-only `causeway`, in dist/ (TARGET and other options: scripts/wheel.sh)
 	@CARGO="$(CARGO)" scripts/wheel.sh
 
+.PHONY: trial-windows
+trial-windows: build ## the Windows wheel's program under Wine, against a real node (needs root; options: tests/packages/windows/run.sh)
+	tests/packages/windows/run.sh $(BIN)/causeway $(CASES)
+
 examples: build ## run examples/ on three local regions (needs root and conda; slow). EXAMPLES=sweep selects one
 	@scripts/setup.sh test
 	examples/run.sh $(EXAMPLES)
