@@ -10,7 +10,7 @@ from ._dvc import DvcOutputs
 from ._rules import IGNORE_FILE, Inherited, Rules, git
 from .errors import CausewayError
 
-ENTRIES_MAX = 1_000_000
+ENTRIES_MAX = 2_000_000
 # The ignore files of SkyPilot and dstack. They can only leave out more, also what Git tracks.
 OTHER_IGNORE_FILES = (".skyignore", ".dstackignore")
 PLACEHOLDERS = (IGNORE_FILE, ".gitignore", ".gitkeep")
