@@ -209,7 +209,8 @@ impl Approvals {
         let Some(request) = self.request(spend) else { return Ok(Reservation::default()) };
         if !spend.is_priced {
             let detail = format!(
-                "project {} needs approval above an amount, and no suitable pool names a price for this {} now",
+                "project {} needs approval above an amount, and no pool that suits this {} names a price now; \
+                 compare its resources with `causeway pool list`",
                 request.project,
                 spend.kind.name()
             );
