@@ -144,7 +144,8 @@ impl Datasets {
                 match self.return_to_home(id).await {
                     // Release 0.3.0 takes nothing back, so its copies are only deleted.
                     Err(error) if error.code == Code::Refused => return Ok(()),
-                    returned => returned?,
+                    Err(error) => return Err(error.hint("Try again later, or delete its copies anyway with --force.")),
+                    Ok(()) => {}
                 }
             }
             tokio::time::sleep(RETURN_INTERVAL).await;

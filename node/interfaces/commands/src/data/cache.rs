@@ -40,9 +40,12 @@ pub struct CacheArgs {
     /// Return the other settings to their defaults.
     #[arg(long)]
     reset: bool,
-    /// Delete the datasets that are stored for this region. They may be its only copies.
+    /// Delete the datasets that are stored for this region, once it has fetched those with no other copy.
     #[arg(long, value_name = "REGION")]
     drop_guest: Option<String>,
+    /// Delete them at once, even if they are its only copies.
+    #[arg(long, requires = "drop_guest")]
+    force: bool,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
@@ -52,7 +55,8 @@ impl CacheArgs {
     pub(super) async fn run(self, client: &Client, output: &Output) -> Result<(), CliError> {
         if let Some(region) = &self.drop_guest {
             confirm(&format!("delete all datasets that are stored for {region}"), self.yes)?;
-            client.call(Method::DELETE, &format!("{PATH}/guests/{}", encode(region)), Extra::default()).await?;
+            let extra = Extra { query: vec![("force", self.force.then(|| "true".to_owned()))], ..Extra::default() };
+            client.call(Method::DELETE, &format!("{PATH}/guests/{}", encode(region)), extra).await?;
         }
         let mut view = client.get_as::<DatasetCacheView>(PATH, Vec::new()).await?;
         let mut settings = if self.reset { DatasetCacheSettings::default() } else { view.settings.clone() };
