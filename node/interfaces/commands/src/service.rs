@@ -81,6 +81,7 @@ pub enum ServiceCommand {
     /// Lists a project's services.
     List(ListArgs),
     /// Shows a service with its replicas and versions.
+    #[command(alias = "show")]
     Status {
         /// The service's name.
         name: String,
