@@ -40,6 +40,11 @@ async fn a_large_sum_is_shown_first_and_waits_for_a_second_person() {
     let mut approve = command(&ring.nodes[0].data_dir, &["approval", "approve", id, "-y"]).unwrap();
     let approved = approve.env("CAUSEWAY_TOKEN", token["token"].as_str().unwrap()).output().unwrap();
     assert!(approved.status.success(), "{approved:?}");
+
+    let mut alerts = items(&admin.get("/v1/alerts", vec![]).await.unwrap());
+    alerts.retain(|alert| alert["kind"] == "approval_requested" && alert["state"] == "open");
+    assert_eq!(alerts.len(), 2, "only the undecided requests: {alerts:?}");
+
     prints(&ring, 0, &run_array, 0, "CNY in total for 3 elements");
     prints(&ring, 0, &run_array, 4, "needs a second person's approval");
 }

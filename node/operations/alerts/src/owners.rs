@@ -23,6 +23,11 @@ pub struct OwnerChannels {
     pub queue_mail: Box<QueueMail>,
 }
 
+/// Events of different projects must not be merged.
+fn subject_in(project: &str, subject: &str) -> String {
+    format!("{project}/{subject}")
+}
+
 impl Alerts {
     /// Lets alerts reach owners by mail, and through their tasks.
     #[doc(hidden)]
@@ -33,8 +38,7 @@ impl Alerts {
     /// Like [`Self::raise`], for an event that concerns an object of `project`.
     #[doc(hidden)]
     pub fn raise_for(&self, project: &str, mut event: NewAlert) {
-        // Events of different projects must not be merged.
-        event.subject = format!("{project}/{}", event.subject);
+        event.subject = subject_in(project, &event.subject);
         let kind = event.kind;
 
         let mut table = self.table();
@@ -42,6 +46,17 @@ impl Alerts {
         if let Some(row) = table.row_mut(id).filter(|row| row.alert.count == 1) {
             row.project = Some(project.to_owned());
             self.report(&mut table, kind, id);
+        }
+    }
+
+    /// Acknowledges an alert of [`Self::raise_for`], if it still exists, because `user` has done what it asked for.
+    #[doc(hidden)]
+    pub async fn acknowledge_for(&self, project: &str, kind: &str, subject: &str, user: &str) {
+        let newest = self.table().newest_of(kind, &subject_in(project, subject)).map(|row| row.alert.id);
+        let Some(id) = newest else { return };
+
+        if let Err(error) = self.acknowledge(id, user).await {
+            tracing::warn!(id, ?error, "failed to acknowledge an alert");
         }
     }
 

@@ -43,6 +43,7 @@ const KEPT_MAX: usize = 200;
 /// The most pending requests of one user in a project.
 const PENDING_MAX: usize = 20;
 const THRESHOLDS_MAX: usize = 32;
+const ALERT_KIND: &str = "approval_requested";
 /// Prices move a little between a request and its repetition, so an approval covers this part more.
 const TOLERANCE_DIVISOR: u64 = 100;
 
@@ -294,7 +295,7 @@ impl Approvals {
         let Approval { project, requested_by, .. } = row;
         let what = format!("{} {}", row.kind.name(), quoted(&row.name));
         let alert = NewAlert {
-            kind: "approval_requested",
+            kind: ALERT_KIND,
             subject: id.to_owned(),
             summary: format!(
                 "{requested_by} asks for up to {} for {what} in project {project}",
@@ -335,6 +336,8 @@ impl Approvals {
         row.expires_at = Timestamp(now().0 + VALID_MS);
         let view = row.view(id);
         self.store(&mut rows, id, row).await.map_err(unstored)?;
+
+        self.alerts.acknowledge_for(&view.project, ALERT_KIND, id, user).await;
         Ok(view)
     }
 
