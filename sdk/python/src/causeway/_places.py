@@ -56,10 +56,15 @@ class PlaceCalls:
         providers: str | Sequence[str] | None = None,
         custodians: str | Sequence[str] | None = (),
         areas: str | Sequence[str] = (),
+        cascade: bool = False,
     ) -> Policy:
-        """Replaces a project's policy. `None` allows all regions. By default no other region is a custodian."""
+        """Replaces a project's policy. `None` allows all regions. By default no other region is a custodian.
+
+        `cascade` cancels the open tasks that could reach an excluded region.
+        """
         rules = {"providers": _names(providers), "custodians": _names(custodians), "areas": _names(areas)}
-        return Policy.parse(self._connection.call("PUT", _policy_path(project), json=rules))
+        params = {"cascade": True} if cascade else {}
+        return Policy.parse(self._connection.call("PUT", _policy_path(project), params=params, json=rules))
 
     def remove_policy(self, project: str) -> None:
         """Lets a project use all regions."""
