@@ -59,6 +59,7 @@ export const ALERT_KINDS: Record<string, Pair> = {
   token_guessing: ['Token guessing', '疑似猜测令牌'],
   dataset_lost: ['A dataset is lost', '数据集已丢失'],
   one_copy: ['Data has only one copy', '数据仅剩一个副本'],
+  rent_uncovered: ['A hard limit does not cover the rent', '硬性限额不足以支付租金'],
   results_expiring: ['Unfetched results expire soon', '尚未取回的结果即将过期'],
   results_lost: ['Results are lost', '结果已丢失'],
   task_not_saving: ["A task's work is not being saved", '任务进度未被保存'],
