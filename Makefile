@@ -78,7 +78,7 @@ release-tools: setup ## those, and beside them netsim, bench and the trials' pro
 	$(CARGO) build --release --workspace --bins
 
 profiling: setup ## an optimised causeway for measuring, built incrementally; BINS="causeway bench" selects programs
-	$(CARGO) build --profile profiling --workspace $(addprefix --bin ,$(or $(BINS),causeway))
+	$(CARGO) build --profile profiling --workspace $(addprefix --bin ,$(or $(BINS),causeway causeway-run-supervisor))
 
 runner: setup ## a static causeway-runner for any container image; prints its path
 	@CARGO="$(CARGO)" scripts/runner.sh

@@ -69,6 +69,7 @@ NEEDS = [
     Need("Python's venv and PyPI", "scripts/rotel.sh", "jobs::python:: observability::traces::"),
     Need("promtool", "scripts/promtool.sh", "observability::monitoring::"),
     Need("hledger", "hash hledger", "money::billing:: money::settlement::"),
+    Need("strace", "hash strace", "starts::forks_and_mounts"),
     Need("xz", "hash xz", "compatibility::stored_data::"),
     Need(
         "aiosmtpd and openssl",
