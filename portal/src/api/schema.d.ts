@@ -4786,6 +4786,11 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_BudgetView: {
+			items: components["schemas"]["BudgetView"][];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_CapacityRow: {
 			items: {
 				chip_pooling_rate?: number | null;
