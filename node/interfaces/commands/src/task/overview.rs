@@ -267,6 +267,10 @@ pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) 
     let mut text = format!("{} {}", task.name, task.state);
     text.extend(task.place.as_ref().map(|place| format!(" in {}", place.region)));
     text.extend(task.usage.as_ref().map(|usage| format!(" after {}", duration(usage.wall_ms.div_ceil(1000) as i64))));
+    if task.runs > 1 && task.usage.is_some() {
+        text.push_str(&format!(" in the last of its {} runs", task.runs));
+    }
+
     let cost = text_at(&task.json, "cost.summary");
     let cost = cost.replace(" so far", "");
     let charge = if is_free(&task.json) { "no charge".to_owned() } else { format!("{label} {cost}") };
