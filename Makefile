@@ -146,7 +146,7 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/restic.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh scripts/sshd.sh examples/run.sh examples/serve/run.sh examples/elastic/node.sh packaging/postinst packaging/prerm \
 	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/packages/host/*.sh) \
-	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh \
+	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh tests/packages/windows/run.sh \
 	$(wildcard scripts/backends/kubelet/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh
 LINTED_PYTHON := tests/marathon scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py tests/counterparts/chat tests/packages/helm
