@@ -35,6 +35,8 @@ const CHUNK_BYTES: usize = 128 << 10;
 const CHUNKS_WAITING: usize = 8;
 /// Initial retry delay; doubles up to 5 s.
 pub(super) const BACK_OFF: Duration = Duration::from_millis(100);
+/// A capability of every release that serves chunks and checks.
+pub(super) const CHUNKS_AND_CHECKS: &str = consensus_core::capability::EXTENSIONS;
 
 /// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -56,6 +58,13 @@ pub trait StreamOpener: Send + Sync {
     ) -> io::Result<(Box<dyn ByteStream>, bool)> {
         Ok((self.open_stream(to, header).await?, false))
     }
+
+    /// Whether a stream that `_member` closes without a response means that its release lacks `_capability`. A node
+    /// that is starting or stopping closes streams too.
+    #[doc(hidden)]
+    fn may_lack(&self, _member: MemberId, _capability: &str) -> bool {
+        true
+    }
 }
 
 #[async_trait]
@@ -74,6 +83,10 @@ impl StreamOpener for node_mesh::MeshHandle {
         let is_direct = stream.is_direct();
         let stream: Box<dyn ByteStream> = Box::new(stream);
         Ok((stream, is_direct))
+    }
+
+    fn may_lack(&self, member: MemberId, capability: &str) -> bool {
+        self.capabilities(member).is_some_and(|known| !known.has(capability))
     }
 }
 
@@ -323,7 +336,7 @@ impl ArtifactFetcher {
             Ok(Ok(Answer::Missing)) => Err(FetchError::Missing { member, digest }),
             Ok(Ok(Answer::Denied)) => Err(FetchError::Denied { member, digest }),
             // An older release closes the stream. It still checks that this node takes part in the task.
-            Ok(Err(_)) if member != self.me => Ok(false),
+            Ok(Err(_)) if member != self.me && self.opener.may_lack(member, CHUNKS_AND_CHECKS) => Ok(false),
             Ok(Err(error)) => Err(unreachable(error)),
             Err(_) => Err(unreachable(io::ErrorKind::TimedOut.into())),
         }

@@ -7,13 +7,14 @@ use super::queue::Queue;
 use super::stream::Streams;
 use crate::draft::DraftLock;
 use crate::error::PutError;
-use crate::fetch::{ArtifactFetcher, BACK_OFF, FetchError, STALL, TRIES, Wanted, broken_task};
+use crate::fetch::{ArtifactFetcher, BACK_OFF, CHUNKS_AND_CHECKS, FetchError, STALL, TRIES, Wanted, broken_task};
 use crate::layout::Folder;
 use crate::objects::Salt;
 use crate::progress::FileProgress;
 use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, Transfer};
 use adapter_files::chunks::{CHUNKED_BYTES_MIN, ChunkList};
 use adapter_files::store::{FolderManifest, MANIFEST_BYTES_MAX};
+use consensus_core::capability::FOLDER_MANIFESTS;
 use cpi::ids::{ContentDigest, MemberId};
 use node_telemetry::internal::spawn_blocking;
 use std::convert::Infallible;
@@ -96,6 +97,8 @@ impl ArtifactFetcher {
         let (task, digest) = (wanted.task, wanted.digest);
         let corrupt = || ListFailure::Refused(FetchError::Corrupt { member, digest });
         let request = if is_folder { Chunked::Manifest { task, digest } } else { Chunked::List { task, digest } };
+        let capability = if is_folder { FOLDER_MANIFESTS } else { CHUNKS_AND_CHECKS };
+
         let opening = self.opener.open_stream(member, request.to_header());
         let mut stream = in_time(opening).await.map_err(ListFailure::Unopened)?;
         let size_bytes = match in_time(Answer::read(&mut stream)).await {
@@ -104,7 +107,8 @@ impl ArtifactFetcher {
             Ok(Answer::Missing) => return Err(ListFailure::Refused(FetchError::Missing { member, digest })),
             Ok(Answer::Denied) => return Err(ListFailure::Refused(FetchError::Denied { member, digest })),
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(ListFailure::Broken(error)),
-            Err(_) => return Err(ListFailure::Unanswered),
+            Err(_) if self.opener.may_lack(member, capability) => return Err(ListFailure::Unanswered),
+            Err(error) => return Err(ListFailure::Broken(error)),
         };
         loop {
             match in_time(stream.read_u8()).await.map_err(ListFailure::Broken)? {

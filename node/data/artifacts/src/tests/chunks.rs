@@ -4,6 +4,7 @@ use super::*;
 use crate::protocol::Chunked;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::AsyncReadExt as _;
 
 const THIRD: MemberId = MemberId(3);
@@ -17,6 +18,8 @@ pub(super) struct Members {
     budgets: Arc<Mutex<BTreeMap<MemberId, usize>>>,
     /// Whether they drop the requests of chunked transfers.
     are_old: bool,
+    /// How many more requests they drop, as a node does while it starts.
+    drops_left: AtomicUsize,
 }
 
 impl Members {
@@ -40,7 +43,9 @@ impl StreamOpener for Members {
     async fn open_stream(&self, to: MemberId, header: Bytes) -> io::Result<Box<dyn ByteStream>> {
         let ((ours, theirs), (near, far)) = (tokio::io::duplex(1 << 16), tokio::io::duplex(1 << 16));
         let request = Chunked::from_header(&header);
-        if self.are_old && request.is_some() {
+        let is_starting =
+            self.drops_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
+        if is_starting || (self.are_old && request.is_some()) {
             return Ok(Box::new(ours));
         }
         let (server, budgets) = (self.servers[&to].clone(), Arc::clone(&self.budgets));
@@ -67,6 +72,10 @@ impl StreamOpener for Members {
             }
         });
         Ok(Box::new(ours))
+    }
+
+    fn may_lack(&self, _: MemberId, _: &str) -> bool {
+        self.are_old
     }
 }
 
@@ -203,6 +212,24 @@ async fn either_side_may_be_of_a_release_without_chunks() {
         assert!(read(&here, &digest).await == bytes);
         assert_eq!(here.read_list(&digest, None).is_none(), are_old);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sender_that_is_starting_is_not_taken_for_a_release_without_chunks() {
+    let dir = tempfile::tempdir().unwrap();
+    let there = store(&dir, "there");
+    let here = store(&dir, "here");
+    let bytes = large();
+    let digest = offer(&there, TASK, &bytes, &[HERE]).await;
+    let members = Members { drops_left: 4.into(), ..Members::of(&[(THERE, &there)]) };
+    let fetcher = members.fetcher(&here);
+
+    let vouched = fetcher.vouch(HERE, THERE, TASK, digest).await;
+    assert!(matches!(vouched, Err(FetchError::Unreachable { .. })), "{vouched:?}");
+
+    // Only a transfer in chunks leaves the plain copy that this checks.
+    let (_, plain) = stage(&fetcher, digest).await;
+    assert!(plain == bytes);
 }
 
 #[tokio::test(flavor = "multi_thread")]
