@@ -70,6 +70,7 @@ impl Inner {
         } else if ends.len() > 1 {
             end = adapter_files::outputs::gang::combine(end, &ends, &folder.0)?;
         }
+        end.usage.wall_ms = coordinator.journal().wall_ms(end.usage.wall_ms);
         self.write_end(key, end)
     }
 

@@ -14,6 +14,12 @@ pub struct Journal {
     /// All ranks were ready for their command.
     pub(super) is_released: bool,
     pub(super) has_run: bool,
+    /// When the first command started, if the node saw that.
+    #[serde(default)]
+    pub(super) started_at: Option<u64>,
+    /// When the first machine that was lost stopped working for the run, at the latest.
+    #[serde(default)]
+    pub(super) lost_at: Option<u64>,
     /// In the order in which they were made; at most one for each rank.
     pub(super) findings: Vec<Verdict>,
     /// Why the platform ended the job.
@@ -33,6 +39,8 @@ impl Journal {
             gathered_at: None,
             is_released: false,
             has_run: false,
+            started_at: None,
+            lost_at: None,
             findings: Vec::new(),
             account: None,
             lost: Vec::new(),
@@ -54,6 +62,21 @@ impl Journal {
     /// Whether a command is known to have started.
     pub fn has_run(&self) -> bool {
         self.has_run
+    }
+
+    /// When the first command started, if that is known.
+    pub fn started_at(&self) -> Option<u64> {
+        self.started_at
+    }
+
+    /// The run's elapsed time, given what its ranks or its platform measured, or 0 if none did. It ends with the loss of
+    /// a machine, so that the wait for that machine is not charged.
+    pub fn wall_ms(&self, measured_ms: u64) -> u64 {
+        let Some((started_at, lost_at)) = self.started_at.zip(self.lost_at) else { return measured_ms };
+
+        // Zero would mean that the time is unknown.
+        let worked_ms = lost_at.saturating_sub(started_at).max(1);
+        if measured_ms == 0 { worked_ms } else { worked_ms.min(measured_ms) }
     }
 
     /// The number of ranks.

@@ -72,6 +72,8 @@ struct Rank {
     phase: Phase,
     is_frozen: bool,
     silent_since: Option<u64>,
+    /// When it fell silent, until its command is known to have survived that.
+    unconfirmed_since: Option<u64>,
     /// Its present silence does not make it lost before this time.
     reconnect_by: u64,
 }
@@ -100,6 +102,8 @@ pub struct Coordinator {
     ranks: Vec<Rank>,
     /// `None` if no platform is involved.
     job: Option<JobState>,
+    /// No command can have started before this coordinator did.
+    sees_start: bool,
     reaches_others: bool,
     /// Whether a silent rank would be alone in that, as of the last input.
     has_contact: bool,
@@ -118,11 +122,13 @@ impl Coordinator {
             phase: if journal.lost.contains(&rank) { Phase::Lost } else { Phase::Staging },
             is_frozen: false,
             silent_since: Some(now),
+            unconfirmed_since: None,
             reconnect_by: now + RECONNECT_MS,
         };
         let mut coordinator = Self {
             ranks: (0..journal.ranks() as u32).map(rank).collect(),
             job: None,
+            sees_start: journal.gathered_at.is_none() && !journal.has_run,
             reaches_others: false,
             has_contact: false,
             gather_by: None,
@@ -148,12 +154,19 @@ impl Coordinator {
                 rank.reconnect_by = 0;
                 self.gather_by.get_or_insert(now.saturating_add(self.journal.policy.gather_ms));
             }
-            RankReport::Silent => rank.silent_since = rank.silent_since.or(Some(now)),
+            RankReport::Silent => {
+                rank.silent_since = rank.silent_since.or(Some(now));
+                rank.unconfirmed_since = rank.silent_since;
+            }
             RankReport::Ready => rank.phase = rank.phase.max(Phase::Ready),
             RankReport::Running | RankReport::Frozen => {
                 rank.phase = rank.phase.max(Phase::Running);
                 rank.is_frozen = report == RankReport::Frozen;
+                rank.unconfirmed_since = None;
                 self.journal.has_run = true;
+                if self.sees_start {
+                    self.journal.started_at.get_or_insert(now);
+                }
             }
             RankReport::Ending(found) => {
                 rank.phase = Phase::Ending;
@@ -163,6 +176,12 @@ impl Coordinator {
                 rank.phase = Phase::Ended;
                 rank.silent_since = None;
                 finding = found;
+
+                // A machine that is back after a crash reports the loss itself.
+                let is_loss = finding.as_ref().is_some_and(|finding| finding.cause == EndCause::MachineLost);
+                if let Some(since) = rank.unconfirmed_since.filter(|_| is_loss) {
+                    self.date_loss(since);
+                }
             }
             RankReport::Vanished(why) => self.lose(number, why),
         }
@@ -314,7 +333,19 @@ impl Coordinator {
         is_lost.then(|| format!("its machine has not responded for {} s", silent_ms / 1000))
     }
 
+    /// A connection may outlast its machine, but no command outlasts the grace period of a cancellation.
+    fn date_loss(&mut self, silent_since: u64) {
+        let cancellation = self.stop.filter(|_| self.is_cancelled());
+        let killed_at = cancellation.map(|stop| stop.since.saturating_add(stop.grace_ms));
+
+        self.journal.lost_at = [Some(silent_since), killed_at, self.journal.lost_at].into_iter().flatten().min();
+    }
+
     fn lose(&mut self, rank: u32, why: String) {
+        if let Some(since) = self.ranks[rank as usize].silent_since {
+            self.date_loss(since);
+        }
+
         self.ranks[rank as usize].phase = Phase::Lost;
         self.journal.lost.push(rank);
         self.journal.note(rank, Verdict::of(Reason::new(ReasonCode::RunLost, why)));

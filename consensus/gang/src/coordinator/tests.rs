@@ -90,6 +90,50 @@ fn survivors_that_hang_are_killed_half_a_minute_after_a_machine_falls_silent() {
 }
 
 #[test]
+fn the_elapsed_time_ends_when_a_lost_machine_fell_silent() {
+    let mut gang = running(2, POLICY);
+    for report in [Silent, Connected, Running] {
+        gang.handle_rank(HOUR, 1, report);
+    }
+    gang.handle_rank(2 * HOUR, 1, Silent);
+    gang.cancel(2 * HOUR + 1_000, 5_000);
+    assert_eq!(gang.journal().wall_ms(3 * HOUR), 3 * HOUR, "it may still return");
+
+    let mut rebooted = gang.clone();
+    rebooted.handle_rank(2 * HOUR + 9_000, 1, Connected);
+    rebooted.handle_rank(2 * HOUR + 9_000, 1, failed(RunLost));
+    gang.handle_timeout(3 * HOUR);
+
+    for journal in [gang.journal(), rebooted.journal()] {
+        assert_eq!([0, HOUR, 3 * HOUR].map(|measured_ms| journal.wall_ms(measured_ms)), [2 * HOUR, HOUR, 2 * HOUR]);
+    }
+}
+
+#[test]
+fn a_loss_that_is_noticed_late_is_dated_at_the_end_of_the_grace_period() {
+    let mut gang = running(1, POLICY);
+    gang.cancel(HOUR, 5_000);
+    gang.handle_rank(HOUR + 30_000, 0, Silent);
+    gang.handle_timeout(2 * HOUR);
+    assert_eq!(gang.journal().wall_ms(0), HOUR + 5_000);
+}
+
+#[test]
+fn a_restart_of_the_node_is_not_taken_for_the_start_of_the_run() {
+    let stored = running(1, POLICY).journal().clone();
+    let assumed = Journal::new(POLICY, vec![None]).gathered();
+
+    for (journal, wall_ms) in [(stored, HOUR), (assumed, 0)] {
+        let mut gang = Coordinator::new(HOUR, journal);
+        for report in [Connected, Running, Silent] {
+            gang.handle_rank(HOUR, 0, report);
+        }
+        assert_eq!(stage_at(&mut gang, 2 * HOUR), Stage::Over);
+        assert_eq!(gang.journal().wall_ms(0), wall_ms);
+    }
+}
+
+#[test]
 fn a_run_without_checkpoints_waits_for_as_long_as_it_has_worked() {
     let mut gang = running(1, Policy { has_checkpoint: false, ..POLICY });
     gang.set_reaches_others(0, true);

@@ -267,7 +267,8 @@ impl Workers {
     fn conclude(&self, key: RunKey, names: &[String], coordinator: &Coordinator) -> Option<RunState> {
         let rank_ends = lock(&self.gangs).get(&key)?.rank_ends.clone();
         let ends: Vec<Option<&RunEnd>> = (0..names.len() as u32).map(|rank| rank_ends.get(&rank)).collect();
-        let end = judged_end(coordinator.verdict(), &ends);
+        let mut end = judged_end(coordinator.verdict(), &ends);
+        end.usage.wall_ms = coordinator.journal().wall_ms(end.usage.wall_ms);
         if names.len() == 1 {
             return Some(RunState::Ended(lock(&self.gangs).get_mut(&key)?.end.insert(end).clone()));
         }

@@ -13,6 +13,8 @@ use std::path::PathBuf;
 const JOURNAL_FILE: &str = "journal.json";
 /// A worker's process restarts within this time. With the survivors' grace period, it leaves half a minute for a new start.
 const LOST_MS: u64 = 20_000;
+/// The start of a longer run is stored, since its elapsed time is counted from that if its machine is lost.
+const SHORT_RUN_MS: u64 = 60_000;
 
 /// The policy of a run without a stored journal.
 const ASSUMED: Policy = Policy {
@@ -28,9 +30,10 @@ pub(in crate::workers) fn policy_of(request: &RunRequest, options: &RunOptions) 
     gang_policy(request, options, ASSUMED.gather_ms, LOST_MS)
 }
 
-/// Most runs are small ones that [`ASSUMED`] fits, and they are spared the writes.
+/// Most runs are small and short ones that [`ASSUMED`] fits, and they are spared the writes.
 fn is_worth_storing(journal: &Journal) -> bool {
-    journal.ranks() > 1 || journal.policy().has_checkpoint || journal.policy().freezes_after_ms.is_none()
+    let is_long = journal.started_at().is_some_and(|at| steady_ms().saturating_sub(at) > SHORT_RUN_MS);
+    is_long || journal.ranks() > 1 || journal.policy().has_checkpoint || journal.policy().freezes_after_ms.is_none()
 }
 
 impl Workers {
