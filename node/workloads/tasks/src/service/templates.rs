@@ -1,6 +1,7 @@
 //! For features that keep a document, a *template*, and make tasks from it later.
 
 use super::plans::plan_view;
+use super::restrictions::invalid;
 use super::{TaskError, TaskService};
 use consensus_core::extension::tags;
 use consensus_core::negotiation::{TaskRecord, read_document};
@@ -21,6 +22,13 @@ impl TaskService {
         let (_, mut need, mut wishes) = self.read(spec, true, &[])?;
         let inherited = self.inherited_by(project, spec, &[]).await?;
         self.narrow(project, spec, &inherited, &mut need, &mut wishes)?;
+
+        let restrictions = self.template_restrictions(spec)?;
+        if let Some(regions) = self.excluded_choice(spec, &need.residency).filter(|_| !restrictions.is_empty()) {
+            let why = format!("its data {restrictions}, so it cannot run in {regions}");
+            return Err(invalid("placement.regions", why));
+        }
+
         self.check_environment(spec)?;
         self.check_secrets(project, spec).map_err(TaskError::Refused)
     }

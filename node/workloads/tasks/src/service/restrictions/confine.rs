@@ -107,7 +107,7 @@ impl TaskService {
     }
 
     /// The names of the chosen regions, if `residency` admits none of them.
-    fn excluded_choice(&self, spec: &TaskDocument, residency: &[String]) -> Option<String> {
+    pub(crate) fn excluded_choice(&self, spec: &TaskDocument, residency: &[String]) -> Option<String> {
         let chosen = self.chosen_members(spec);
         let is_excluded = !chosen.is_empty() && !chosen.iter().any(|member| self.is_admitted(residency, *member));
         let names = chosen.iter().map(|member| self.parts.members.region(*member));

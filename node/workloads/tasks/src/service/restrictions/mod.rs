@@ -12,7 +12,7 @@ use super::TaskError;
 use cpi::task::FieldError;
 use node_api::places::NoCommonArea;
 
-fn invalid(field: &str, message: String) -> TaskError {
+pub(super) fn invalid(field: &str, message: String) -> TaskError {
     TaskError::Invalid(vec![FieldError { field: field.to_owned(), message, nearest: None }])
 }
 
