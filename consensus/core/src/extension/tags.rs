@@ -179,7 +179,8 @@ tags! {
     pub CHECKPOINT_BASE: u64 = optional(413);
 
     // Gangs: from 400.
-    /// On a report that a run is frozen: its lease is valid, so the cause is in the provider's region.
+    /// On a report that a run is frozen: its lease is valid, so the cause is in the provider's region. On the lease of
+    /// such a run: whether it is frozen now.
     pub(crate) FROZEN_LOCALLY: bool = optional(400);
     /// On a lease: when its run last continued after a freeze that could harm it.
     pub(crate) THAWED_AT: crate::time::Timestamp = optional(511);

@@ -240,7 +240,8 @@ impl Accounts {
             // An interim receipt may include time that the reported end of the run shows to be free.
             let is_reported =
                 !bought.receipts.is_closed() && bought.ending.is_some_and(|end| end.is_lost || end.wall_ms.is_some());
-            let Some(amount) = (if is_reported { bought.estimate(now()) } else { bought.cost(now()) }) else {
+            let until = self.estimated_until(task, bought);
+            let Some(amount) = (if is_reported { bought.estimate(until) } else { bought.cost(until) }) else {
                 continue;
             };
             let total = totals.entry(amount.currency().clone()).or_insert_with(|| CostView {

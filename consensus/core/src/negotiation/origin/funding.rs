@@ -185,7 +185,8 @@ impl Origin {
             let Some(bound) = task.bound() else { continue };
             let is_reachable = bound.provider == self.me
                 || self.directory.get(bound.provider).is_some_and(|region| region.rtt_ms.is_some());
-            let is_renewed = bound.silent_since.is_none() && task.shown != Some(ReasonCode::PeerUnreachable);
+            let is_frozen = matches!(task.shown, Some(ReasonCode::PeerUnreachable | ReasonCode::AdapterDown));
+            let is_renewed = bound.silent_since.is_none() && !is_frozen;
             let has_started = matches!(task.phase, Phase::Bound(_)) && bound.started && bound.acknowledged;
             let is_running = has_started && is_reachable && is_renewed && bound.lease_until > now.mono;
             held.is_running.insert(Attempt { task: task.id(), fence: bound.fence }, is_running);

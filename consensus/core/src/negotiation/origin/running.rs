@@ -146,8 +146,9 @@ impl Origin {
                     out.persist(task.take_records());
                 }
 
-                // A run that its own region froze is reported as started again when it thaws.
-                if task.shown.take_if(|code| *code == ReasonCode::AdapterDown).is_some() {
+                // A run that its own region froze is reported as started again when it thaws. That report also
+                // follows each repeated order to stop, whatever the run's state.
+                if !task.is_stopping() && task.shown.take_if(|code| *code == ReasonCode::AdapterDown).is_some() {
                     let actor = Actor::Provider(from);
                     let detail = "the run continues".to_owned();
                     task.record_event(now, actor, EventKind::Resumed, task.state, None, Some(from), None, detail);
@@ -314,7 +315,10 @@ impl Origin {
         }
         let target = task.custody.binding.as_ref().map(|b| b.target.clone());
         let detail = describe_outcome(&outcome);
-        let reason = outcome.reason.clone();
+        // The provider does not know that a budget cancelled the run.
+        let own = task.stop_reason();
+        let explained = |reason: Reason| if reason.code == own.code && !own.detail.is_empty() { own } else { reason };
+        let reason = outcome.reason.clone().map(explained);
         let kind = EventKind::RunEnded;
         task.shown = None;
         task.record_event(now, Actor::Provider(from), kind, TaskState::Finishing, reason, Some(from), target, detail);

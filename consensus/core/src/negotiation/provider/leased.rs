@@ -222,6 +222,9 @@ impl Provider {
                 }
             }
             RunNotice::Started => {
+                if lease.extensions.get(tags::FROZEN_LOCALLY).is_some() {
+                    lease.extensions.set(tags::FROZEN_LOCALLY, &false);
+                }
                 self.spot.note_started(now.wall, lease, out);
                 if !std::mem::replace(&mut lease.running, true) {
                     self.changes += 1;
@@ -237,6 +240,9 @@ impl Provider {
 
                 // A backend's clock may end a lease slightly before this one does.
                 let is_valid = lease.is_confirmed && lease.expiry() > now.mono.plus_ms(self.config.lease_ttl_ms / 4);
+                if is_valid || lease.extensions.get(tags::FROZEN_LOCALLY).is_some() {
+                    lease.extensions.set(tags::FROZEN_LOCALLY, &true);
+                }
                 let local = if is_valid { Extensions::of(tags::FROZEN_LOCALLY, &true) } else { Extensions::default() };
                 out.send(origin, Extended::new(Message::Progress(attempt, Progress::Frozen), local));
             }

@@ -1,8 +1,9 @@
 //! Lease renewal: one request per origin and period. A renewal is measured from when the request was sent.
 
 use super::{Due, Provider};
+use crate::extension::tags;
 use crate::negotiation::action::RunOrder;
-use crate::negotiation::message::{Attempt, Message, RENEW_ITEMS_MAX, Renew, Renewed};
+use crate::negotiation::message::{Attempt, Message, Progress, RENEW_ITEMS_MAX, Renew, Renewed};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::LeasePhase;
 use crate::time::Now;
@@ -43,6 +44,13 @@ impl Provider {
             }
             if lease.record.phase == LeasePhase::Started && lease.extended_until < until {
                 alive.push(attempt);
+            }
+
+            // The origin's budgets do not count a frozen run, so the report of its thaw must not stay lost.
+            if let Some(began) = lease.began
+                && lease.extensions.get(tags::FROZEN_LOCALLY) == Some(false)
+            {
+                out.send(from, Message::Progress(attempt, Progress::Started { since_ms: now.mono.since_ms(began) }));
             }
         }
         if !alive.is_empty() && until > now.mono {

@@ -148,6 +148,39 @@ fn the_thaw_of_a_run_that_its_own_region_froze_is_recorded_once() {
     }
 }
 
+fn counts_as_running(net: &Net, run: Attempt) -> bool {
+    net.nodes[0].machine.as_ref().unwrap().held_runs(net.now()).is_running[&run]
+}
+
+#[test]
+fn a_frozen_run_counts_for_budgets_again_even_if_the_report_of_its_thaw_is_lost() {
+    let (mut net, provider, run) = running_for(0);
+    net.feed(provider, Input::Run(run, RunNotice::Frozen));
+    net.settle();
+    pass(&mut net, 1);
+    assert!(!counts_as_running(&net, run));
+
+    net.feed(provider, Input::Run(run, RunNotice::Started));
+    net.mail.clear();
+    pass(&mut net, 1);
+    assert!(counts_as_running(&net, run));
+}
+
+#[test]
+fn a_frozen_run_that_is_cancelled_is_not_recorded_as_resumed() {
+    let (mut net, provider, run) = running_for(0);
+    net.feed(provider, Input::Run(run, RunNotice::Frozen));
+    net.settle();
+    net.stopping = Some([].into());
+    net.feed(0, Input::Cancel { task: run.task, principal: "ada".to_owned() });
+    net.settle();
+    let events = net.nodes[0].disk.custody[&run.task].events;
+
+    pass(&mut net, 1);
+    assert_eq!(net.nodes[0].disk.custody[&run.task].events, events);
+    assert!(!counts_as_running(&net, run));
+}
+
 #[test]
 fn the_longest_stop_in_a_tasks_record_does_not_overflow() {
     let (mut net, provider, run) = running_for(3);

@@ -13,6 +13,8 @@ use consensus_billing::period::Period;
 use consensus_billing::rental::kind_of;
 use consensus_billing::run::{Purchase, Run};
 use consensus_billing::store::{self, Key};
+use consensus_core::negotiation::EventKind;
+use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use node_api::access::Permission;
 use node_api::billing::statement::saturate;
@@ -30,15 +32,24 @@ use std::collections::{BTreeMap, BTreeSet};
 const UNSETTLED: [ReceiptState; 4] =
     [ReceiptState::Running, ReceiptState::Interim, ReceiptState::Unconfirmed, ReceiptState::Disputed];
 
+/// How many of a task's latest events are searched for its freeze. A frozen run causes few.
+const EVENTS_SEARCHED: u32 = 16;
+
 /// The part of a run that falls into one month.
 struct Share {
     cost: CostView,
     run_ms: u64,
 }
 
-/// What both parties have signed for `month`. The current month also has the buyer's estimate of the rest.
-fn share_of(bought: &Purchase, state: ReceiptState, month: Period, is_current: bool) -> Option<Share> {
-    let total = bought.cost(now())?;
+/// What both parties have signed for `month`. The current month also has the buyer's estimate of the rest, up to `until`.
+fn share_of(
+    bought: &Purchase,
+    state: ReceiptState,
+    month: Period,
+    is_current: bool,
+    until: Timestamp,
+) -> Option<Share> {
+    let total = bought.cost(until)?;
     let agreed = bought.receipts.agreed();
     let charges = || agreed.into_iter().flat_map(|receipt| receipt.charges());
 
@@ -50,7 +61,7 @@ fn share_of(bought: &Purchase, state: ReceiptState, month: Period, is_current: b
     if is_current && state != ReceiptState::Confirmed {
         let billed_ms: i128 = charges().map(|charge| charge.sums.billed_ms).sum();
         amount_micro += i128::from(total.micro().saturating_sub(agreed.map_or(0, |receipt| receipt.amount.micro())));
-        run_ms += (i128::from(bought.estimated_ms(now())) - billed_ms).max(0);
+        run_ms += (i128::from(bought.estimated_ms(until)) - billed_ms).max(0);
     }
 
     let currency = total.currency().to_string();
@@ -59,11 +70,30 @@ fn share_of(bought: &Purchase, state: ReceiptState, month: Period, is_current: b
 }
 
 impl Accounts {
+    /// The time up to which a run's cost is shown: the present, or the start of its freeze.
+    pub(crate) fn estimated_until(&self, task: TaskId, bought: &Purchase) -> Timestamp {
+        if bought.ending.is_some() { now() } else { self.frozen_since(task).unwrap_or_else(now) }
+    }
+
+    fn frozen_since(&self, id: TaskId) -> Option<Timestamp> {
+        let task = self.store.tasks.task(id).ok()??;
+        if task.summary.reason.is_none() && task.custody.cancel.is_none() {
+            return None;
+        }
+
+        let after = task.summary.events.saturating_sub(EVENTS_SEARCHED);
+        let events = self.store.tasks.events(id, after, EVENTS_SEARCHED as usize).ok()?;
+        let since_start =
+            events.rsplit(|event| matches!(event.kind, EventKind::Started | EventKind::Resumed)).next()?;
+        since_start.iter().find(|event| event.kind == EventKind::Frozen).map(|event| event.at)
+    }
+
     pub(crate) fn task_charges(&self, task: TaskId) -> Result<Charges, ApiError> {
         let mut charges = Charges { cost: self.cost(task)?.totals, ..Charges::default() };
         for (_, row) in self.runs_of(task).map_err(internal)? {
             let Run::Purchase(bought) = row else { continue };
-            charges.run_ms = Some(charges.run_ms.unwrap_or(0).saturating_add(bought.estimated_ms(now())));
+            let run_ms = bought.estimated_ms(self.estimated_until(task, &bought));
+            charges.run_ms = Some(charges.run_ms.unwrap_or(0).saturating_add(run_ms));
 
             let receipt = bought.receipts.agreed().filter(|receipt| receipt.quantity.chip_milli > 0);
             let model = receipt.and_then(|receipt| Some(receipt.basis.as_ref()?.chip.as_ref()?.model.to_string()));
@@ -86,7 +116,8 @@ impl Accounts {
             let is_wanted = query.project.as_ref().is_none_or(|project| bought.project == *project);
             if is_wanted
                 && caller.may(Permission::Cost, &bought.project)
-                && let Some(share) = share_of(bought, state, month, month == current)
+                && let Some(share) =
+                    share_of(bought, state, month, month == current, self.estimated_until(key.0.task, bought))
             {
                 let item = self.item_of(tasks, key, bought, share)?;
                 if query.user.is_none() || item.user == query.user {

@@ -4,7 +4,7 @@ use super::outputs::{file_view, missing, outputs_view};
 use crate::negotiation::TaskEntry;
 use crate::negotiation::copies::inputs_to_copy;
 use adapter_files::log::is_stream;
-use consensus_core::negotiation::{Actor, EndedRun, EventKind, TaskEvent, TaskState, read_document};
+use consensus_core::negotiation::{Actor, BUDGET_PRINCIPAL, EndedRun, EventKind, TaskEvent, TaskState, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobOptions;
@@ -56,7 +56,9 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
         short_id: super::names::short_id(record.task),
         name,
         state: summary.state.as_str().to_owned(),
-        reason: shown_reason(summary.state, summary.reason.as_ref()).map(|reason| with_volumes(reason, &job)),
+        reason: shown_reason(summary.state, summary.reason.as_ref())
+            .map(|reason| with_volumes(reason, &job))
+            .map(|reason| with_budget(reason, task)),
         principal: qualified(owner.user),
         project: qualified(owner.project),
         origin: members.region(custody.origin),
@@ -101,6 +103,17 @@ fn shown_reason(state: TaskState, recorded: Option<&Reason>) -> Option<ReasonVie
         (None, TaskState::Pending) => Some((&Reason::from(ReasonCode::Queued)).into()),
         (None, _) => None,
     }
+}
+
+/// A task that a budget or a balance has cancelled still has work to do.
+fn with_budget(mut reason: ReasonView, task: &TaskEntry) -> ReasonView {
+    let is_budget = task.custody.cancel.as_ref().is_some_and(|cancel| cancel.principal.starts_with(BUDGET_PRINCIPAL));
+
+    if is_budget && reason.code == ReasonCode::Cancelled.code() {
+        let id = super::names::short_id(task.record.task);
+        reason.next_step = format!("Once there is money for it, `causeway task retry {id}` continues the task.");
+    }
+    reason
 }
 
 /// A lasting volume ties its task to one pool, so other regions' chips are of no use to it.
