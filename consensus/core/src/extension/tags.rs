@@ -145,6 +145,8 @@ tags! {
     // Services: from 340.
     /// On an activity report and its event: the run has been preempted, and its notice has begun.
     pub PREEMPTED: bool = optional(340);
+    /// On an ask without a task document: the service and version of which the task is a replica.
+    pub(crate) REPLICA_GROUP: u64 = optional(341);
 
     // Continuing a task: from 420.
     /// On a lease: the worker or the platform's host that caused its run's end.

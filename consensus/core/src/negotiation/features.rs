@@ -113,6 +113,9 @@ pub(super) fn ask_message(mut ask: Ask, features: JobFeatures) -> Extended<Messa
         if let Some(host) = super::volumes::host_of(&document) {
             extensions.set(tags::VOLUME_HOST, &host);
         }
+        if let Some(group) = super::replicas::group_of(&document) {
+            extensions.set(tags::REPLICA_GROUP, &group);
+        }
         if needs != JobNeeds::default() {
             extensions.set(tags::JOB_NEEDS, &needs);
             ask.document = Some(legacy::ask_summary(needs));

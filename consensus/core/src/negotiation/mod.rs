@@ -69,6 +69,7 @@ mod ranking;
 mod record;
 pub mod recovery;
 mod region;
+mod replicas;
 mod rows;
 mod shape;
 mod share;

@@ -21,6 +21,7 @@ use crate::negotiation::origin::queueing::is_full;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::record::LeasePhase;
+use crate::negotiation::replicas::{ReplicaGroup, group_of};
 use crate::negotiation::spot::SpotTerms;
 use crate::negotiation::volumes::{HostKey, host_of};
 use crate::time::Now;
@@ -36,6 +37,14 @@ const HOLD_MS_MAX: u64 = 5_000;
 const PLAN_HOLD_MS_MAX: u64 = 60_000;
 /// A lower bound on all fences.
 const LOWEST: Fence = Fence { epoch: Epoch { counter: 0, member: MemberId(0) }, attempt: 0 };
+
+/// What an ask's extensions or its document add to its need.
+struct AskFacts {
+    needs: JobNeeds,
+    terms: Option<QueueTerms>,
+    host: Option<HostKey>,
+    group: Option<ReplicaGroup>,
+}
 
 /// Refuses a document that exceeds its need. Admission checks the need, but the run follows the document.
 /// Returns the features that the document needs.
@@ -81,7 +90,8 @@ impl Provider {
             self.suspend_call(from, ask.task);
         }
         let host = extensions.get(tags::VOLUME_HOST).or_else(|| ask.document.as_deref().and_then(host_of));
-        self.answer(now, from, ask, (needs, terms, host), rng, out);
+        let group = extensions.get(tags::REPLICA_GROUP).or_else(|| ask.document.as_deref().and_then(group_of));
+        self.answer(now, from, ask, AskFacts { needs, terms, host, group }, rng, out);
         self.resume_call(attempt);
     }
 
@@ -116,7 +126,7 @@ impl Provider {
         now: Now,
         from: MemberId,
         mut ask: Ask,
-        (needs, terms, host): (JobNeeds, Option<QueueTerms>, Option<HostKey>),
+        AskFacts { needs, terms, host, group }: AskFacts,
         rng: &mut ChaCha8Rng,
         out: &mut Outbox,
     ) {
@@ -144,7 +154,11 @@ impl Provider {
             at: now.wall,
             entry_points: if self.needs_commands() { EntryPoints::asked(&ask, needs) } else { EntryPoints::NONE },
             can_continue: can_continue(from, JobFeatures(needs.features), out),
-            claim: self.claim(now, from, ask.task, &ask.need, terms.as_ref()).on_host(host).with_spot(is_spot),
+            claim: self
+                .claim(now, from, ask.task, &ask.need, terms.as_ref())
+                .on_host(host)
+                .in_group(group)
+                .with_spot(is_spot),
         };
         let checked = self.check(from, ask.task, &ask.need, ask.mode);
         let is_admitted = checked.is_ok();
@@ -319,6 +333,7 @@ impl Provider {
             claim: self
                 .claim(now, from, award.task, &award.need, None)
                 .on_host(host_of(&award.document))
+                .in_group(group_of(&award.document))
                 .with_spot(is_spot),
         };
         let picked = self.check(from, award.task, &award.need, mode).and_then(|()| self.pick(wanted, &targets, rng));

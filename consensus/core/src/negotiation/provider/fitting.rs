@@ -153,6 +153,12 @@ impl Provider {
         fit.quantity.chip_milli == 0 && self.capacity.find(&fit.target).is_some_and(has_chips)
     }
 
+    /// Whether a replica would join too many others of its service on one server.
+    fn is_crowded(&self, claim: &Claim, fit: &Fit) -> bool {
+        let slot = fit.chance.slot;
+        self.crowded_servers(claim, (slot.pool, slot.class)).contains(&slot.server)
+    }
+
     /// Picks the first target that fits or, among those with the same variant, price and start time, the one that
     /// fragments least. A partner's credit score can outweigh both. If none fits, returns the refusal that came closest.
     pub(super) fn pick(
@@ -171,7 +177,8 @@ impl Provider {
             match self.fit(wanted, target, rng) {
                 Ok(fit) => {
                     let same = |best: &Fit| best.price == fit.price && best.start_in_ms == fit.start_in_ms;
-                    let waste = |fit: &Fit| (fit.chance.cost, self.leaves_chips_idle(fit));
+                    let waste =
+                        |fit: &Fit| (self.is_crowded(&wanted.claim, fit), fit.chance.cost, self.leaves_chips_idle(fit));
                     let packs_better =
                         |best: &Fit| same(best) && waste(&fit) < waste(best) && !self.wins_on_credit(best, &fit);
                     let risk = |fit: &Fit| {

@@ -139,3 +139,46 @@ fn a_spread_outlasts_the_origins_restart() {
         assert_ne!(placed(&mut net, n + 12, &shard(n)).unwrap(), first, "shard {n}");
     }
 }
+
+/// Submits small replicas of one service together. Returns how many each used server of node 1 then has, fewest first.
+fn add_replicas(net: &mut Net, numbers: std::ops::Range<u64>) -> Vec<usize> {
+    for n in numbers {
+        let env = json!({ "SERVICE_VERSION": "qwen:1", "SERVICE_REPLICA": n.to_string() });
+        let document = json!({ "name": "qwen", "command": ["serve"], "resources": { "cpu": "1" }, "env": env });
+        let document = bytes::Bytes::from(document.to_string());
+        let spec = read_document(&document).unwrap().spec;
+        net.feed(0, Input::Submit(Box::new(Submission { document, ..submission(n, &spec) })));
+    }
+    net.settle();
+
+    let on_server = |server: u32| net.nodes[1].disk.leases.values().filter(|lease| lease.server == server).count();
+    let mut counts: Vec<usize> = (0..8).map(on_server).filter(|count| *count > 0).collect();
+    counts.sort_unstable();
+    counts
+}
+
+#[test]
+fn replicas_take_three_servers_and_leave_the_others_whole() {
+    let mut net = Net::of(&[(0, 0), (8, 0)], NegotiationConfig::default());
+    assert_eq!(add_replicas(&mut net, 0..2), [1, 1]);
+
+    net.crash(1);
+    net.start(1);
+    net.settle();
+    net.gossip();
+    assert_eq!(add_replicas(&mut net, 2..3), [1, 1, 1]);
+    assert_eq!(add_replicas(&mut net, 3..6), [2, 2, 2]);
+}
+
+#[test]
+fn replicas_are_kept_apart_in_offers_too() {
+    let mut net = two_cities([200_000; 2]);
+    let counts = add_replicas(&mut net, 0..8);
+    assert_eq!(counts.len(), 3, "{counts:?}");
+}
+
+#[test]
+fn replicas_share_the_only_server() {
+    let mut net = Net::of(&[(0, 0), (1, 0)], NegotiationConfig::default());
+    assert_eq!(add_replicas(&mut net, 0..3), [3]);
+}

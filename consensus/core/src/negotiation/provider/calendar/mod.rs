@@ -17,6 +17,7 @@ mod kept;
 mod review;
 mod room;
 mod selling;
+mod spreading;
 mod tenants;
 mod terms;
 

@@ -9,6 +9,7 @@ use crate::negotiation::need::Need;
 use crate::negotiation::provider::lease::Lease;
 use crate::negotiation::provider::{Provider, Refusal};
 use crate::negotiation::queueing::QueueTerms;
+use crate::negotiation::replicas::ReplicaGroup;
 use crate::negotiation::volumes::HostKey;
 use crate::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};
@@ -49,6 +50,11 @@ impl Claim {
     /// The same claim, limited to one worker if `host` names one.
     pub fn on_host(self, host: Option<HostKey>) -> Self {
         Self { host, ..self }
+    }
+
+    /// The same claim, for a replica if `group` names its service.
+    pub fn in_group(self, group: Option<ReplicaGroup>) -> Self {
+        Self { span: Span { group, ..self.span }, ..self }
     }
 
     /// The latest end of a run that is granted now.
@@ -198,10 +204,13 @@ impl Provider {
             let is_trusted = |server: u32| !self.is_suspect(claim.task, place, server);
             let own = self.own_kept(claim.task, place);
             let on_own = own.and_then(|own| among(&|server| own.contains(&server) && is_trusted(server)));
-            if on_own.is_some() || servers_of(any.0.slot, &any.1).all(is_trusted) {
+
+            let crowded = self.crowded_servers(claim, place);
+            let is_preferred = |server: u32| is_trusted(server) && !crowded.contains(&server);
+            if on_own.is_some() || servers_of(any.0.slot, &any.1).all(is_preferred) {
                 return on_own.or(Some(any));
             }
-            among(&is_trusted).or(Some(any))
+            among(&is_preferred).or_else(|| among(&is_trusted)).or(Some(any))
         })
     }
 

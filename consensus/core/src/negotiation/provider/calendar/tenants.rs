@@ -10,6 +10,7 @@ use crate::negotiation::need::Need;
 use crate::negotiation::provider::Provider;
 use crate::negotiation::provider::lease::Lease;
 use crate::negotiation::queueing::QueueTerms;
+use crate::negotiation::replicas::{ReplicaGroup, group_of};
 use crate::negotiation::share::cost;
 use crate::negotiation::target::Target;
 use crate::time::{Monotonic, Now, Timestamp};
@@ -38,6 +39,8 @@ pub struct Span {
     pub booking: Option<TaskId>,
     /// Whether the run can be stopped for another.
     pub(super) is_preemptible: bool,
+    /// The replicas that it keeps apart from.
+    pub(super) group: Option<ReplicaGroup>,
 }
 
 impl Span {
@@ -50,6 +53,7 @@ impl Span {
             booking: terms.and_then(|terms| terms.booking),
             likely_ms: terms.map_or(need.max_runtime_ms / 2, |terms| terms.predicted_ms.min(need.max_runtime_ms)),
             is_preemptible: false,
+            group: None,
         }
     }
 
@@ -66,6 +70,7 @@ impl Span {
             likely_ms: limit_ms / 2,
             is_preemptible: false,
             booking: extensions.get(tags::BOOKING),
+            group: group_of(document),
         }
     }
 
