@@ -6,6 +6,8 @@ pub mod local;
 
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::local::supervisor::holder::NetworkHolder;
+
     /// What `causeway-run-supervisor --version` prints.
     pub const SUPERVISOR_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+", env!("SOURCES_DIGEST"));
 }

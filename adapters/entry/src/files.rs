@@ -38,6 +38,13 @@ pub(crate) async fn read(path: PathBuf) -> Result<RunStream, AttachError> {
     Ok(Box::new(tokio::io::join(content, tokio::io::sink())))
 }
 
+/// The stream of a virtual file.
+pub(crate) fn with_content(content: &[u8]) -> RunStream {
+    let length = (content.len() as u64).to_be_bytes();
+    let bytes = [&length[..], content].concat();
+    Box::new(tokio::io::join(io::Cursor::new(bytes), tokio::io::sink()))
+}
+
 async fn blocking<T: Send + 'static>(path: PathBuf, work: fn(&Path) -> io::Result<T>) -> Result<T, AttachError> {
     let described =
         move || work(&path).map_err(|error| Refusal::NotFound.because(format!("{}: {error}", path.display())));

@@ -16,6 +16,7 @@ mod terminal;
 
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::volume::{READY_FILE_VARIABLE, WORKSPACE_VARIABLE};
+use adapter_stream::internal::{SHARED_NETWORK_FILE, SHARED_NETWORK_VARIABLE};
 use nix::sys::resource::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -109,6 +110,10 @@ impl Entry {
                 Ok(Box::new(tokio::io::empty()))
             }
             Target::Folder { path } => files::list(self.folder.join(path)).await,
+            Target::File { path } if path == SHARED_NETWORK_FILE => {
+                let cause = self.variables.get(SHARED_NETWORK_VARIABLE);
+                Ok(files::with_content(cause.map(Vec::as_slice).unwrap_or_default()))
+            }
             Target::File { path } => files::read(self.folder.join(path)).await,
             Target::TimeLimit { .. } => {
                 Err(Refusal::Unsupported.because("its platform fixes a job's time limit at the start"))

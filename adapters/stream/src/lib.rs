@@ -13,6 +13,8 @@ mod carrier;
 mod channel;
 pub mod exec;
 pub mod handshake;
+#[doc(hidden)]
+pub mod internal;
 mod pieces;
 mod pipelined;
 mod splice;

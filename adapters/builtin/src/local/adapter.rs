@@ -454,7 +454,7 @@ impl Adapter for LocalAdapter {
         check_options(&request, &options)?;
         adapter_contract::contract::on_one_server(&request)?;
         let (pools, has_namespaces) = (self.offered_pools(), self.has_namespaces());
-        own_network::drop_if_impossible(&mut request, has_namespaces);
+        own_network::drop_if_impossible(&self.inner.launcher.options, &mut request, has_namespaces);
         adapter_contract::contract::fits_class(&pools, &request)?;
         if let Some(image) = &request.image {
             self.inner.engine.admit(image, &self.inner.launcher.options.images, has_namespaces).await?;

@@ -4,17 +4,25 @@ use super::{LocalOptions, Network};
 use adapter_contract::contract::RunRequest;
 use adapter_contract::gang::RANKS_VARIABLE;
 use adapter_contract::internal::OWN_NETWORK_VARIABLE;
+use adapter_stream::internal::{RANKS_SHARE_NETWORK, SHARED_NETWORK_VARIABLE};
 
 /// Decides once, before the request is stored, so that every step of the run has the same network.
-pub(super) fn drop_if_impossible(request: &mut RunRequest, has_namespaces: bool) {
-    if !request.env.contains_key(OWN_NETWORK_VARIABLE) {
+pub(super) fn drop_if_impossible(options: &LocalOptions, request: &mut RunRequest, has_namespaces: bool) {
+    if !request.env.contains_key(OWN_NETWORK_VARIABLE) || options.network_of(&request.pool) != Network::Host {
         return;
     }
 
-    // Ranks must reach each other.
-    let is_gang = request.ranks > 1 || request.env.contains_key(RANKS_VARIABLE);
-    if is_gang || !has_namespaces || Network::Outbound.missing().is_some() {
+    let obstacle = if request.ranks > 1 || request.env.contains_key(RANKS_VARIABLE) {
+        Some(RANKS_SHARE_NETWORK.to_owned())
+    } else if has_namespaces {
+        Network::Outbound.missing().map(|missing| missing.problem)
+    } else {
+        Some("the machine allows no namespaces".to_owned())
+    };
+
+    if let Some(cause) = obstacle {
         request.env.remove(OWN_NETWORK_VARIABLE);
+        request.env.insert(SHARED_NETWORK_VARIABLE.to_owned(), cause);
     }
 }
 

@@ -8,6 +8,7 @@ mod job;
 mod link;
 mod memory;
 mod outputs;
+mod own_network;
 mod phase;
 mod platform;
 mod processes;
@@ -19,6 +20,7 @@ mod transfers;
 mod tunnel;
 mod volumes;
 
+use adapter_builtin::internal::NetworkHolder;
 use adapter_contract::ticket::{
     CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RUN_VARIABLE, TOKEN_VARIABLE,
     URL_VARIABLE, VOLUMES_VARIABLE,
@@ -89,6 +91,10 @@ impl Setting {
 
 /// The runner's entry point.
 pub fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|verb| verb == NetworkHolder::VERB) {
+        return NetworkHolder::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
+
     crate::choose_crypto();
     let setting = match setting() {
         Ok(setting) => setting,

@@ -25,6 +25,13 @@ pub(super) fn is_slurm() -> bool {
     std::env::var_os("SLURM_JOB_ID").is_some()
 }
 
+/// Whether the job is a pod with a network of its own. One with `hostNetwork` has its node's host name.
+pub(super) fn has_pod_network() -> bool {
+    let Ok(node) = std::env::var(HOST_VARIABLE) else { return false };
+    let own = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().to_lowercase();
+    own.split('.').next() != node.split('.').next()
+}
+
 pub(super) fn host_name() -> String {
     let given = HOST_VARIABLES.into_iter().find_map(|name| std::env::var(name).ok());
     let name = given.or_else(|| nix::unistd::gethostname().ok()?.into_string().ok()).unwrap_or_default();

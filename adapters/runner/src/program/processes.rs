@@ -1,5 +1,6 @@
 //! The processes of the command, which are all descendants of the runner.
 
+use adapter_builtin::internal::NetworkHolder;
 use adapter_builtin::local::pids::{Descent, RunPids};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::time::ClockId;
@@ -11,7 +12,9 @@ use std::time::Duration;
 const REAP_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn pids() -> RunPids<'static> {
-    RunPids { group: None, uid: None, descent: Descent::Of(nix::unistd::getpid().as_raw()) }
+    let all = Descent::Of(nix::unistd::getpid().as_raw());
+    let descent = super::own_network::holder().map_or(all, NetworkHolder::descent);
+    RunPids { group: None, uid: None, descent }
 }
 
 /// Reaps exited children and returns whether any remain. This process is a subreaper, so having no child means having

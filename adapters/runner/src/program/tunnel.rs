@@ -22,9 +22,10 @@ pub(super) async fn serve(setting: &Setting, channel: Channel) -> Option<JoinSet
     task.spawn(adapter_stream::serve(connection, move |target: Target| {
         let entry = started.get().cloned();
         async move {
-            match entry {
-                Some(entry) => entry.open(target).await,
-                None => Err(Refusal::NotRunning.because("this rank has not started yet")),
+            match (entry, super::own_network::holder()) {
+                (Some(_), Some(holder)) => holder.open(&target).await,
+                (Some(entry), None) => entry.open(target).await,
+                (None, _) => Err(Refusal::NotRunning.because("this rank has not started yet")),
             }
         }
     }));

@@ -2,7 +2,9 @@
 
 use super::{accept, code, end, gang, is, log, open_gateway, request, start, start_rank};
 use adapter_contract::attach::{Refusal, Target};
+use adapter_contract::internal::OWN_NETWORK_VARIABLE;
 use adapter_stream::exec::{Frame, FrameCodec, Start};
+use adapter_stream::internal::{RANKS_SHARE_NETWORK, SHARED_NETWORK_FILE};
 use adapters::contract::{LogStream, RunKey, RunState};
 use adapters::runner::RunnerGateway;
 use futures::{SinkExt as _, StreamExt as _};
@@ -69,4 +71,61 @@ async fn ranks_log_in_to_each_other() {
     let ended = end(&gateway, &run.key).await;
     assert_eq!(code(&ended), None, "{}", log(&gateway, &run.key, LogStream::Stderr));
     assert!(log(&gateway, &run.key, LogStream::Stdout).starts_with("at 1\n"));
+}
+
+/// Why the run has no network of its own; empty if it has one.
+async fn shared_network(gateway: &RunnerGateway, key: RunKey) -> String {
+    let mut file = gateway.attach(key, 0, Target::File { path: SHARED_NETWORK_FILE.to_owned() }).await.unwrap();
+    let mut cause = vec![0; file.read_u64().await.unwrap() as usize];
+    file.read_exact(&mut cause).await.unwrap();
+    String::from_utf8(cause).unwrap()
+}
+
+#[tokio::test]
+async fn a_replica_has_a_network_of_its_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+
+    // This port is taken in the machine's network.
+    let port = gateway.address().port();
+    let server = format!(
+        "import socket\nown = socket.create_server(('127.0.0.1', {port}))\n\
+        open('listens', 'w')\nwhile True: own.accept()[0].sendall(b'hello')"
+    );
+    let mut run = request(&["python3", "-c", &server]);
+    run.env.insert(OWN_NETWORK_VARIABLE.to_owned(), "1".to_owned());
+    accept(&gateway, &run);
+    let _runner = start(&gateway, &run.key, dir.path());
+    is(&gateway, &run.key, RunState::Running).await;
+    assert_eq!(shared_network(&gateway, run.key).await, "");
+
+    let (routes, _) = exec(&gateway, run.key, "until [ -e listens ]; do sleep 0.1; done; cat /proc/net/route").await;
+    assert!(routes.contains("tap0\t00000000"), "no default route: {routes}");
+
+    let mut stream = gateway.attach(run.key, 0, Target::Port { port }).await.unwrap();
+    let mut greeting = String::new();
+    stream.read_to_string(&mut greeting).await.unwrap();
+    assert_eq!(greeting, "hello");
+
+    // The network's processes do not use up the grace period.
+    gateway.cancel(&run.key, 3_600_000).unwrap();
+    end(&gateway, &run.key).await;
+}
+
+#[tokio::test]
+async fn a_replica_with_ranks_reports_that_it_shares_the_network() {
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let mut run = gang("echo up; exec sleep 600");
+    run.env.insert(OWN_NETWORK_VARIABLE.to_owned(), "1".to_owned());
+    accept(&gateway, &run);
+    let _runners = [0, 1].map(|rank| start_rank(&gateway, &run.key, dir.path(), rank));
+    is(&gateway, &run.key, RunState::Running).await;
+
+    let has_printed = || gateway.logs(&run.key, LogStream::Stdout, 0, 16).is_ok_and(|log| !log.bytes.is_empty());
+    crate::common::eventually("rank 0 has started", has_printed).await;
+    assert_eq!(shared_network(&gateway, run.key).await, RANKS_SHARE_NETWORK);
+
+    gateway.cancel(&run.key, 0).unwrap();
+    end(&gateway, &run.key).await;
 }

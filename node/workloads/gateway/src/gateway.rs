@@ -1,7 +1,7 @@
 //! The gateway's shared state, and its interface to the controller of services.
 
 use crate::check;
-use crate::internal::{ProbeError, ReplicaAddress, ServiceRoute, Verdict};
+use crate::internal::{ProbeError, ReplicaAddress, ReplicaNetwork, ServiceRoute, Verdict};
 use crate::keys::Keys;
 use crate::link::Link;
 use crate::service::Service;
@@ -209,6 +209,12 @@ impl Gateway {
         address.port = spec.probe.port.unwrap_or(address.port);
         let link = self.link(&address);
         check::probe(&link, &spec.ready, &spec.probe, Duration::from_secs(spec.probe.timeout_s)).await
+    }
+
+    /// Which network a replica has got that asked for its own. `None` if it does not respond.
+    #[doc(hidden)]
+    pub async fn network_of(&self, task: TaskId) -> Option<ReplicaNetwork> {
+        crate::network::network_of(&self.0.streams, task).await
     }
 
     /// Records the base URL of the listener of `gateway.listen`, unless `gateway.url` overrides it.

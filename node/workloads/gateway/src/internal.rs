@@ -60,6 +60,18 @@ pub struct Verdict {
     pub is_busy: bool,
 }
 
+/// Whether other runs on a replica's machine can connect to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReplicaNetwork {
+    /// They cannot.
+    Own,
+    /// It is in the machine's network.
+    Shared {
+        /// Why, for the user.
+        cause: String,
+    },
+}
+
 /// Why a probe did not pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeError {

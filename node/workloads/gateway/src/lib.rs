@@ -25,6 +25,7 @@ pub mod internal;
 mod keys;
 mod link;
 mod meter;
+mod network;
 mod rejection;
 mod relay;
 mod request;

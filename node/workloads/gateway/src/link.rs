@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 /// The user in the provider's audit log.
-const USER: &str = "gateway";
+pub(crate) const USER: &str = "gateway";
 /// Below the 5 s after which uvicorn and llama.cpp close an idle connection. A new one costs no further round trip.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 /// A connection to another region is kept ready for this long after a request.

@@ -29,6 +29,9 @@ impl Services {
     async fn probe(self, key: Key, number: u32, address: ReplicaAddress, spec: ServiceSpec) {
         let task = address.task;
         let outcome = self.gateway.probe_as(address, &spec).await;
+        if outcome.is_ok() && !spec.host_network {
+            self.learn_network(&key, number, task).await;
+        }
 
         let mut all = self.all.lock().await;
         let Some(entry) = all.get_mut(&key) else { return };
@@ -56,6 +59,22 @@ impl Services {
 
         if acknowledges {
             self.tasks.acknowledge_work(task).await;
+        }
+    }
+
+    /// Asks a replica for its network, unless that is known. Whoever sees it ready then also sees a warning.
+    async fn learn_network(&self, key: &Key, number: u32, task: TaskId) {
+        if self.all.lock().await.get(key).is_none_or(|entry| entry.networks.contains_key(&number)) {
+            return;
+        }
+        let Some(network) = self.gateway.network_of(task).await else { return };
+
+        let mut all = self.all.lock().await;
+        let Some(entry) = all.get_mut(key) else { return };
+        let replicas = &entry.controller.state().replicas;
+        entry.networks.retain(|known, _| replicas.contains_key(known));
+        if replicas.get(&number).is_some_and(|replica| replica.task == Some(task)) {
+            entry.networks.insert(number, network);
         }
     }
 

@@ -9,7 +9,7 @@ use node_api::problem::{ApiError, Code};
 use node_api::services::ServiceView;
 use node_api::time::now_ms;
 use node_gateway::Gateway;
-use node_gateway::internal::ReplicaAddress;
+use node_gateway::internal::{ReplicaAddress, ReplicaNetwork};
 use node_storage::internal::restore;
 use node_storage::{Table, tables};
 use node_tasks::service::TaskService;
@@ -80,6 +80,8 @@ pub(crate) struct Entry {
     pub without_inputs: BTreeMap<u32, String>,
     /// The replicas whose probe is in flight.
     pub probing: BTreeSet<TaskId>,
+    /// The networks that replicas have reported, by their numbers.
+    pub networks: BTreeMap<u32, ReplicaNetwork>,
     /// The state that is on disk.
     pub stored: Option<State>,
 }
@@ -109,6 +111,7 @@ impl Entry {
             controller,
             without_inputs: BTreeMap::new(),
             probing: BTreeSet::new(),
+            networks: BTreeMap::new(),
             stored: None,
         }
     }

@@ -6,6 +6,7 @@ use crate::task::describe;
 use node_api::access::Owner;
 use node_api::services::{ReplicaState, ServiceReplica, ServiceState, ServiceVersion, ServiceView};
 use node_api::time::now_ms;
+use node_gateway::internal::ReplicaNetwork;
 
 fn time_text(ms: u64) -> String {
     let at = jiff::Timestamp::from_millisecond(i64::try_from(ms).unwrap_or(i64::MAX));
@@ -53,6 +54,9 @@ impl Services {
                     (shown.price_hour_micro, shown.currency) = (Some(place.price_hour_micro), Some(place.currency));
                 }
             }
+            if let (ReplicaState::Ready, Some(cause)) = (shown.state, shared_network(entry, *number)) {
+                shown.detail.get_or_insert_with(|| format!("it shares its machine's network: {cause}"));
+            }
             view.ready += u32::from(shown.state == ReplicaState::Ready);
             view.replicas.push(shown);
         }
@@ -63,9 +67,27 @@ impl Services {
             shown.created_at = template.created_at.clone();
             view.versions.push(shown);
         }
-        view.detail = detail(&view, entry);
+        view.detail = detail(&view, entry).or_else(|| exposure(&view, entry));
         view
     }
+}
+
+/// Why a replica has not got a network of its own, if it has not.
+fn shared_network(entry: &Entry, number: u32) -> Option<&str> {
+    match entry.networks.get(&number)? {
+        ReplicaNetwork::Shared { cause } => Some(cause),
+        ReplicaNetwork::Own => None,
+    }
+}
+
+/// The warning for a ready service with a replica that neither a network nor a key guards.
+fn exposure(view: &ServiceView, entry: &Entry) -> Option<String> {
+    if view.state != ServiceState::Ready || view.spec.engine_key.is_some() || view.spec.host_network {
+        return None;
+    }
+
+    let number = view.replicas.iter().find(|replica| shared_network(entry, replica.number).is_some())?.number;
+    Some(format!("other runs on the machine of replica {number} can call it without a key; set `service.engine_key`"))
 }
 
 /// Which ready replica must leave, or is near its time limit, while its replacement has no room.

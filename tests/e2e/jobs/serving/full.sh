@@ -15,6 +15,7 @@ holds "[r['number'] for r in s['replicas']] == [6]"
 touch updated
 ends $asking 0
 
+prints ready causeway service show smol
 prints 'ok: service' sh -c 'causeway task validate smol.yaml 2>&1'
 echo 'placement: { regions: [nowhere] }' >> smol.yaml
 fails 2 nowhere causeway service up smol.yaml --dry-run

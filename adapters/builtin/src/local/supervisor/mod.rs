@@ -8,6 +8,7 @@ mod child;
 mod entry;
 mod environment;
 mod etc;
+pub(crate) mod holder;
 mod idmap;
 mod image;
 mod layers;

@@ -79,7 +79,7 @@ impl Namespaces {
     }
 }
 
-fn create(flag: CloneFlags, kind: &str) -> io::Result<()> {
+pub(super) fn create(flag: CloneFlags, kind: &str) -> io::Result<()> {
     unshare(flag).map_err(|error| io::Error::other(format!("cannot create {kind} namespace: {}", error.desc())))
 }
 

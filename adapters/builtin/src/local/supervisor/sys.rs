@@ -81,6 +81,21 @@ pub(super) fn in_network(command: &mut Command, namespace: File) {
     unsafe { command.pre_exec(move || Ok(setns(&namespace, CloneFlags::CLONE_NEWNET)?)) };
 }
 
+/// Makes `command` join `namespaces` in order, and then enter `folder`, which joining a mount namespace leaves.
+pub(super) fn in_namespaces(command: &mut Command, namespaces: Vec<File>, folder: &Path) -> io::Result<()> {
+    let folder = CString::new(folder.as_os_str().as_encoded_bytes())?;
+    let join = move || -> io::Result<()> {
+        for namespace in &namespaces {
+            setns(namespace, CloneFlags::empty())?;
+        }
+        Ok(nix::unistd::chdir(folder.as_c_str())?)
+    };
+
+    // SAFETY: the closure makes only system calls and does not allocate, so the parent may have threads.
+    unsafe { command.pre_exec(join) };
+    Ok(())
+}
+
 /// Makes `command` start in a new mount namespace, from which no mount or unmount propagates to the machine.
 pub(super) fn isolate_mounts(command: &mut Command) {
     let isolate = || {

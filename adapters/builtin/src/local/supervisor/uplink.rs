@@ -154,7 +154,7 @@ fn local_routes(fib_trie: &str) -> BTreeSet<String> {
 
 fn command(name: &str) -> io::Result<Command> {
     let mut command = Command::new(program(name).ok_or_else(|| io::Error::other(format!("{name} is not installed")))?);
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    command.env_clear().stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     Ok(command)
 }
 

@@ -1,9 +1,9 @@
 //! Starts the command in its environment.
 
-use crate::program::Setting;
 use crate::program::platform::describes_wrapper;
 use crate::program::spool::Spool;
 use crate::program::transfers::Progress;
+use crate::program::{Setting, own_network};
 use crate::proto;
 use adapter_builtin::command::devices::{drop_redundant, is_among, selects_devices};
 use adapter_builtin::command::fabric;
@@ -68,11 +68,13 @@ pub(super) fn launch(
     let mut command = Command::new(program);
     let of_order = |name: &str| order.env.get(name).map_or("", String::as_str);
     let run = format!("{}-{}", of_order("CAUSEWAY_TASK"), of_order("CAUSEWAY_FENCE"));
-    let port = Port::choose(&run, !matches!(of_order("CAUSEWAY_RANKS"), "" | "1"));
+    let is_gang = !matches!(of_order("CAUSEWAY_RANKS"), "" | "1");
+    let port = Port::choose(&run, is_gang);
     let (mut variables, ignored) = environment(setting, order, options, &port)?;
     let ranks = Ranks::prepare(&mut variables);
-    command.env_clear().envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
     raise_soft_limits();
+    own_network::provide(command.as_std_mut(), &mut variables, &setting.folder().join("work"), is_gang);
+    command.env_clear().envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
     let warnings = fabric::warnings(&variables);
     let started = Instant::now();
     let mut child = command

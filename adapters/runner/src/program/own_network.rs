@@ -1,0 +1,40 @@
+//! Gives a service's replica a network of its own, so that other jobs on its machine cannot call it.
+
+use super::platform::has_pod_network;
+use adapter_builtin::command::variables::Variables;
+use adapter_builtin::internal::NetworkHolder;
+use adapter_contract::internal::OWN_NETWORK_VARIABLE;
+use adapter_stream::internal::{RANKS_SHARE_NETWORK, SHARED_NETWORK_VARIABLE};
+use std::io;
+use std::path::Path;
+use std::process::Command;
+use std::sync::OnceLock;
+
+static HOLDER: OnceLock<NetworkHolder> = OnceLock::new();
+
+/// The holder of the command's network, if it has one of its own.
+pub(super) fn holder() -> Option<&'static NetworkHolder> {
+    HOLDER.get()
+}
+
+/// Makes `command` start in a network of its own if `variables` ask for one. If that is impossible, they get the cause.
+pub(super) fn provide(command: &mut Command, variables: &mut Variables, work: &Path, is_gang: bool) {
+    if !variables.contains_key(OWN_NETWORK_VARIABLE) || has_pod_network() {
+        return;
+    }
+
+    let outcome = if is_gang { Err(io::Error::other(RANKS_SHARE_NETWORK)) } else { create(command, variables, work) };
+    if let Err(cause) = outcome {
+        variables.remove(OWN_NETWORK_VARIABLE);
+        variables.insert(SHARED_NETWORK_VARIABLE.to_owned(), cause.to_string().into_bytes());
+    }
+}
+
+fn create(command: &mut Command, variables: &Variables, work: &Path) -> io::Result<()> {
+    let holder = NetworkHolder::start(work, variables)?;
+    holder.admit(command, work)?;
+
+    // A runner starts only one command.
+    let _ = HOLDER.set(holder);
+    Ok(())
+}
