@@ -154,7 +154,7 @@ async fn a_task_waits_for_the_worker_that_has_its_volume() {
     assert_eq!(ended(&ring.client(0).unwrap(), &waiting, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
     assert_eq!(run(&ring, "default", &count, WAIT_TIMEOUT).await, "5\n");
 
-    prints(&ring, 0, "worker remove b --yes", 5, "volume data (ends)");
+    prints(&ring, 0, "worker remove b --yes", 5, "volume data (moves)");
     prints(&ring, 0, "worker remove b --yes --force", 0, "");
     prints(&ring, 0, "volume get data", 0, "lost");
     assert_says(&ring, "default", &count, "has the state lost").await;
@@ -180,12 +180,37 @@ async fn a_volume_moves_to_another_worker_and_outlives_it_in_a_snapshot() {
     prints(&ring, 0, "volume move home --host a --snapshot 1 -y", 0, "ready");
     assert_says(&ring, "default", &read, "one 600 /bin/sh").await;
 
-    // It also outlives its pool.
+    // It also outlives its worker, whose removal fails until there is another.
+    prints(&ring, 0, "volume create near --size 4MiB", 0, "ready");
+    prints(&ring, 0, "worker remove a --cascade -y", 1, "no other place");
+    b.start(&ring);
+    let is_back = || async { cli(&ring, 0, "worker list").1.split_whitespace().any(|word| word == "ready") };
+    until(WAIT_TIMEOUT, is_back).await.unwrap();
+    prints(&ring, 0, "worker remove a --cascade -y", 0, "");
+
+    // The same holds for its pool, and its neighbour stays with it.
     let invitation = ok(&ring, "worker invite --pool spare");
     let _c = Machine::join(&ring, "c", invitation.trim_end().strip_prefix("causeway worker join ").unwrap());
     let has_room = || async { cli(&ring, 0, "volume create more --size 4MiB --pool spare --dry-run").0 == 0 };
     until(WAIT_TIMEOUT, has_room).await.unwrap();
     prints(&ring, 0, "pool retire workers -y", 5, "volume home (moves)");
     prints(&ring, 0, "pool retire workers --cascade -y", 0, "");
-    assert_says(&ring, "default", &task("ls h | xargs > out", &["home:h"]), "key later sh").await;
+    assert_says(&ring, "default", &task("ls h | xargs > out", &["home:h", "near:n"]), "key later sh").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn volumes_return_to_their_owners_when_a_member_leaves() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    prints(&ring, 0, "volume create home --size 4MiB --in r1", 0, "ready");
+    prints(&ring, 1, "volume create home --size 4MiB --in r0", 0, "ready");
+    assert_says(&ring, "default", &task("echo one | tee h/file > out", &["home:h"]), "one").await;
+
+    prints(&ring, 1, "member leave -y", 5, "volume home (moves)");
+    prints(&ring, 1, "member leave --cascade -y", 0, "");
+
+    for at in 0..2 {
+        let volume = ring.client(at).unwrap().get("/v1/volumes/home", vec![]).await.unwrap();
+        assert!(volume["state"] == "ready" && volume["region"] == format!("r{at}"), "{volume}");
+    }
+    assert_says(&ring, "default", &task("cp h/file out", &["home:h"]), "one").await;
 }

@@ -19,6 +19,8 @@ pub struct Dependant {
     pub object: Object,
     /// What happens to it.
     pub effect: Effect,
+    /// Those of the objects that it uses which are removed or relocated.
+    pub causes: Vec<Id>,
     pub(crate) source: usize,
 }
 
@@ -52,7 +54,9 @@ pub(crate) fn dependants(entries: &[Entry], targets: &[Id]) -> Vec<Dependant> {
     for entry in others {
         let as_part = removed.contains(&entry.object.id).then_some(Effect::Vanishes);
         if let Some(effect) = effect_on(&entry.object, &removed, &relocated, &existing).or(as_part) {
-            found.push(Dependant { object: entry.object.clone(), effect, source: entry.source });
+            let used = entry.object.uses.iter().flat_map(|used| &used.any_of);
+            let causes = used.filter(|id| removed.contains(id) || relocated.contains(id)).cloned().collect();
+            found.push(Dependant { object: entry.object.clone(), effect, causes, source: entry.source });
         }
     }
     found.sort_by(|a, b| a.object.id.cmp(&b.object.id));
@@ -71,6 +75,15 @@ fn effect_on(
         used.any_of.iter().any(is_lost) && used.any_of.iter().all(|id| is_lost(id) || !existing.contains(id))
     };
     object.uses.iter().filter(is_broken).map(|used| used.effect).max()
+}
+
+/// The dependants that are relocated, and their users.
+pub(crate) fn relocations(mut dependants: Vec<Dependant>) -> Vec<Dependant> {
+    let relocated = dependants.iter().filter(|it| it.effect == Effect::Relocates);
+    let relocated: BTreeSet<Id> = relocated.map(|it| it.object.id.clone()).collect();
+
+    dependants.retain(|it| it.effect == Effect::Relocates || it.causes.iter().any(|id| relocated.contains(id)));
+    dependants
 }
 
 /// Those of `remaining` that none of the others uses. A run thus saves its work before its volume or booking ends.

@@ -114,13 +114,12 @@ pub enum Effect {
     Stalls,
     /// Its source must move it first.
     Evacuates,
+    /// Its source must make it again elsewhere, under its name. Its tasks and services end first.
+    Relocates,
     /// It is a part of what is removed, and goes with that.
     Vanishes,
     /// Its source must end it first.
     Ends,
-    /// Its source must make it again in another pool, under its name. Its tasks and services end first. It comes last,
-    /// because the removal of a pool includes that of its server classes.
-    Relocates,
 }
 
 impl Effect {

@@ -21,6 +21,11 @@ pub trait Source: Send + Sync {
         Err(ApiError::new(Code::Refused, format!("{} must be removed first", dependant.object.id)))
     }
 
+    /// Cleans up after a cascade, while its target still exists.
+    async fn finish_cascade(&self) -> Result<(), ApiError> {
+        Ok(())
+    }
+
     /// Ends what it shares with members that have left or were expelled. It is called periodically.
     async fn forget_members(&self, _gone: &[MemberId]) -> Result<(), ApiError> {
         Ok(())
@@ -83,6 +88,13 @@ impl Dependencies {
     /// Has a dependant's feature end or evacuate it.
     pub async fn release(&self, dependant: &Dependant, user: &str) -> Result<(), ApiError> {
         self.sources[dependant.source].release(dependant, user).await
+    }
+
+    pub(crate) async fn finish_cascade(&self) -> Result<(), ApiError> {
+        for source in &self.sources {
+            source.finish_cascade().await?;
+        }
+        Ok(())
     }
 
     /// Ends what this region shares with the members that are `gone`.

@@ -84,7 +84,9 @@ impl Removal {
         if mode == Mode::Cascade {
             self.authorize(&blocking)?;
         }
-        Ok(Plan { removal: self, target, mode, dependants })
+
+        let deadline = Instant::now() + self.wait;
+        Ok(Plan { removal: self, target, mode, dependants, deadline })
     }
 
     async fn dependants(&self, target: &Id) -> Result<Vec<Dependant>, ApiError> {
@@ -136,6 +138,7 @@ pub struct Plan {
     target: Id,
     mode: Mode,
     dependants: Vec<Dependant>,
+    deadline: Instant,
 }
 
 impl Plan {
@@ -147,6 +150,18 @@ impl Plan {
     /// Notifies the owners and, in a cascade, ends and moves the dependants. Fails with [`Code::Busy`] if they need more
     /// time than one request has.
     pub async fn carry_out(self) -> Result<(), ApiError> {
+        self.release(std::convert::identity).await
+    }
+
+    /// Carries out only the relocations. Call it before closing a target in which they must run tasks.
+    pub async fn relocate(&self) -> Result<(), ApiError> {
+        if self.dependants.iter().any(|it| it.effect == Effect::Relocates) {
+            self.release(graph::relocations).await?;
+        }
+        Ok(())
+    }
+
+    async fn release(&self, select: fn(Vec<Dependant>) -> Vec<Dependant>) -> Result<(), ApiError> {
         let Some(record) = &self.removal.record else { return Ok(()) };
         self.notify_owners(record);
         if !self.is_cascade() {
@@ -154,15 +169,14 @@ impl Plan {
         }
 
         node_http::audited::note("dependants", graph::describe(&self.dependants, &|_| true));
-        let deadline = Instant::now() + self.removal.wait;
         let mut obstacle = String::new();
         loop {
-            let mut remaining = self.removal.dependants(&self.target).await?;
+            let mut remaining = select(self.removal.dependants(&self.target).await?);
             remaining.retain(|it| it.effect.needs_action());
             if remaining.is_empty() {
-                return Ok(());
+                return record.finish_cascade().await;
             }
-            if Instant::now() >= deadline {
+            if Instant::now() >= self.deadline {
                 let detail = format!("{} waits for {}{obstacle}", self.target, self.removal.describe(&remaining));
                 return Err(ApiError::new(Code::Busy, detail).hint("Repeat the request to continue the removal."));
             }
@@ -175,7 +189,7 @@ impl Plan {
                     Err(error) if error.code != Code::NotFound => return Err(error),
                     _ => {}
                 }
-                if Instant::now() >= deadline {
+                if Instant::now() >= self.deadline {
                     break;
                 }
             }

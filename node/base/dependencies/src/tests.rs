@@ -163,3 +163,17 @@ async fn a_volume_that_is_relocated_ends_its_tasks_and_keeps_its_workspace() {
     let dependants = region.record().dependants(&[Kind::Pool.named("b")]).await.unwrap();
     assert_eq!(crate::graph::describe(&dependants, &|_| true), "task writer (ends), volume home (moves)");
 }
+
+#[tokio::test(start_paused = true)]
+async fn relocations_can_precede_the_rest_of_a_cascade() {
+    let region = Region::new();
+    region.0.lock().unwrap().objects[2].uses(Kind::Pool.named("a"), Effect::Relocates);
+    let removal = Removal { record: Some(region.record()), caller: Caller::operator(), wait: Duration::from_secs(15) };
+    let plan = removal.plan(Kind::Pool.named("a"), Mode::Cascade).await.unwrap();
+
+    plan.relocate().await.unwrap();
+    assert_eq!(region.released(), ["task writer", "volume home"]);
+
+    plan.carry_out().await.unwrap();
+    assert_eq!(region.released(), ["task writer", "volume home", "booking big"]);
+}

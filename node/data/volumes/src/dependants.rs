@@ -10,39 +10,46 @@ use node_api::volumes::VolumeState;
 use node_dependencies::internal::{Dependant, Effect, Id, Kind, Object, Source, unreadable};
 use std::collections::BTreeMap;
 
+fn moves_if(can_move: bool) -> Effect {
+    if can_move { Effect::Relocates } else { Effect::Ends }
+}
+
 #[async_trait]
 impl Source for Volumes {
     async fn objects(&self) -> Result<Vec<Object>, ApiError> {
         let me = self.parts.mesh.me();
         let members = &self.parts.members;
         let this_region = Kind::Member.named(members.region(me));
+        let all_pools = self.hosting.pools_with_volumes();
         let mut objects = BTreeMap::new();
 
         for ((project, name), owned) in self.all()? {
             let mut object = Object::owned(Kind::Volume, Owner { user: &owned.created_by, project: &project }, name);
             object.alias = Some(owned.id.to_string());
             if owned.member != me {
+                let is_ready = owned.status.state == VolumeState::Ready && !owned.is_deleting;
                 object.uses(Kind::Member.named(members.region(owned.member)), Effect::Ends);
-                object.uses(this_region.clone(), Effect::Ends);
+                object.uses(this_region.clone(), moves_if(is_ready && !all_pools.is_empty()));
             }
             objects.insert(owned.id, object);
         }
 
-        let all_pools = self.hosting.pools_with_volumes();
         for (id, hosted) in self.hosting.all()?.into_iter().filter(|(_, hosted)| hosted.status.is_kept()) {
             let guest = || Object::guest(Kind::Volume, members.region(hosted.owner), id);
             let object = objects.entry(id).or_insert_with(guest);
+            let is_ready = hosted.status.state == VolumeState::Ready;
             if hosted.owner != me {
-                object.uses(this_region.clone(), Effect::Ends);
+                object.uses(this_region.clone(), moves_if(is_ready));
             }
 
             let pools = self.hosting.pools_of(&hosted);
-            let can_move = hosted.status.state == VolumeState::Ready && all_pools.iter().any(|it| !pools.contains(it));
-            let effect = if can_move { Effect::Relocates } else { Effect::Ends };
+            let effect = moves_if(is_ready && all_pools.iter().any(|it| !pools.contains(it)));
             object.uses_any(pools.iter().map(|pool| Kind::Pool.named(pool)).collect(), effect);
+
+            // Its pool remains, so another worker can take it, if only one that has yet to join.
             if let (Some(host), Some(class)) = (&hosted.status.host, &hosted.status.class) {
-                object.uses(Kind::Worker.named(host), Effect::Ends);
-                object.uses(Id::class(&hosted.status.pool, class), Effect::Ends);
+                object.uses(Kind::Worker.named(host), moves_if(is_ready));
+                object.uses(Id::class(&hosted.status.pool, class), moves_if(is_ready));
             }
         }
         Ok(objects.into_values().collect())
@@ -53,7 +60,7 @@ impl Source for Volumes {
         match project {
             _ if dependant.effect == Effect::Relocates => {
                 let id: TaskId = dependant.object.alias.as_ref().unwrap_or(name).parse().map_err(unreadable)?;
-                self.request_evacuation(id).await?;
+                self.request_evacuation(id, &dependant.causes).await?;
             }
             Some(project) => self.delete(project, name).await?,
             None => {
@@ -64,8 +71,11 @@ impl Source for Volumes {
                 })?;
             }
         }
+        Ok(())
+    }
 
-        // Delete the files while their worker or backend is still there.
+    /// Deletes the files while their worker or backend is still there.
+    async fn finish_cascade(&self) -> Result<(), ApiError> {
         Ok(self.hosting.maintain(false).await?)
     }
 

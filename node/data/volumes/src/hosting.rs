@@ -16,6 +16,7 @@ use node_api::time::{now, rfc3339};
 use node_api::volumes::{VolumeState, VolumeView};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use tokio::sync::Mutex;
 
 pub(crate) const HOSTED_VOLUMES: Table<TaskId, Hosted> = Table::versioned::<1>(tables::HOSTED_VOLUMES);
@@ -127,6 +128,20 @@ impl Hosting {
     pub fn pools_with_volumes(&self) -> Vec<String> {
         let pools = self.parts.backends.pools().into_iter();
         pools.filter(|pool| self.keeps_volumes(&pool.backend)).map(|pool| pool.name).collect()
+    }
+
+    /// The same, with the largest servers first, because a volume's tasks must fit where it is.
+    pub async fn pools_by_size(&self) -> Result<Vec<String>, Reason> {
+        let mut pools = self.pools_with_volumes();
+        let sorted = self.parts.negotiation.inspect(move |machine| {
+            pools.sort_by_cached_key(|name| {
+                let specs = machine.provider().capacity().specs().filter(|spec| spec.name == *name);
+                let servers = specs.flat_map(|spec| &spec.classes).map(|class| &class.per_server);
+                Reverse(servers.map(|server| (server.chip_milli, server.memory_bytes)).max())
+            });
+            pools
+        });
+        sorted.await.map_err(busy)
     }
 
     /// Finds the first pool that would keep a new volume. Stores nothing.

@@ -461,7 +461,7 @@ impl Volumes {
     }
 
     /// The outer error means that there was no response.
-    async fn call(&self, member: MemberId, request: &Request) -> Result<Result<Status, Reason>, Reason> {
+    pub(crate) async fn call(&self, member: MemberId, request: &Request) -> Result<Result<Status, Reason>, Reason> {
         self.parts.mesh.call(MANAGE, member, request).await.map_err(|error| self.no_response(member, &error))
     }
 

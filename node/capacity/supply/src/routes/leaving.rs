@@ -46,6 +46,8 @@ pub async fn leave(
 
     let plan = removal.plan(Kind::Member.named(region), query.mode()).await?;
     if plan.is_cascade() {
+        // A volume that returns to this region is restored by a task, which a drained region would not run.
+        plan.relocate().await?;
         negotiation.drain(true).await?;
     }
     plan.carry_out().await?;

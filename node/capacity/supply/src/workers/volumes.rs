@@ -25,6 +25,12 @@ impl Workers {
         negotiation.inspect(|machine| machine.provider().booked_workers()).await.unwrap_or_default()
     }
 
+    async fn closed_classes(&self, pool: String) -> BTreeSet<String> {
+        let Some(negotiation) = self.negotiation.get() else { return BTreeSet::new() };
+        let closed = negotiation.inspect(move |it| it.provider().restrictions().closed_classes.get(&pool).cloned());
+        closed.await.ok().flatten().unwrap_or_default()
+    }
+
     pub(super) async fn export_worker_volume(&self, request: ExportRequest) -> Result<ExportPiece, AdapterError> {
         let name = request.host.clone().unwrap_or_default();
         let worker = self.get(&name).filter(|worker| worker.adapter.connection().is_some());
@@ -35,8 +41,11 @@ impl Workers {
     /// Finds a worker with space. Those that are not booked come first, then those with the most chips, and the id
     /// spreads volumes among equal ones.
     async fn choose_for_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
+        let closed = self.closed_classes(request.pool.clone()).await;
         let mut open = self.all();
         open.retain(|worker| worker.record.pool == request.pool && worker.is_open(&self.hosts));
+        open.retain(|worker| worker.record.slot.as_ref().is_none_or(|slot| !closed.contains(&slot.class)));
+
         let turn = (u128::from_be_bytes(request.id.0) % open.len().max(1) as u128) as usize;
         open.rotate_left(turn);
         let chips = |worker: &Worker| worker.record.slot.as_ref().map(|slot| slot.hardware.capacity.chip_milli);

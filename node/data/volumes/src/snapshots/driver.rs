@@ -183,7 +183,8 @@ impl Snapshots {
             Ok(ExportStatus::Running) if operation.is_exporting => return Ok(()),
             Ok(ExportStatus::Running) => operation.is_exporting = true,
             Ok(ExportStatus::Unsupported) if row.is_evacuating && operation.successor.is_some() => {
-                return Err(StepError::Final("its snapshot needs a task, so its pool must be opened again".to_owned()));
+                let why = "its snapshot needs a task, which only `volume move` runs, and only in an open pool";
+                return Err(StepError::Final(why.to_owned()));
             }
             Ok(ExportStatus::Unsupported) | Err(CallError::Unsupported { .. }) => operation.export = None,
             Ok(ExportStatus::Stored) => {

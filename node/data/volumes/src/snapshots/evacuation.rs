@@ -1,56 +1,80 @@
-//! Moves a volume out of a pool that is being removed. Its region asks until the volume is gone, and its owner makes an
-//! ordinary move. If that fails, so does the removal.
+//! Moves a volume away from a worker, a server class, a pool or a member that is being removed. The removing region asks
+//! until the volume is gone, and its owner makes an ordinary move. If that fails, so does the removal.
 
 use super::{Key, Snapshots};
 use crate::Volumes;
 use crate::owned::Owned;
-use cpi::ids::{MemberId, TaskId};
+use crate::protocol::{Order, Request, Status};
+use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_alerts::{Alerts, NewAlert};
-use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::volume_snapshots::VolumeMove;
-use node_api::volumes::NewVolume;
+use node_dependencies::internal::{Id, Kind};
 use node_mesh::Endpoint;
+use node_tasks::places::Policy;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Asks a volume's owner to move it into one of these pools of the caller. The inner error is why it cannot.
-const EVACUATE: Endpoint<(TaskId, Vec<String>), Result<(), String>> =
+/// Asks a volume's owner to move it. The inner error is why it cannot.
+const EVACUATE: Endpoint<(TaskId, Destination), Result<(), String>> =
     Endpoint::new("volumes.evacuate").timeout(Duration::from_secs(25));
 const POOLS_MAX: usize = 32;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Destination {
+    /// One of these pools of its present region; the best is first.
+    Pools(Vec<String>),
+    /// Its owner's region.
+    Home,
+}
 
 fn refused(why: impl Into<String>) -> ApiError {
     ApiError::new(Code::Refused, why.into())
 }
 
 impl Volumes {
-    /// At the volume's region: has its owner take the next step.
-    pub(crate) async fn request_evacuation(&self, id: TaskId) -> Result<(), ApiError> {
-        let Some(hosted) = self.hosting.find(None, id)? else { return Ok(()) };
-        let present = self.hosting.pools_of(&hosted);
-        let others = self.hosting.pools_with_volumes().into_iter().filter(|pool| !present.contains(pool));
-        let request = (id, others.take(POOLS_MAX).collect());
+    /// At the region that removes `causes`: has the volume's owner take the next step.
+    pub(crate) async fn request_evacuation(&self, id: TaskId, causes: &[Id]) -> Result<(), ApiError> {
+        let hosted = self.hosting.find(None, id)?;
+        let owner = hosted.as_ref().map_or(self.parts.mesh.me(), |hosted| hosted.owner);
+        let destination = match hosted {
+            Some(hosted) if causes.iter().all(|cause| cause.kind != Kind::Member) => {
+                let mut pools = self.hosting.pools_by_size().await?;
+                pools.retain(|pool| !causes.contains(&Kind::Pool.named(pool)));
+                pools.sort_by_key(|pool| *pool != hosted.status.pool);
+                pools.truncate(POOLS_MAX);
+                Destination::Pools(pools)
+            }
+            _ => Destination::Home,
+        };
 
-        let why = match self.parts.mesh.call(EVACUATE, hosted.owner, &request).await {
+        let why = match self.parts.mesh.call(EVACUATE, owner, &(id, destination)).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(why)) => why,
             Err(error) => error.to_string(),
         };
-        if !self.hosting.find(None, id)?.is_some_and(|hosted| hosted.status.is_kept()) {
-            return Ok(());
-        }
 
-        let owner = self.parts.members.region(hosted.owner);
+        // The move may have ended meanwhile.
+        let own = self.all()?.into_iter().find(|(_, owned)| owned.id == id);
+        let arguments = match (self.hosting.find(None, id)?, own) {
+            (Some(hosted), _) if hosted.status.is_kept() => format!("--hosted {id}"),
+            (None, Some(((project, name), _))) => format!("{name} --project {project}"),
+            _ => return Ok(()),
+        };
+
+        let owner = self.parts.members.region(owner);
         Err(refused(format!("volume {id} of {owner} was not moved: {why:.500}")).hint(format!(
-            "Have its owner run `causeway volume move`, or give up its files with `causeway volume delete --hosted {id}`. \
-             Then repeat the removal."
+            "Make room for it, have its owner run `causeway volume move`, or give up its files with \
+             `causeway volume delete {arguments}`. Then repeat the removal."
         )))
     }
 }
 
 impl Snapshots {
     pub(super) fn serve_evacuations(&self, alerts: Alerts) {
-        let respond = |(this, alerts): (Self, Alerts), from: MemberId, (id, pools): (TaskId, Vec<String>)| async move {
-            Ok(this.respond_to_evacuation(from, id, &pools, &alerts).await)
+        let respond = |(this, alerts): (Self, Alerts), from: MemberId, (id, to): (TaskId, Destination)| async move {
+            Ok(this.respond_to_evacuation(from, id, &to, &alerts).await)
         };
         self.volumes.parts.mesh.serve(EVACUATE, (self.clone(), alerts), respond);
     }
@@ -59,48 +83,52 @@ impl Snapshots {
         &self,
         from: MemberId,
         id: TaskId,
-        pools: &[String],
+        destination: &Destination,
         alerts: &Alerts,
     ) -> Result<(), String> {
+        let is_own = from == self.volumes.parts.mesh.me();
         let all = self.volumes.all().map_err(|reason| reason.detail)?;
-        let found = all.into_iter().find(|(_, owned)| owned.id == id && owned.member == from);
+        let found = all.into_iter().find(|(_, owned)| owned.id == id && (is_own || owned.member == from));
         let Some((key, owned)) = found else { return Err("its owner does not know it".to_owned()) };
 
+        let cause = match destination {
+            Destination::Pools(_) => "is removing its servers",
+            Destination::Home => "is leaving the federation",
+        };
         let (project, name) = &key;
         let region = self.volumes.parts.members.region(from);
         let notify = |what: &str, detail: &str, next_step: &str| {
             let alert = NewAlert {
                 kind: "dependency_removed",
                 subject: format!("volume {name} {what}"),
-                summary: format!("{region} is removing the pool of volume {name}, which {what}: {detail}"),
+                summary: format!("volume {name} must move, because {region} {cause}. It {what}: {detail}"),
                 next_step: next_step.to_owned(),
                 ..NewAlert::default()
             };
             alerts.raise_for(project, alert);
         };
 
-        match self.evacuate(&key, &owned, pools).await {
+        match self.evacuate(&key, &owned, destination).await {
             Ok(None) => Ok(()),
-            Ok(Some(pool)) => {
+            Ok(Some(place)) => {
                 let next_step = "Afterwards, start its tasks again, and delete its new snapshot if you do not need it.";
-                notify("is being moved", &format!("its new pool is {pool}"), next_step);
+                notify("is being moved", &format!("its new place is {place}"), next_step);
                 Ok(())
             }
             Err(error) => {
                 notify("cannot be moved", &error.detail, "Move it with `causeway volume move`, before it is deleted.");
                 // The reason may name the project, which another region must not learn.
-                let is_own = from == self.volumes.parts.mesh.me();
                 Err(if is_own { error.detail } else { "its project has an alert with the reason".to_owned() })
             }
         }
     }
 
-    /// Takes the next step. Returns the new pool if that has begun the move.
+    /// Takes the next step. Returns the new place if that has begun the move.
     pub(crate) async fn evacuate(
         &self,
         key: &Key,
         owned: &Owned,
-        pools: &[String],
+        destination: &Destination,
     ) -> Result<Option<String>, ApiError> {
         let (project, name) = key;
         let _turn = self.turn(key).await;
@@ -118,40 +146,52 @@ impl Snapshots {
             return Err(refused(row.problem.unwrap_or_else(|| "the move has failed".to_owned())));
         }
 
-        let pool = self.choose_pool(project, owned, pools).await?;
+        let parts = &self.volumes.parts;
+        let (member, pools) = match destination {
+            Destination::Pools(pools) => (owned.member, pools.clone()),
+            Destination::Home => (parts.mesh.me(), self.volumes.hosting.pools_by_size().await?),
+        };
+        Policy::of(&parts.records, &parts.members, project)?.check_provider(member)?;
+        let Status { pool, host, .. } = self.choose_place(&owned.status, member, pools).await?;
+
         let users = self.ports.users(project, name).await?;
         if !users.is_empty() {
             self.ports.cancel_tasks(project, name).await?;
             return Ok(None);
         }
 
+        let region = parts.members.region(member);
+        let place = format!("{region}/{}", host.as_ref().unwrap_or(&pool));
+        let request = VolumeMove { region: Some(region), pool: Some(pool), host, snapshot: None };
+
         row.is_evacuating = true;
-        let request = VolumeMove { pool: Some(pool.clone()), ..VolumeMove::default() };
         self.begin_move(key, row, &owned.created_by, request).await?;
-        Ok(Some(pool))
+        Ok(Some(place))
     }
 
-    /// The first of `pools` that takes the volume at no higher price, to which its owner has not agreed.
-    async fn choose_pool(&self, project: &str, owned: &Owned, pools: &[String]) -> Result<String, ApiError> {
-        let owner = Owner { user: &owned.created_by, project };
-        let present = &owned.status;
-        let mut new = NewVolume::new(format!("move-{:08x}", rand::random::<u32>()), present.size_bytes);
-        new.region = Some(self.volumes.parts.members.region(owned.member));
+    /// A place in the first of `pools` that takes the volume at no higher price, to which its owner has not agreed.
+    async fn choose_place(&self, present: &Status, member: MemberId, pools: Vec<String>) -> Result<Status, ApiError> {
+        // The id chooses among equal workers. Neighbours ask with the same one, because a task may need them together.
+        let digest = ContentDigest::of(present.host.as_ref().unwrap_or(&present.pool).as_bytes());
+        let id = TaskId(std::array::from_fn(|index| digest.0[index]));
 
-        let mut why = String::new();
-        for pool in pools.iter().take(POOLS_MAX) {
-            new.pool = Some(pool.clone());
-            match self.volumes.quote(&owner, &new).await {
-                Ok(Owned { status, .. }) => {
+        let mut obstacle = None;
+        for pool in pools.into_iter().take(POOLS_MAX) {
+            let order = Order { id, size_bytes: present.size_bytes, pool: Some(pool), host: None, periods: 0 };
+            let why = match self.volumes.call(member, &Request::Check(order)).await? {
+                Ok(status) => {
                     let price_max = if status.currency == present.currency { present.price_hour_micro } else { 0 };
                     if status.price_hour_micro <= price_max {
-                        return Ok(pool.clone());
+                        return Ok(status);
                     }
-                    why = format!("pool {pool} costs more");
+                    format!("pool {} costs more", status.pool)
                 }
-                Err(error) => why = error.detail,
-            }
+                Err(reason) => reason.to_string(),
+            };
+            obstacle.get_or_insert(why);
         }
-        Err(refused(format!("no other pool takes it ({why})")))
+
+        let why = obstacle.as_deref().unwrap_or("no pool keeps lasting volumes");
+        Err(refused(format!("there is no other place for it ({why})")))
     }
 }

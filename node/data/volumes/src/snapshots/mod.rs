@@ -11,7 +11,7 @@
 
 mod documents;
 mod driver;
-mod evacuation;
+pub(crate) mod evacuation;
 mod export;
 mod routes;
 
@@ -123,7 +123,7 @@ struct Row {
     rotating: Vec<u32>,
     operation: Option<Operation>,
     problem: Option<String>,
-    /// Whether the volume's region asked for the last move, and has not learned of a failure.
+    /// Whether a removal asked for the last move, and has not learned of a failure.
     #[serde(default)]
     is_evacuating: bool,
 }

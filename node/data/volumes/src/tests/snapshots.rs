@@ -1,6 +1,7 @@
 //! Schedules and moves, with real volumes and simulated tasks.
 
 use super::*;
+use crate::snapshots::evacuation::Destination;
 use crate::snapshots::{SnapshotPorts, Snapshots, TaskOutcome, check_not_moving};
 use async_trait::async_trait;
 use cpi::ids::TaskId;
@@ -214,7 +215,7 @@ async fn an_evacuation_accepts_no_higher_price_and_keeps_the_volume_if_it_fails(
     let tasks = Arc::new(Tasks::default());
     tasks.0.lock().unwrap().users.push("task waiting".to_owned());
     let snapshots = service(&home, &tasks);
-    let pools = [node_testkit::POOL.to_owned()];
+    let pools = Destination::Pools(vec![node_testkit::POOL.to_owned()]);
     let owned = home.volumes.find(PROJECT, NAME).unwrap().unwrap();
 
     let mut cheaper = owned.clone();

@@ -134,7 +134,7 @@ pub fn expel(world: &mut World, at: usize) -> anyhow::Result<()> {
 }
 
 /// Destroys a region once the others know that it has left, and lets a new one join. One that leaves in order has
-/// returned its guests' datasets, and deleted their volumes.
+/// returned its guests' datasets and volumes.
 fn replace_member(world: &mut World, at: usize, is_orderly: bool) -> anyhow::Result<()> {
     let former = world.regions.remove(at);
     for region in &world.regions {
@@ -150,9 +150,13 @@ fn replace_member(world: &mut World, at: usize, is_orderly: bool) -> anyhow::Res
 
     world.objects.retain(|object| object.home != at);
     for object in world.objects.iter_mut().filter(|object| object.provider == at) {
+        if is_orderly && matches!(object.kind, Kind::Volume | Kind::Workspace) {
+            object.provider = object.home;
+            continue;
+        }
+
         let is_returned = object.kind.has_results() || (object.kind == Kind::Output && is_orderly);
         let is_at_home = matches!(object.kind, Kind::Secret | Kind::Dataset) || (object.is_written && is_returned);
-        object.allowed.absence |= is_orderly && matches!(object.kind, Kind::Volume | Kind::Workspace);
         object.allowed.loss |= !is_at_home;
         object.allowed.waiting |= !is_at_home;
     }
