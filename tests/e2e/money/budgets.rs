@@ -37,6 +37,7 @@ pub(crate) async fn stopped_by(client: &Client, task: &str, budget: &str) {
     let task = ended(client, task, WAIT_TIMEOUT).await.unwrap();
     assert!(task["state"] == "cancelled" && task["reason"]["detail"].as_str().unwrap().contains(budget), "{task}");
     assert!(task["reason"]["next_step"].as_str().unwrap().contains("task retry"), "{task}");
+    assert!(!task.to_string().contains("by its owner"), "{task}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -62,6 +62,16 @@ impl TaskEntry {
         runs.extend(end.and_then(|end| {
             let (fence, outcome) = (end.fence?, end.outcome.as_ref()?);
             let provider = binding.filter(|binding| binding.fence == fence)?.provider;
+
+            // The provider does not know that a budget cancelled the run. The rest of its detail names limits that were hit.
+            let mut reason = outcome.reason.clone();
+            if let (Some(reported), Some(own)) = (&mut reason, &end.reason)
+                && custody.cancel.is_some()
+                && !own.detail.is_empty()
+                && own.detail != reported.detail
+            {
+                reported.detail = reported.detail.replace("by its owner", &own.detail);
+            }
             Some(Arc::new(EndedRun {
                 task: custody.task,
                 fence,
@@ -69,7 +79,7 @@ impl TaskEntry {
                 provider,
                 exit_code: outcome.exit_code,
                 signal: outcome.signal,
-                reason: outcome.reason.clone(),
+                reason,
                 logs: Some(outcome.logs.clone()),
                 at: end.at,
             }))
