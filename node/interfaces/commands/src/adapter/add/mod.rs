@@ -88,6 +88,10 @@ pub async fn run(command: AddCommand, context: &Context) -> Result<Exit, CliErro
     };
     let (prices, access) = (options.prices()?, access?);
     let name = options.name.clone().unwrap_or_else(|| json!(kind).as_str().unwrap_or_default().to_owned());
+    for note in options.chip.iter().filter_map(|chip| chip.note.as_ref()) {
+        context.output.say(format!("note: {note}"));
+    }
+
     context.output.say(format!("connecting to {} {}", access.url, access.description));
     let request = AddAdapter {
         kind,

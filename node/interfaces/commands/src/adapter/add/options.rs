@@ -4,7 +4,9 @@ use super::access::absolute;
 use crate::exit::CliError;
 use adapter_contract::chips::{ALL_POOLS, model_code};
 use clap::Args;
+use cpi::dictionary::Dictionary;
 use node_api::additions::PriceChanges;
+use node_import::Models;
 use node_import::values::HourlyPrice;
 use serde_json::{Map, Value, json};
 use std::net::SocketAddr;
@@ -20,7 +22,7 @@ pub struct Options {
     pub(super) pool: Vec<String>,
     /// The model that the platform's name for an accelerator means, as in gpu="H100 SXM"; may be repeated.
     #[arg(long, value_name = "NAME=MODEL", value_parser = chip)]
-    pub(super) chip: Vec<(String, String)>,
+    pub(super) chip: Vec<NamedChip>,
     /// Set a key of the plugin's configuration; may be repeated. VALUE is JSON, TOML or plain text. An empty one removes
     /// the key.
     #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
@@ -63,9 +65,28 @@ fn name(text: &str) -> Result<String, String> {
     name.ok_or_else(|| "expected 1 to 32 lower-case letters, digits and hyphens".to_owned())
 }
 
-fn chip(text: &str) -> Result<(String, String), String> {
+/// A value of `--chip`.
+#[derive(Debug, Clone)]
+pub(super) struct NamedChip {
+    /// The platform's name for it.
+    name: String,
+    pub(super) code: String,
+    /// What was assumed to choose the model.
+    pub(super) note: Option<String>,
+}
+
+/// Takes the models that `chip_names` takes, and the looser names of `pool add`.
+pub(super) fn chip(text: &str) -> Result<NamedChip, String> {
     let (name, model) = text.rsplit_once('=').filter(|(name, _)| !name.is_empty()).ok_or("expected NAME=MODEL")?;
-    Ok((name.to_owned(), model_code(model)?))
+    let name = name.to_owned();
+
+    match model_code(model) {
+        Ok(code) => Ok(NamedChip { name, code, note: None }),
+        Err(why) => {
+            let found = Models::new(&Dictionary::latest()).chip(model).map_err(|_| why)?;
+            Ok(NamedChip { name, code: found.model.model, note: found.note })
+        }
+    }
 }
 
 pub(super) fn setting(text: &str) -> Result<(String, Value), String> {
@@ -119,8 +140,8 @@ impl Options {
         if let Some(file) = &self.cacert {
             config.insert("ca_file".to_owned(), json!(absolute(file)?));
         }
-        for (name, model) in &self.chip {
-            set_at(config, &["chip_names", ALL_POOLS, name], json!(model));
+        for NamedChip { name, code, .. } in &self.chip {
+            set_at(config, &["chip_names", ALL_POOLS, name], json!(code));
         }
         for (key, value) in &self.set {
             set_at(config, &key.split('.').collect::<Vec<_>>(), value.clone());

@@ -2,7 +2,7 @@
 
 use super::access::{Access, Environment};
 use super::advice::{Cause, cause};
-use super::options::{Options, setting};
+use super::options::{Options, chip, setting};
 use super::{config, gateway, kubernetes, openstack, slurm, vsphere};
 use crate::exit::CliError;
 use data_encoding::{BASE64, BASE64URL_NOPAD};
@@ -185,14 +185,21 @@ fn a_password_in_govc_url_goes_only_to_the_vault() {
 }
 
 #[test]
+fn a_chip_is_named_as_in_pool_add() {
+    let assumed = chip("gpu=A100-80G").unwrap();
+    assert_eq!(assumed.code, "NVA100S80");
+    assert!(assumed.note.is_some());
+
+    assert_eq!(chip("gpu=OWNCHIP").unwrap().code, "OWNCHIP");
+    assert!(chip("gpu=A100").unwrap_err().contains("name one"));
+}
+
+#[test]
 fn flags_override_what_was_found() {
     let set =
         ["qos=low", "poll_ms=300", "hold.image=a:1", "work={path='/w'}", "account="].map(|text| setting(text).unwrap());
-    let options = Options {
-        set: set.into(),
-        chip: vec![("nvidia.com/gpu".to_owned(), "NVH800S80".to_owned())],
-        ..Options::default()
-    };
+    let options =
+        Options { set: set.into(), chip: vec![chip("nvidia.com/gpu=NVH800S80").unwrap()], ..Options::default() };
     let expected = json!({
         "url": "http://127.0.0.1:1", "insecure": true, "credential": null, "token_file": null, "token_command": null,
         "qos": "low", "poll_ms": 300, "hold": { "image": "a:1" }, "work": { "path": "/w" }, "account": null,
