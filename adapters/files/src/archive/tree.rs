@@ -39,6 +39,7 @@ pub(crate) enum Resolved {
     Leaf(Folder, OsString),
 }
 
+#[cfg(target_os = "linux")]
 impl Resolved {
     /// The path relative to the root, without links.
     pub fn path(&self) -> PathBuf {
@@ -112,6 +113,7 @@ impl Folder {
     }
 
     /// The names of the entries, sorted.
+    #[cfg(target_os = "linux")]
     pub fn list(&self, entries_max: u64) -> Result<Vec<OsString>, ArchiveError> {
         let failed = |error| ArchiveError::io(self.path(), error);
         let mut names = Vec::new();
