@@ -6,11 +6,13 @@ use crate::client::{Extra, encode};
 use crate::enter::forward::{Forward, listen};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column, print, wide};
+use crate::task::submit::{new_key, reconnecting};
 use crate::task::work::WorkArgs;
 use crate::{Client, Context, ListArgs, Reply, confirm, duration};
 use clap::{Args, Subcommand};
 use cpi::units::{ByteSize, DurationText};
 use document::Draft;
+use node_api::problem::Code;
 use node_api::volumes::VolumeView;
 use node_api::workspaces::{ExtendWorkspace, NewWorkspace, StartWorkspace, WorkspaceState, WorkspaceView};
 use reqwest::Method;
@@ -186,16 +188,7 @@ pub async fn run(command: WorkspaceCommand, context: &Context) -> Result<Exit, C
     match command {
         WorkspaceCommand::Create(arguments) => create(context, &client, *arguments).await?,
         WorkspaceCommand::Update(arguments) => update(context, &client, *arguments).await?,
-        WorkspaceCommand::Extend { name, by } => {
-            let mut wanted = ExtendWorkspace::default();
-            wanted.by_s = by;
-            let workspace: Reply<WorkspaceView> = client.get_as(&path(&name, ""), Vec::new()).await?;
-            if let Some(task) = workspace.task.as_deref().filter(|_| workspace.state == WorkspaceState::Running) {
-                crate::task::purchase::announce_extension(&client, &context.output, task, by).await;
-            }
-
-            show_changed(context, &client.post_as(&path(&name, "/extend"), &wanted).await?)?;
-        }
+        WorkspaceCommand::Extend { name, by } => extend(context, &client, &name, by).await?,
         WorkspaceCommand::List(list) => {
             context.output.list(&client.list("/v1/workspaces", list.query(), list.all).await?, COLUMNS, "name")?;
         }
@@ -243,7 +236,7 @@ async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Re
     }
 
     crate::spending::announce(client, &context.output, "workspaces", &new).await;
-    let created: Reply<WorkspaceView> = client.post_as("/v1/workspaces", &new).await?;
+    let created: Reply<WorkspaceView> = client.post_as("/v1/workspaces", &new).await.map_err(advise_on_size)?;
     announce_volume(context, client, &created.volume).await;
     match show_started(context, client, created, detach).await {
         // Its home is still empty, and would be charged.
@@ -256,6 +249,33 @@ async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Re
         }
         shown => shown,
     }
+}
+
+/// The node's hint is about volumes, and the user may not know that the home is one.
+fn advise_on_size(mut error: CliError) -> CliError {
+    if let CliError::Problem(problem) = &mut error
+        && problem.code == Code::DiskFull.text()
+    {
+        problem.hint.insert_str(0, "If the home does not fit, ask for a smaller one, as in --size 5GiB. ");
+    }
+    error
+}
+
+/// Retries after a lost connection use the same key, so the time is added once.
+async fn extend(context: &Context, client: &Client, name: &str, by_s: u64) -> Result<(), CliError> {
+    let workspace: Reply<WorkspaceView> = client.get_as(&path(name, ""), Vec::new()).await?;
+    if let Some(task) = workspace.task.as_deref().filter(|_| workspace.state == WorkspaceState::Running) {
+        crate::task::purchase::announce_extension(client, &context.output, task, by_s).await;
+    }
+
+    let mut wanted = ExtendWorkspace::default();
+    wanted.by_s = by_s;
+    let route = path(name, "/extend");
+    let key = new_key(None);
+    let extra = || Extra { headers: vec![("idempotency-key", key.clone())], ..Extra::json(&wanted) };
+
+    let extended = reconnecting(|| client.call_as(Method::POST, &route, extra())).await?;
+    show_changed(context, &extended)
 }
 
 async fn update(context: &Context, client: &Client, arguments: UpdateArgs) -> Result<(), CliError> {

@@ -177,6 +177,7 @@ pub(super) async fn follow_submitted(
     }
     if arguments.logs && task.array.is_some() {
         output.say(format!("each element has its own log: causeway task logs {}.INDEX", task.short_id));
+        output.say(format!("to compare the elements: causeway ps --array {}", task.short_id));
     }
 
     super::environment::show_build(context, &task.json, arguments.logs).await?;
@@ -292,7 +293,9 @@ async fn post_task(
 }
 
 /// Makes an idempotent call, and retries up to three times if the node is unreachable.
-async fn reconnecting<T, F: Future<Output = Result<T, CliError>>>(call: impl Fn() -> F) -> Result<T, CliError> {
+pub(crate) async fn reconnecting<T, F: Future<Output = Result<T, CliError>>>(
+    call: impl Fn() -> F,
+) -> Result<T, CliError> {
     let mut attempt = 0;
     loop {
         match call().await {
