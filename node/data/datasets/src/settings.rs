@@ -6,14 +6,16 @@ use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use cpi::reason::Reason;
 use node_api::datasets::{DatasetCacheSettings, DatasetCacheView, HeldDatasetView};
-use node_api::problem::{ApiError, FieldError};
+use node_api::problem::{ApiError, Code, FieldError};
 use node_api::time::rfc3339;
-use node_telemetry::internal::spawn_blocking;
+use node_telemetry::internal::{spawn_blocking, spawn_task};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 const ITEMS_MAX: usize = 1000;
+/// How long a request waits for a deletion. It is below the default timeout of requests.
+const DROP_WAIT: Duration = Duration::from_secs(25);
 
 impl Datasets {
     pub(crate) fn settings(&self) -> Result<DatasetCacheSettings, Reason> {
@@ -64,14 +66,25 @@ impl Datasets {
                 }
             }
             this.apply(&new).map_err(|reason| ApiError::field(FieldError::new("shared_dir", reason.detail)))?;
-            Ok(this.parts.cache.sweep(std::time::Duration::MAX, |_| true).map_err(failed)?)
+            Ok(this.parts.cache.sweep(Duration::MAX, |_| true).map_err(failed)?)
         };
         spawn_blocking(apply).await.map_err(failed)??;
         Ok(SETTINGS.store(self.records(), &(), &settings).await.map_err(failed)?)
     }
 
-    /// Deletes all that is stored for another region.
-    pub(crate) async fn drop_guest(&self, home: MemberId) -> Result<(), Reason> {
+    /// Deletes all that is stored for another region. Many files take minutes, so the deletion outlasts its caller.
+    pub(crate) async fn drop_guest(self: &Arc<Self>, home: MemberId) -> Result<(), ApiError> {
+        let this = Arc::clone(self);
+        let deletion = spawn_task(async move { this.drop_copies_of(home).await });
+
+        let Ok(ended) = tokio::time::timeout(DROP_WAIT, deletion).await else {
+            let error = ApiError::new(Code::Busy, "the deletion continues in the background");
+            return Err(error.hint("`causeway data cache` shows what is left."));
+        };
+        Ok(ended.map_err(failed)??)
+    }
+
+    async fn drop_copies_of(&self, home: MemberId) -> Result<(), Reason> {
         let copies: Vec<_> = COPIES.rows(self.records()).within(&home).collect::<Result<_, _>>().map_err(failed)?;
         for ((_, id), copy) in copies {
             self.drop_copy(home, id, copy.content).await?;

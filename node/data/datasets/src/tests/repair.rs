@@ -78,6 +78,20 @@ async fn a_copy_that_its_hosts_operator_deleted_is_made_elsewhere() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_deletion_of_a_guests_copies_outlasts_its_request() {
+    let (_network, home, host) = regions().await;
+    put_twice(&home).await;
+
+    let obstacle = host.datasets.copies_lock.lock().await;
+    let pending = host.datasets.drop_guest(HOME).await.unwrap_err();
+    assert!(pending.detail.contains("continues in the background"), "{pending:?}");
+
+    drop(obstacle);
+    next_check().await;
+    assert_eq!(host.datasets.cache_view().unwrap().guest_bytes, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unreachable_region_stays_listed_and_gets_a_stand_in_after_a_day() {
     let (network, home, _host) = regions().await;
     put_twice(&home).await;
