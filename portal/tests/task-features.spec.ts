@@ -70,6 +70,13 @@ test('a workspace is created, stopped, changed and removed', async ({ page }) =>
   await dialog.getByRole('button', { name: 'Create workspace' }).click();
   await expect(row.getByRole('link', { name: 'Terminal' })).toHaveAttribute('href', /tab=terminal/);
   await expectAccessible(page);
+
+  await row.getByRole('button', { name: 'Extend' }).click();
+  const extension = page.waitForRequest('**/notebook/extend');
+  await dialog.getByRole('button', { name: 'Extend' }).click();
+  expect((await extension).headers()).toHaveProperty('idempotency-key');
+  await expect(dialog).toBeHidden();
+
   await row.getByRole('button', { name: 'Stop' }).click();
   await dialog.getByRole('button', { name: 'Stop' }).click();
   await expect(row).toContainText('Stopped');
@@ -99,6 +106,7 @@ test('a live log is shown across its gap, and a task that waits for it has a pag
   const waiting = await submit('patient', 'true', { after: [id] });
   await openAs(page, 'admin', `/tasks/${waiting}`);
   await expect(page.getByRole('alert')).toContainText('The task waits for other tasks');
+  await expect(page.getByRole('link', { name: `See task ${id}` })).toHaveAttribute('href', `/tasks/${id}?tab=logs`);
   await expect(page.locator('.tab-links a')).toHaveText(['Summary', 'Logs', 'Document']);
 
   await expect.poll(async () => (await call('GET', `/v1/tasks/${id}/logs:size`)).stdout_bytes).toBe((4 << 20) + 5);

@@ -18,7 +18,10 @@ const ADVICE: Partial<Record<string, Pair>> = {
   contended: RETRIES,
   deadline_passed: ['Set a later deadline.', '请放宽截止时间。'],
   deadline_too_soon: ['Set a later deadline.', '请放宽截止时间。'],
-  dependency_failed: ['Fix that task, then submit both again.', '请先修复该任务，再重新提交这两个任务。'],
+  dependency_failed: [
+    'Fix that task, then submit both again. If it built the environment, correct that with “Edit and rerun” here.',
+    '请先修复该任务，再重新提交这两个任务。如果它是环境的构建任务，请在此处通过“修改后运行”修正环境。',
+  ],
   disk_full: ASK_OPERATOR,
   exit_nonzero: READ_LOG,
   fenced: RETRIES,

@@ -17,6 +17,7 @@ const t = texts({
   tasks: ['Recent tasks', '最近的任务'],
   allTasks: ['All tasks', '全部任务'],
   noTasks: ['No tasks yet', '还没有任务'],
+  noOwnTasks: ["This region's own users have submitted no tasks", '本区域的用户尚未提交任务'],
   first: ['Run the first one', '运行第一个任务'],
   alerts: ['Open alerts', '未处理的告警'],
   allAlerts: ['All alerts', '全部告警'],
@@ -24,9 +25,11 @@ const t = texts({
 });
 
 export function RecentTasks(): ReactNode {
-  const { canAnywhere } = useAccess();
+  const { can, canAnywhere } = useAccess();
   const query = api.useQuery('get', '/v1/tasks', { params: { query: { limit: 6 } } });
-  const empty = <Notice title={t.noTasks} action={canAnywhere('submit') && <Link to="/tasks/new">{t.first}</Link>} />;
+  // Guests are not in this list, but may be on the same page.
+  const title = can('inspect') || can('cost') ? t.noOwnTasks : t.noTasks;
+  const empty = <Notice title={title} action={canAnywhere('submit') && <Link to="/tasks/new">{t.first}</Link>} />;
   return (
     <Panel title={t.tasks} actions={<Link to="/tasks">{t.allTasks}</Link>} flush>
       <Loaded query={query}>

@@ -35,7 +35,7 @@ const t = texts({
     (good: string, bad: string) => `${good} succeeded, ${bad} failed`,
     (good: string, bad: string) => `成功 ${good}，失败 ${bad}`,
   ],
-  active: [(count: string) => `${count} in progress`, (count: string) => `${count} 个进行中`],
+  active: [(count: string) => `${count} of ours in progress`, (count: string) => `本方 ${count} 个进行中`],
   wait: [(time: string) => `mean wait ${time}`, (time: string) => `平均等待 ${time}`],
 });
 

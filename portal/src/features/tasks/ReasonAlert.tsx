@@ -8,6 +8,7 @@ import { reasonTitle } from '@/i18n/reasons';
 import { ManualLink } from '@/ui/ManualLink';
 import { NodeDetail } from '@/ui/NodeDetail';
 import { detailOf } from './advice';
+import { AwaitedTasks } from './AwaitedTasks';
 import { ChineseFacts } from './ChineseFacts';
 import type { Task } from './task';
 
@@ -21,6 +22,7 @@ interface ReasonAlertProps {
 
 /** Why a task failed or waits, and what to do about it. */
 export function ReasonAlert({ reason, task, failed, children }: ReasonAlertProps): ReactNode {
+  const waits = reason.code === 'waiting_for_tasks';
   return (
     <Alert
       showIcon
@@ -29,7 +31,8 @@ export function ReasonAlert({ reason, task, failed, children }: ReasonAlertProps
       description={
         <div className="error-detail">
           {language.get() === 'zh' && task && !task.array && <ChineseFacts task={task} code={reason.code} />}
-          <NodeDetail>{detailOf(reason)}</NodeDetail>
+          {!waits && <NodeDetail>{detailOf(reason)}</NodeDetail>}
+          {task && (waits || reason.code === 'dependency_failed') && <AwaitedTasks task={task} />}
           {advice(reason.code)} {children}
           <div>
             <ManualLink page={reasonPage(reason.code)} />

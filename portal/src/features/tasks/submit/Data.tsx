@@ -56,13 +56,23 @@ function useStored({ project }: InProject) {
     queryFn: () => allPages((query) => http.GET('/v1/secrets', { headers, params: { query } })),
     enabled: can('secrets', project),
   });
-  return { datasets: datasets.data ?? [], volumes: volumes.data ?? [], secrets: secrets.data ?? [] };
+  return {
+    datasets: datasets.data ?? [],
+    volumes: volumes.data ?? [],
+    secrets: secrets.data ?? [],
+    reloadDatasets: datasets.refetch,
+  };
 }
 
 /** Also reads the address of a model's page on Hugging Face. */
 function modelSource(typed: string): string {
   const reference = typed.trim().replace(/^https:\/\/huggingface\.co\//, '');
   return /^(task:|\w+:\/\/)/.test(reference) ? reference : `hf://${reference}`;
+}
+
+/** The source's last name, without a revision. The form shows it, because the script must name that folder. */
+function modelFolder(source: string): string | undefined {
+  return /\/([^/]+)\/?$/.exec(source.replace(/@.*/, ''))?.[1];
 }
 
 function Volumes(): ReactNode {
@@ -96,12 +106,13 @@ function Volumes(): ReactNode {
 
 export function Data({ project }: InProject): ReactNode {
   const { draft, set } = useEditor();
-  const { datasets, volumes, secrets } = useStored({ project });
+  const { datasets, volumes, secrets, reloadDatasets } = useStored({ project });
   const [model, setModel] = useState('');
 
   const append = (list: string, entry: object): void => set(`${list}[${draft.keys([list]).length}]`, entry);
   const addModel = (): void => {
-    if (model.trim()) append('inputs', { from: modelSource(model) });
+    const from = modelSource(model);
+    if (model.trim()) append('inputs', { from, path: modelFolder(from) });
     setModel('');
   };
   const upload = (
@@ -124,6 +135,8 @@ export function Data({ project }: InProject): ReactNode {
                   value: name,
                   label: `${name} · ${bytes(size_bytes)}`,
                 }))}
+                // The upload has a window of its own.
+                onOpenChange={(open) => open && void reloadDatasets()}
                 onChange={(name) => append('inputs', { from: `data:${name}`, path: name })}
               />
             )}

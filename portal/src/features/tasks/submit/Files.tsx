@@ -57,6 +57,8 @@ function Entries({ list, label, flag }: EntriesProps): ReactNode {
     const field = `${list}[${index}]`;
     const [path, size] = [draft.string([list, index, 'path']), draft.string([list, index, 'size_bytes'])];
     const remote = draft.string([list, index, list === 'inputs' ? 'from' : 'to']);
+    const isCached = list === 'inputs' && /^(data|hf|modelscope):/.test(remote);
+    const isFolder = isCached || draft.string([list, index, 'folder']) === 'true';
     if (path.startsWith(ENVIRONMENT_FOLDER)) return null;
     return (
       <div key={index} data-field={field}>
@@ -70,7 +72,7 @@ function Entries({ list, label, flag }: EntriesProps): ReactNode {
             value={path}
             onChange={(event) => set(`${field}.path`, event.target.value || (remote ? undefined : ''))}
           />
-          {draft.string([list, index, 'folder']) === 'true' ? (
+          {isFolder ? (
             <small className="muted">{path === '.' ? t.workdir : t.folder}</small>
           ) : (
             <Checkbox

@@ -24,7 +24,7 @@ import { DOCUMENT_BYTES_MAX, Draft, readText } from './draft';
 import { Environment } from './Environment';
 import { EditorContext, isWithin } from './fields';
 import { Checkpoint, Inputs, Outputs } from './Files';
-import { asTask, firstText, kindLabel, KINDS, LISTS, type Kind } from './kinds';
+import { asTask, firstText, kindLabel, KINDS, LISTS, nameOfCopy, type Kind } from './kinds';
 import { Program } from './Program';
 import { CHIP_KEYS, Constraints, Resources } from './Requirements';
 import { Review } from './Review';
@@ -238,7 +238,7 @@ function Copy({ from, projects }: { from: string; projects: string[] }): ReactNo
           {(earlier) => (
             <Composer
               kind="task"
-              initial={toYaml(spec)}
+              initial={toYaml({ ...spec, name: nameOfCopy(earlier.name) })}
               projects={projects}
               earlier={canResume(earlier, spec) ? earlier : undefined}
             />

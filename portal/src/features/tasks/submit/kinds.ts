@@ -29,8 +29,16 @@ export function firstText(kind: Kind): string {
   if (kind === 'workspace') return 'name: lab\n';
   if (kind === 'service') return 'name: web\nrun: exec python3 -m http.server "$PORT"\nservice:\n  ready: /\n';
 
-  const suffix = Math.random().toString(36).slice(2, 6);
-  return (TEMPLATES[0]?.text ?? '').replace(/^name: .*/, `$&~${suffix}`);
+  return (TEMPLATES[0]?.text ?? '').replace(/^name: .*/, `$&${nameSuffix()}`);
+}
+
+function nameSuffix(): string {
+  return `~${Math.random().toString(36).slice(2, 6)}`;
+}
+
+/** An edited task gets a default name of its own. A name that the user chose stays. */
+export function nameOfCopy(name: string): string {
+  return name.replace(/~[a-z0-9]{4}$/, nameSuffix());
 }
 
 /** The task that the node can check in place of a workspace or a service. */

@@ -2,9 +2,9 @@
 
 import { useQuery } from '@tanstack/react-query';
 import { Button, Checkbox, Form, Input, InputNumber } from 'antd';
-import type { ReactNode } from 'react';
+import { useState, type ReactNode } from 'react';
 import { Link, useNavigate } from 'react-router';
-import { body, http, POLL, type Schema } from '@/api/client';
+import { body, http, idempotencyKey, POLL, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -104,6 +104,15 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
   const target = { headers: { 'X-Project': project }, params: { path: { workspace: name } } };
   const start = (without_chips: boolean): Promise<unknown> =>
     http.POST('/v1/workspaces/{workspace}/start', { ...target, body: { without_chips } });
+
+  // The key changes only after a success, so a repeat after a lost response adds no more time.
+  const [key, setKey] = useState(idempotencyKey);
+  const extend = async (by_s: number): Promise<void> => {
+    const headers = { ...target.headers, 'Idempotency-Key': `${key}-${by_s}` };
+    await http.POST('/v1/workspaces/{workspace}/extend', { ...target, headers, body: { by_s } });
+    setKey(idempotencyKey());
+  };
+
   const named = (label: string) => ({ label, title: `${label} ${name}`, button: IN_ROW }) as const;
   const [stopped, maySubmit] = [state === 'stopped', can('submit', project)];
   return (
@@ -115,9 +124,7 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
           {...named(t.extend)}
           description={t.extendEffect(duration(time_left_s * 1000))}
           initialValues={{ hours: 24 }}
-          onSubmit={({ hours }) =>
-            http.POST('/v1/workspaces/{workspace}/extend', { ...target, body: { by_s: Math.round(hours * 3600) } })
-          }
+          onSubmit={({ hours }) => extend(Math.round(hours * 3600))}
         >
           <Form.Item name="hours" label={t.by} rules={required()}>
             <InputNumber min={0.01} suffix={t.hours} />
