@@ -223,7 +223,7 @@ impl ArtifactFetcher {
             plain: assembly.plain.clone(),
             received: AtomicU64::new(0),
             helped: AtomicU64::new(0),
-            opening_ms: AtomicU64::new(0),
+            opening_ms: Mutex::default(),
             failure: Mutex::default(),
         });
         let count =

@@ -9,7 +9,7 @@ use crate::protocol::{Answer, Chunked};
 use adapter_files::chunks::Chunk;
 use cpi::ids::{ContentDigest, MemberId};
 use node_telemetry::internal::spawn_blocking;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -50,8 +50,9 @@ pub(super) struct Streams {
     pub received: AtomicU64,
     /// Bytes of the chunks that other members than `first` have delivered.
     pub helped: AtomicU64,
-    /// The longest time that opening a stream has taken, in ms. That is a few round trips.
-    pub opening_ms: AtomicU64,
+    /// The shortest time that opening a stream to each member has taken, in ms. That is a few round trips; longer times
+    /// come from a busy machine.
+    pub opening_ms: Mutex<BTreeMap<MemberId, u64>>,
     /// The last failure of a stream to `first`.
     pub failure: Mutex<Option<io::Error>>,
 }
@@ -80,8 +81,15 @@ impl From<tokio::time::error::Elapsed> for Interruption {
 impl Streams {
     /// The bytes that may be requested and not yet written. On a short link, more would only wait for the disk in memory.
     pub fn window_bytes(&self) -> u64 {
-        let needed = self.opening_ms.load(Ordering::Relaxed).saturating_mul(WINDOW_BYTES_PER_MS);
+        let farthest_ms = self.opening_ms.lock().unwrap_or_else(PoisonError::into_inner).values().copied().max();
+        let needed = farthest_ms.unwrap_or(0).saturating_mul(WINDOW_BYTES_PER_MS);
         self.limits.window_bytes().min(needed.max(NEAR_WINDOW_BYTES))
+    }
+
+    fn record_opening(&self, member: MemberId, took: Duration) {
+        let mut opening_ms = self.opening_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let shortest_ms = opening_ms.entry(member).or_insert(u64::MAX);
+        *shortest_ms = (*shortest_ms).min(took.as_millis() as u64);
     }
 
     /// Fetches chunks from `member` until it is of no more use. The first member is retried without limit.
@@ -124,7 +132,7 @@ impl Streams {
             Answer::Missing => return Err(Interruption::Refused(FetchError::Missing { member, digest })),
             Answer::Denied => return Err(Interruption::Refused(FetchError::Denied { member, digest })),
         }
-        self.opening_ms.fetch_max(opened_at.elapsed().as_millis() as u64, Ordering::Relaxed);
+        self.record_opening(member, opened_at.elapsed());
         let close_at = Instant::now() + if is_direct { DIRECT_LIFETIME } else { SHARED_LIFETIME };
         let mut depth = DEPTH_MIN;
         loop {
