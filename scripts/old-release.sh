@@ -22,6 +22,8 @@ if [ ! -x "$program" ]; then
   git archive "$commit" | tar -xm -C "$folder/source"
   # With today's light profile and build folder, the dependencies are compiled already. Crates of one version would collide there.
   sed -n '/^\[profile.dev\]/,/^\[profile.release\]/p' Cargo.toml >"$folder/profile.toml"
+  # Other variables for build scripts would rebuild their crates, now and again in the next build of this clone.
+  sed -n '/^\[env\]/,$p' .cargo/config.toml >>"$folder/profile.toml"
   # Cargo would merge the commit's own profile into it.
   git show "$commit:Cargo.toml" | awk '/^\[/ { is_profile = /^\[profile\./ } !is_profile' >"$folder/source/Cargo.toml"
   options=(--config "$folder/profile.toml")
