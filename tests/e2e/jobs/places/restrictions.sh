@@ -15,7 +15,7 @@ fails 2 "$bound" task sweep 'cat out' "inputs: [task:prep/out]\narray: 0-1\n$awa
 fails 2 "$bound" task again 'cat r' "inputs: [{ path: r, from: export/r }]\n$away"
 fails 2 "$bound" task spill true 'inputs: [data:records]\nvolumes: ["far:far"]'
 printf 'name: lookup\nrun: sleep 60\nservice: { replicas: 1 }\ninputs: [data:records]\n%s\n' "$away" > lookup.yaml
-fails 1 "$bound" causeway service up lookup.yaml
+fails 2 "$bound" causeway service up lookup.yaml
 task second 'cp work/out .' 'outputs: [out]\nvolumes: ["work:work"]'
 task third 'cp in copy' 'inputs: [{ path: in, from: task:second/out }]\noutputs: [copy]'
 prints "$bound" causeway data restrictions task:third
