@@ -154,3 +154,37 @@ async fn a_run_that_ended_while_the_origin_was_down_stops_no_other() {
     assert!(events.contains("resumed") && !events.contains("cancel"), "{events}");
     assert!(!client.get("/v1/alerts", vec![]).await.unwrap().to_string().contains("budget_"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cancelled_run_counts_for_no_more_than_its_time_to_stop() {
+    // To the origin this looks like a dead machine: the run neither ends nor has receipts.
+    let provider = "[billing]\nenabled = false\n[adapters.local]\ncancel_grace_ms = 600000\n";
+    let each = vec![String::new(), provider.to_owned()];
+    let ring = Ring::start(RingOptions { nodes: 2, each, ..RingOptions::default() }).await.unwrap();
+    let client = ring.client(0).unwrap();
+
+    let price = json!({ "cpu_core_hour_micro": 36_000_000 });
+    ring.client(1).unwrap().post("/v1/pools/main/signal", price).await.unwrap();
+    wait_for(&client, "/v1/pools", |page| items(page).iter().any(|it| it["cpu_core_hour_micro"] == 36_000_000)).await;
+    prints(&ring, 0, "budget set --project default --currency CNY --span total --hard --amount 100", 0, "ok");
+
+    let mut stuck = shell_task("stuck", "trap '' TERM; echo ready; sleep 600", &["r1"]);
+    stuck["max_runtime"] = json!("600s");
+    let id = start(&client, &stuck, "stuck").await;
+    until(WAIT_TIMEOUT, || async { cli(&ring, 0, &format!("task logs {id}")).1.contains("ready\n") }).await.unwrap();
+    wait_for(&client, "/v1/budgets", |page| page["items"][0]["spent_micro"].as_u64() > Some(0)).await;
+    assert_eq!(cli(&ring, 0, &format!("task cancel {id} --yes")).0, 0);
+
+    let amounts = async || {
+        let budget = client.get("/v1/budgets/default/CNY/total", vec![]).await.unwrap();
+        let cost = client.get(&format!("/v1/tasks/{id}/cost"), vec![]).await.unwrap();
+        [&budget["spent_micro"], &cost["totals"][0]["amount_micro"]].map(|micro| micro.as_u64().unwrap())
+    };
+    let stand_still = || async {
+        let before = amounts().await;
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        amounts().await == before
+    };
+    until(WAIT_TIMEOUT, stand_still).await.unwrap();
+    assert_eq!(client.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap()["state"], "running");
+}

@@ -91,7 +91,8 @@ impl Accounts {
         let (terms, usage) = match row {
             Run::Sale(sale) => (&sale.terms, sale.usage(now())),
             Run::Purchase(bought) => {
-                let usage = Usage { running_ms: bought.estimated_ms(now()), ..Usage::default() };
+                let running_ms = bought.estimated_ms(self.estimated_until(run.task, bought));
+                let usage = Usage { running_ms, ..Usage::default() };
                 (&bought.award.as_ref()?.terms, usage)
             }
         };

@@ -206,7 +206,10 @@ impl Budgets {
         // A hold ends after its purchase is on disk, so in this order no commitment is missed.
         stored.holds.retain(reserve::Hold::is_alive);
         let booked = stored.booked.get(&stored.records, self.accounts.me).map_err(internal)?;
-        self.snapshot(stored.estimates.clone(), accounts, booked).await
+
+        let at = crate::inbox::now();
+        let overdue = stored.tasks.iter().filter(|(_, task)| task.overdue_ms(at) > 0).map(|(id, _)| *id).collect();
+        self.snapshot(stored.estimates.clone(), accounts, booked, overdue).await
     }
 
     /// Lets the features spend through this service, for as long as the result lives.

@@ -52,6 +52,11 @@ impl TaskTerms {
         self.time.stop_ms.saturating_sub(elapsed_ms).min(run.left_ms)
     }
 
+    /// For how long a cancelled task should have been over. Its machine has probably died, which makes this time free.
+    pub fn overdue_ms(&self, now: Timestamp) -> u64 {
+        self.cancelled_at.map_or(0, |at| now.0.saturating_sub(at.0).saturating_sub(self.time.stop_ms))
+    }
+
     /// The most for the declared outputs of `run`.
     fn egress_micro(&self, run: &RunCost) -> u64 {
         let terms = ChargingTerms::default().with_egress(run.egress_gib_micro, self.result_bytes.unwrap_or(u64::MAX));
@@ -69,6 +74,8 @@ impl TaskTerms {
             if self.cancelled_at.is_some() { self.stop_ms(run, now) } else { self.time.start_ms().min(run.left_ms) };
         // The estimate of a run that goes on keeps the time in which it was frozen, which no receipt will ever cover.
         let doubt_micro = if run.activity == Activity::Running { 0 } else { run.unchecked_micro };
+        let doubt_micro = doubt_micro.saturating_sub(price_of(run.price_hour_micro, self.overdue_ms(now)));
+
         price_of(run.price_hour_micro, ms).saturating_add(doubt_micro).saturating_add(self.egress_micro(run))
     }
 }
@@ -98,15 +105,21 @@ impl Accounts {
 }
 
 impl Budgets {
-    /// Continues `estimates`, and reads the trade with the regions among `accounts`.
+    /// Continues `estimates`, and reads the trade with the regions among `accounts`. The further time of the `overdue`
+    /// tasks counts only once a receipt has it.
     pub(super) async fn snapshot(
         &self,
         mut estimates: Estimates,
         accounts: Vec<Key>,
         booked: Arc<Booked>,
+        overdue: BTreeSet<TaskId>,
     ) -> Result<Snapshot, ApiError> {
         // If placement is too busy to respond, no run is confirmed.
-        let held = self.negotiation.update(|machine, now| machine.held_runs(now)).await.unwrap_or_default();
+        let mut held = self.negotiation.update(|machine, now| machine.held_runs(now)).await.unwrap_or_default();
+        for (run, is_running) in &mut held.is_running {
+            *is_running &= !overdue.contains(&run.task);
+        }
+
         let read = self.accounts.read(move |billing| {
             let (at, mut positions) = (now(), BTreeMap::new());
             let (spending, runs) = estimates.check(billing, at, &held.is_running)?;

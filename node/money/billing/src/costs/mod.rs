@@ -13,7 +13,7 @@ use consensus_billing::period::Period;
 use consensus_billing::rental::kind_of;
 use consensus_billing::run::{Purchase, Run};
 use consensus_billing::store::{self, Key};
-use consensus_core::negotiation::EventKind;
+use consensus_core::negotiation::{EventKind, RunTime};
 use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use node_api::access::Permission;
@@ -70,12 +70,12 @@ fn share_of(
 }
 
 impl Accounts {
-    /// The time up to which a run's cost is shown: the present, or the start of its freeze.
+    /// The time up to which a run's cost is shown: the present, the start of its freeze, or the end of its time to stop.
     pub(crate) fn estimated_until(&self, task: TaskId, bought: &Purchase) -> Timestamp {
-        if bought.ending.is_some() { now() } else { self.frozen_since(task).unwrap_or_else(now) }
+        if bought.ending.is_some() { now() } else { self.halted_at(task).unwrap_or_else(now) }
     }
 
-    fn frozen_since(&self, id: TaskId) -> Option<Timestamp> {
+    fn halted_at(&self, id: TaskId) -> Option<Timestamp> {
         let task = self.store.tasks.task(id).ok()??;
         if task.summary.reason.is_none() && task.custody.cancel.is_none() {
             return None;
@@ -85,7 +85,13 @@ impl Accounts {
         let events = self.store.tasks.events(id, after, EVENTS_SEARCHED as usize).ok()?;
         let since_start =
             events.rsplit(|event| matches!(event.kind, EventKind::Started | EventKind::Resumed)).next()?;
-        since_start.iter().find(|event| event.kind == EventKind::Frozen).map(|event| event.at)
+        let frozen_at = since_start.iter().find(|event| event.kind == EventKind::Frozen).map(|event| event.at);
+
+        let stopped_by = task.custody.cancel.as_ref().map(|cancel| {
+            let time = RunTime::read(&task.record.need, &task.record.document);
+            Timestamp(cancel.at.0.saturating_add(time.stop_ms)).min(now())
+        });
+        frozen_at.into_iter().chain(stopped_by).min()
     }
 
     pub(crate) fn task_charges(&self, task: TaskId) -> Result<Charges, ApiError> {
