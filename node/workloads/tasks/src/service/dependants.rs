@@ -190,7 +190,9 @@ impl Source for TaskService {
         let id: TaskId = dependant.object.id.name.parse().map_err(unreadable)?;
         let reason = match (dependant.effect, &dependant.object.origin) {
             (Effect::Ends, None) => return Ok(self.cancel(user, id).await.map(drop)?),
-            (Effect::Ends, Some(_)) => Reason::new(ReasonCode::InputLost, "the provider is deleting the task's volume"),
+            (Effect::Ends, Some(_)) => {
+                Reason::new(ReasonCode::InputLost, "the provider is moving or deleting the task's volume")
+            }
             _ => Reason::new(ReasonCode::RegionDraining, "the provider is removing the run's servers"),
         };
 

@@ -129,6 +129,8 @@ fn with_volumes(mut reason: ReasonView, job: &JobOptions) -> ReasonView {
              `causeway volume move {name} --in REGION --pool POOL` moves it to one.",
             name = volume.name
         );
+    } else if !job.lasting_volumes.is_empty() && reason.code == ReasonCode::InputLost.code() {
+        reason.next_step.push_str(" If `causeway volume list` shows its volumes as ready, their files are intact.");
     }
     reason
 }
