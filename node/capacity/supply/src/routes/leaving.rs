@@ -8,10 +8,12 @@ use node_http::extract::{Json, Query, Service};
 use node_http::state::AppState;
 use node_membership::proposals::ProposalDriver;
 use node_tasks::negotiation::NegotiationHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The time in which partners learn what a cascade has ended, and sign the last receipts.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
+/// After a longer cascade, the request has too little time left for the settling and the vote, which may take as long.
+const CASCADE_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The confirmation of a request to leave.
 #[derive(serde::Deserialize, utoipa::ToSchema)]
@@ -45,12 +47,18 @@ pub async fn leave(
     }
 
     let plan = removal.plan(Kind::Member.named(region), query.mode()).await?;
+    let began = Instant::now();
     if plan.is_cascade() {
         // A volume that returns to this region is restored by a task, which a drained region would not run.
         plan.relocate().await?;
         negotiation.drain(true).await?;
     }
     plan.carry_out().await?;
+    if began.elapsed() > CASCADE_TIME_MAX {
+        let detail = format!("member {region} waits for its partners to sign the last receipts");
+        return Err(ApiError::new(Code::Busy, detail).hint("Repeat the request to continue the removal."));
+    }
+
     if query.mode() == Mode::Cascade {
         tokio::time::sleep(SETTLING_TIME).await;
     }
