@@ -317,7 +317,10 @@ async fn get(
     let (folder, fetch) = (folder.unwrap_or(default), format!("{}/fetch", path(dataset)));
     let view = client.call_as::<DatasetView>(Method::POST, &fetch, Extra::default()).await?;
     if let Some(copy) = view.copying.first() {
-        output.say(format!("copying {} from {} to {} first", view.reference, view.stored_in.join(", "), copy.region));
+        if !view.stored_in.is_empty() {
+            let sources = view.stored_in.join(", ");
+            output.say(format!("copying {} from {sources} to {} first", view.reference, copy.region));
+        }
         await_copy(client, context, &view.reference, &copy.region).await?;
     }
     let digest = view.digest.as_deref().and_then(|digest| digest.parse().ok());
