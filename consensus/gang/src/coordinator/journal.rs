@@ -28,6 +28,9 @@ pub struct Journal {
     pub(super) lost: Vec<u32>,
     /// The grace period of a requested cancellation.
     pub(super) cancel_grace_ms: Option<u64>,
+    /// When that grace period ends. A restart of the node does not postpone it.
+    #[serde(default)]
+    pub(super) killed_at: Option<u64>,
 }
 
 impl Journal {
@@ -45,6 +48,7 @@ impl Journal {
             account: None,
             lost: Vec::new(),
             cancel_grace_ms: None,
+            killed_at: None,
         }
     }
 

@@ -122,7 +122,7 @@ impl Coordinator {
             phase: if journal.lost.contains(&rank) { Phase::Lost } else { Phase::Staging },
             is_frozen: false,
             silent_since: Some(now),
-            unconfirmed_since: None,
+            unconfirmed_since: journal.has_run.then_some(now),
             reconnect_by: now + RECONNECT_MS,
         };
         let mut coordinator = Self {
@@ -233,6 +233,7 @@ impl Coordinator {
             self.journal.findings.push(Verdict::of(Reason::new(ReasonCode::Cancelled, detail)));
         }
         self.journal.cancel_grace_ms = Some(self.journal.cancel_grace_ms.unwrap_or(u64::MAX).min(grace_ms));
+        self.journal.killed_at = Some(self.journal.killed_at.unwrap_or(u64::MAX).min(now.saturating_add(grace_ms)));
         self.handle_timeout(now);
     }
 
@@ -335,10 +336,8 @@ impl Coordinator {
 
     /// A connection may outlast its machine, but no command outlasts the grace period of a cancellation.
     fn date_loss(&mut self, silent_since: u64) {
-        let cancellation = self.stop.filter(|_| self.is_cancelled());
-        let killed_at = cancellation.map(|stop| stop.since.saturating_add(stop.grace_ms));
-
-        self.journal.lost_at = [Some(silent_since), killed_at, self.journal.lost_at].into_iter().flatten().min();
+        let bounds = [Some(silent_since), self.journal.killed_at, self.journal.lost_at];
+        self.journal.lost_at = bounds.into_iter().flatten().min();
     }
 
     fn lose(&mut self, rank: u32, why: String) {

@@ -114,8 +114,18 @@ fn a_loss_that_is_noticed_late_is_dated_at_the_end_of_the_grace_period() {
     let mut gang = running(1, POLICY);
     gang.cancel(HOUR, 5_000);
     gang.handle_rank(HOUR + 30_000, 0, Silent);
-    gang.handle_timeout(2 * HOUR);
-    assert_eq!(gang.journal().wall_ms(0), HOUR + 5_000);
+
+    let mut restarted = Coordinator::new(HOUR + 90_000, gang.journal().clone());
+    restarted.cancel(HOUR + 90_000, 5_000);
+
+    let mut rebooted = restarted.clone();
+    rebooted.handle_rank(HOUR + 95_000, 0, Connected);
+    rebooted.handle_rank(HOUR + 95_000, 0, failed(RunLost));
+
+    for mut coordinator in [gang, restarted, rebooted] {
+        coordinator.handle_timeout(2 * HOUR);
+        assert_eq!(coordinator.journal().wall_ms(0), HOUR + 5_000);
+    }
 }
 
 #[test]
