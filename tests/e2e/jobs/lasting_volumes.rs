@@ -210,7 +210,8 @@ async fn volumes_return_to_their_owners_when_a_member_leaves() {
 
     for at in 0..2 {
         let volume = ring.client(at).unwrap().get("/v1/volumes/home", vec![]).await.unwrap();
-        assert!(volume["state"] == "ready" && volume["region"] == format!("r{at}"), "{volume}");
+        assert!(volume["state"] == "ready" && volume["problem"].is_null(), "{volume}");
+        assert_eq!(volume["region"], volume["origin"]);
     }
     assert_says(&ring, "default", &task("cp h/file out", &["home:h"]), "one").await;
 }

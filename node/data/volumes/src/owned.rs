@@ -511,7 +511,9 @@ impl Volumes {
         let (pool, host) = (Some(owned.status.pool.clone()), owned.status.host.clone());
         let order = Order { id, size_bytes: owned.wanted_bytes, pool, host, periods };
         let members = self.parts.members.load();
-        let response = if members.contains_key(&owned.member) || members.is_empty() {
+        // A region that has left the federation still has the volumes that it keeps itself.
+        let is_here = owned.member == self.parts.mesh.me();
+        let response = if is_here || members.contains_key(&owned.member) || members.is_empty() {
             if owned.is_deleting && was_unanswered {
                 self.learn_missed_period(owned, &order, asked_at).await;
             }
