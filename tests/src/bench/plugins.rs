@@ -114,6 +114,13 @@ pub async fn swap(tasks: u64, per_second: u64) -> anyhow::Result<Value> {
     let all_run = until(WAIT_TIMEOUT * 5, || async { items(&page().await.unwrap_or_default()).len() as u64 == tasks });
     all_run.await.context("not all tasks run")?;
 
+    // A task is running before its shell has printed anything.
+    for id in &ids {
+        let path = format!("/v1/tasks/{id}/logs");
+        let has_printed = || async { read(&client, &path).await.is_ok_and(|log| !log.is_empty()) };
+        until(WAIT_TIMEOUT, has_printed).await.context("a task has printed nothing")?;
+    }
+
     let stop = Arc::new(AtomicBool::new(false));
     let (took, failed) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicU64::new(0)));
     let example = Arc::new(Mutex::new(None));
@@ -143,7 +150,7 @@ pub async fn swap(tasks: u64, per_second: u64) -> anyhow::Result<Value> {
                         other => {
                             failed.fetch_add(1, Ordering::Relaxed);
                             let failure = match other {
-                                Ok(log) => String::from_utf8_lossy(&log).into_owned(),
+                                Ok(log) => format!("request {number} read {:?}", String::from_utf8_lossy(&log)),
                                 Err(error) => error.to_string(),
                             };
                             example.lock().unwrap_or_else(std::sync::PoisonError::into_inner).get_or_insert(failure);
