@@ -110,7 +110,8 @@ async fn a_node_whose_billing_failed_takes_no_work_and_bills_its_runs_after_a_re
         let refusal = format!("{:?}", provider.post(path, body).await.unwrap_err());
         assert!(refusal.contains("billing has failed"), "{refusal}");
     }
-    let waiting = format!("/v1/tasks/{}/explain", start(&buyer, "new", "true", "r1").await);
+    let declined = start(&buyer, "new", "true", "r1").await;
+    let waiting = format!("/v1/tasks/{declined}/explain");
     let is_declined =
         || async { buyer.get(&waiting, vec![]).await.is_ok_and(|it| it.to_string().contains("region_draining")) };
     until(WAIT_TIMEOUT, is_declined).await.unwrap();
@@ -125,6 +126,9 @@ async fn a_node_whose_billing_failed_takes_no_work_and_bills_its_runs_after_a_re
     ring.nodes[1].stop().await.unwrap();
     restart_with_state(&mut ring, 1, &intact).await;
     ring.ready(1).await.unwrap();
+
+    // The node takes work again, so the buyer reaches it. A cancellation sent earlier would be late, and that time is free.
+    assert_eq!(ended(&buyer, &declined, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
     let second = cancel(&runs[1]).await;
     assert_eq!([agreed(&ring, &runs[0]).await, agreed(&ring, &runs[1]).await], [first, second]);
 }
