@@ -54,17 +54,24 @@ async fn a_hard_budget_stops_runs_without_receipts_and_holds_the_queue_across_a_
         |amount: &str| format!("budget set --project vision --currency CNY --span total --hard --amount {amount}");
     prints(&ring, 0, &set("-1"), 2, "negative");
     prints(&ring, 0, &set("9223372036855"), 2, "exceeds the maximum");
-    prints(&ring, 0, &set("27"), 0, "27.00");
+    prints(&ring, 0, &set("1000"), 0, "ok");
     prints(&ring, 0, "budget set --project default --currency CNY --soft --amount 1", 0, "month");
     prints(&ring, 0, "quota set --project vision --running-tasks 3", 0, "vision");
 
     let (vision, sleeper) = (admin.clone().in_project(Some("vision".to_owned())), document("sleep 600", "r1"));
     let (mut tasks, mut patient) = (Vec::new(), sleeper.clone());
     patient["grace_period"] = json!("30s");
-    for (key, document) in [("a", &sleeper), ("b", &sleeper), ("c", &sleeper), ("queued", &patient)] {
-        tasks.push(start(&vision, document, key).await);
+    for key in ["a", "b", "c"] {
+        tasks.push(start(&vision, &sleeper, key).await);
     }
-    let queued = format!("/v1/tasks/{}", tasks.pop().unwrap());
+
+    // Under the real limit, the first runs could spend what the last one needs to start.
+    for task in &tasks {
+        wait_for(&vision, &format!("/v1/tasks/{task}"), |task| task["state"] == "running").await;
+    }
+    prints(&ring, 0, &set("27"), 0, "27.00");
+
+    let queued = format!("/v1/tasks/{}", start(&vision, &patient, "queued").await);
     for task in &tasks {
         stopped_by(&vision, task, "the budget of project vision (27.000000 CNY in total) is used up").await;
     }
@@ -122,13 +129,13 @@ async fn neither_another_currency_nor_retries_escape_a_budget() {
     let mut retried = document("trap 'exit 75' TERM; sleep 600 & wait", "r0");
     retried["max_runtime"] = json!("1s");
     retried["retry"] = json!({ "max_attempts": 10, "on_exit": [75] });
-    retried["budget"] = json!({ "amount_minor": 700, "currency": "CNY" });
+    retried["budget"] = json!({ "amount_minor": 800, "currency": "CNY" });
     let id = start(&client, &retried, "retried").await;
     let task = ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
     let detail = task["reason"]["detail"].as_str().unwrap();
     assert!(task["runs"].as_u64() > Some(1) && detail.contains("the budget of the task"), "{task}");
     let cost = client.get(&format!("/v1/tasks/{id}/cost"), vec![]).await.unwrap();
-    assert!(cost["totals"][0]["amount_micro"].as_u64() <= Some(7_000_000), "{cost}");
+    assert!(cost["totals"][0]["amount_micro"].as_u64() <= Some(8_000_000), "{cost}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
