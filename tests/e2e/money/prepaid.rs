@@ -35,7 +35,6 @@ async fn a_buyer_is_declined_warned_and_stopped_and_continues_after_a_top_up() {
     wait_for(&buyer, "/v1/prepaid", |page| page["items"][0]["vouchers_micro"] == 4_000_000).await;
     prints(&ring, 0, "payment record --to r1 --amount 8 --reference TX-1", 0, "claimed");
     wait_for(&seller, "/v1/payments", |page| page["items"][0]["state"] == "claimed").await;
-    prints(&ring, 1, "payment confirm TX-1 --from r0", 0, "received");
 
     // A project spends its own balance meanwhile.
     raise_price(&ring, 0).await;
@@ -44,6 +43,9 @@ async fn a_buyer_is_declined_warned_and_stopped_and_continues_after_a_top_up() {
     prints(&ring, 0, "balance add --project vision --currency CNY --amount 7 --reference A", 0, "7.00");
     prints(&ring, 0, "balance add --project vision --currency CNY --amount 7 --reference A", 0, "7.00");
     prints(&ring, 0, "balance limit --project vision --currency CNY --credit 2", 0, "9.00");
+
+    // From here the trainer has money for only a few seconds, in which its warning must be seen.
+    prints(&ring, 1, "payment confirm TX-1 --from r0", 0, "received");
     let own = start(&vision, &document("trap '' TERM; sleep 600", "r0"), "own").await;
 
     wait_for(&buyer, &path, |task| has_reason(task, "running", "will be stopped at about")).await;
