@@ -177,7 +177,7 @@ async fn a_machine_goes_through_its_lifecycle_and_the_caller_is_notified() {
 
     // The first delivery got a 500 and was retried. Every delivery is signed.
     let notified = || async {
-        deliveries.lock().expect("the lock is not poisoned").iter().any(|(_, _, body)| {
+        deliveries.lock().expect("the lock is not poisoned").iter().skip(1).any(|(_, _, body)| {
             serde_json::from_slice::<Value>(body).is_ok_and(|view| view["id"] == made["id"] && view["state"] == "done")
         })
     };
