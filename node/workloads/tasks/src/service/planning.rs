@@ -5,9 +5,10 @@ use super::plans::plan_view;
 use super::purchase::unplaced;
 use super::{TaskError, TaskService, new_id};
 use consensus_core::negotiation::{
-    MaxCost, Need, PlanRequest, PlanResult, Preferences, Scores, StartOption, declared_result_bytes,
+    MaxCost, Need, NegotiationConfig, PlanRequest, PlanResult, Preferences, Scores, StartOption, declared_result_bytes,
 };
 use cpi::ids::{ContentDigest, PlanId, TaskId};
+use cpi::reason::ReasonCode;
 use cpi::task::job::{CapacityKind, StartTime};
 use cpi::task::{TaskDocument, TaskSpec};
 use node_api::access::DEFAULT_PROJECT;
@@ -64,7 +65,7 @@ impl TaskService {
         let quota = quota.or_else(|| self.check_secrets(project, &spec).err());
         request.hold = may_hold && quota.is_none() && spec.job.start.unwrap_or_default() == StartTime::Now;
         let starts = self.compare_starts(project, &spec, request.clone()).await?;
-        let (result, purchase) = self.collect_offers(project, &spec, request).await?;
+        let (result, purchase) = Box::pin(self.await_offers(project, &spec, request)).await?;
         self.plan_owners.insert(result.plan, project);
         let mut plan = plan_view(&result, &self.parts.members, filter.as_ref(), spec.max_runtime.ms);
         let egress = self.egress_of(&spec, &result).await?;
@@ -113,6 +114,32 @@ impl TaskService {
         let (document, need, wishes) = self.read(spec, false, hidden)?;
         let (plan, deadline_ms) = (PlanId(new_id(self.parts.mesh.me())), spec.deadline.map(|deadline| deadline.ms));
         Ok(PlanRequest { plan, document, need, wishes, deadline_ms, hold: false, scores: Scores::NotAsked })
+    }
+
+    /// Like [`Self::collect_offers`], but asks again if no region made an offer and one responded too late. One round waits
+    /// only for the usual response time, so a brief stall would otherwise show the task as impossible to place.
+    async fn await_offers(
+        &self,
+        project: &str,
+        spec: &TaskDocument,
+        mut request: PlanRequest,
+    ) -> Result<(PlanResult, PurchaseView), TaskError> {
+        let NegotiationConfig { ask_deadline_ms_min, ask_deadline_ms_max, .. } = NegotiationConfig::default();
+        let mut waited_ms = 0;
+
+        loop {
+            let (mut result, purchase) = self.collect_offers(project, spec, request.clone()).await?;
+            waited_ms += result.took_ms;
+
+            // A region whose circuit breaker is open has the same reason, but no round waits for it.
+            let has_timed_out = result.took_ms >= ask_deadline_ms_min
+                && result.refusals.iter().any(|refused| refused.reason.code == ReasonCode::PeerTimeout);
+            if result.choice.is_some() || !has_timed_out || waited_ms >= ask_deadline_ms_max {
+                result.took_ms = waited_ms;
+                return Ok((result, purchase));
+            }
+            request.plan = PlanId(new_id(self.parts.mesh.me()));
+        }
     }
 
     /// Asks the regions, and again with smaller default amounts for as long as that may get an offer.
