@@ -43,6 +43,7 @@ impl Case {
     async fn restart(&mut self, node: usize) {
         self.ring.nodes[node].start().unwrap();
         self.ring.ready(node).await.unwrap();
+        self.ring.reconnected(node).await.unwrap();
         self.shows(|task| task["state"] == "running" && task["reason"].is_null()).await;
     }
 

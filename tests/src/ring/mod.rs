@@ -203,12 +203,37 @@ impl Ring {
         Ok(())
     }
 
-    /// Kills a node with SIGKILL, restarts it and waits until it is ready.
+    /// Kills a node with SIGKILL, restarts it and waits until it is ready and has reconnected to its running peers.
     pub fn kill_and_restart(&mut self, at: usize) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
             self.nodes[at].kill()?;
             self.nodes[at].start()?;
-            self.ready(at).await
+            self.ready(at).await?;
+            self.reconnected(at).await
+        })
+    }
+
+    /// Waits until every active member whose node runs has responded to node `at` since it started. [`Self::ready`]
+    /// does not imply this, because a restarted node remembers the registry's leader.
+    pub fn reconnected(&self, at: usize) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            let node = &self.nodes[at];
+            let running = self.nodes.iter().filter(|peer| peer.region != node.region && peer.pid().is_some());
+            let peers: Vec<String> = running.map(|peer| format!("/v1/members/{}", peer.region)).collect();
+
+            for path in peers {
+                let client = self.client(at)?;
+                let is_settled = || async {
+                    let Ok(member) = client.get(&path, vec![]).await else { return false };
+                    // A measured round trip shows that the peer has kept the new connection.
+                    let has_responded = member["connection"] == "connected" && member["rtt_ms"].is_number();
+                    has_responded || member["state"] != "active"
+                };
+                let waited = until(WAIT_TIMEOUT, is_settled).await;
+                waited
+                    .with_context(|| format!("{path} at {} is not connected:\n{}", node.region, node.last_words()))?;
+            }
+            Ok(())
         })
     }
 
