@@ -1,6 +1,7 @@
 //! Who decides in a federation: holders of enterprise codes, majorities, revoked invitations and locations.
 
 use crate::federation::joining::newcomer;
+use consensus::registry::command::GOVERNANCE_FROM;
 use e2e::registry::{status, voters};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, enterprise, items, until};
 use node_lab::process::NodeProcess;
@@ -83,6 +84,8 @@ async fn another_members_enterprise_code_needs_its_vote() {
     run(&ring, 1, &["member", "approve", "r3"]);
     join_fails(&node, &invitation, "(2 of 3)").await;
     shows(&ring, 0, "/v1/members/r3", "/state", json!("waiting")).await;
+    // The ring version rises only while all members respond, and r3 never starts.
+    shows(&ring, 0, "/v1/registry", "/ring_version", json!(GOVERNANCE_FROM)).await;
     run(&ring, 0, &["member", "approve", "r3"]);
     join(&node, &invitation);
     replicated(&ring, 0).await;
