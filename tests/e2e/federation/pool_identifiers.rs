@@ -1,7 +1,9 @@
 //! Automatic identifiers of pools, in a federation that starts with dictionary release 1.
 
+use crate::federation::governance::shows;
+use consensus::registry::command::GOVERNANCE_FROM;
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, items, until};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 fn pool(cpu_model: &str, servers: u32) -> String {
@@ -53,6 +55,11 @@ async fn identifiers_follow_the_pools_with_one_write_for_each_change() {
     assert_eq!(get(&ring, "/v1/dictionary").await["release"], 2);
     let first = registered(&ring, "-GENCPU-8-32G-U-2~").await;
     let key = first["key"].as_str().unwrap();
+
+    // Any slow command is stored as pending, and its removal becomes durable only with a later write.
+    shows(&ring, 0, "/v1/registry", "/ring_version", json!(GOVERNANCE_FROM)).await;
+    shows(&ring, 0, "/v1/registry", "/pending", json!(0)).await;
+    ring.client(0).unwrap().post("/v1/users", json!({ "name": "ann" })).await.unwrap();
 
     // Changes without a quorum queue nothing, and only the last one is written.
     let has_three_voters =
