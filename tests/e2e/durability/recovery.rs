@@ -1,5 +1,6 @@
 //! Runs the procedures of `docs/operate/backup.md` on real processes, after the registry has permanently lost its quorum.
 
+use crate::federation::governance::replicated;
 use e2e::registry::{arrives, commit, status, voters};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, items, shell_task, submit, until};
 use serde_json::{Value, json};
@@ -80,6 +81,7 @@ async fn a_survivor_follows_the_recovery_and_resubmits_missing_entries() {
     voters(&ring, 0, 3).await.expect("three vote");
     let (exit, printed) = run(&ring.nodes[0].data_dir, &["member", "policy", "--admission-approvals", "2"]);
     assert_eq!(exit, 0, "{printed}");
+    replicated(&ring, 0).await;
     let members = ring.client(0).expect("runs").get("/v1/members", vec![]).await.expect("members");
     let role = |at: usize| {
         let region = &ring.nodes[at].region;
