@@ -247,8 +247,11 @@ async fn a_task_moves_to_another_region_if_its_provider_is_lost() {
     let options = RingOptions { timers: &[timers::LEASES], ..RingOptions::default() };
     let mut ring = Ring::start(options).await.expect("starts");
     let client = ring.client(0).expect("runs");
-    let document =
-        shell_task("lost", "echo \"$CAUSEWAY_FENCE\"; [ -e slow ] || sleep 3; printf done > out", &["r1", "r2"]);
+    let document = shell_task(
+        "lost",
+        "echo \"$CAUSEWAY_FENCE\"; while [ ! -e go ]; do sleep 0.1; done; printf done > out",
+        &["r1", "r2"],
+    );
     let id = id_of(&submit(&client, &document, "lost").await.expect("accepted"));
     let path = format!("/v1/tasks/{id}");
     until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") })
@@ -257,9 +260,16 @@ async fn a_task_moves_to_another_region_if_its_provider_is_lost() {
     let task = client.get(&path, vec![]).await.expect("answers");
     let first = if task["place"]["region"] == "r1" { 1 } else { 2 };
     ring.nodes[first].kill().expect("dies");
-    let done = ended(&client, &id, Duration::from_secs(90)).await.expect("ends");
+
+    let second = 3 - first;
+    let other = format!("r{second}");
+    let has_moved = |task: Value| task["state"] == "running" && task["place"]["region"] == other;
+    until(Duration::from_secs(90), || async { client.get(&path, vec![]).await.is_ok_and(has_moved) })
+        .await
+        .expect("it runs in the other region");
+    release(&ring, second, "");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
-    let other = if first == 1 { "r2" } else { "r1" };
     assert_eq!(done["place"]["region"], other, "{done}\n{:?}", history(&client, &id).await);
     let ends = history(&client, &id).await.expect("a history");
     assert_eq!(ends.iter().filter(|event| event.starts_with("ended ")).count(), 1, "{ends:?}");
