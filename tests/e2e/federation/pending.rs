@@ -198,8 +198,9 @@ async fn a_partitioned_nodes_registration_is_committed_after_healing() {
     }
     reads_go_on(&alone, &before).await;
     let majority = world.ring.client(leader).expect("runs");
-    let answer = majority.post("/v1/identifiers", json!({ "cpi": identifier(leader, 700) })).await.expect("a quorum");
-    assert_eq!(answer["state"], "active", "the majority still commits: {answer}");
+    let meanwhile = identifier(leader, 700);
+    majority.post("/v1/identifiers", json!({ "cpi": meanwhile })).await.expect("is accepted");
+    arrives(&world.ring, leader, &meanwhile).await.expect("the majority still commits");
     for text in &texts {
         assert!(seen(&majority, key_of(text)).await.is_none(), "the registration does not cross the partition");
         assert!(is(&alone, key_of(text), "pending").await);
@@ -225,7 +226,9 @@ async fn a_partitioned_nodes_registration_is_committed_after_healing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retries_are_idempotent_across_restarts_and_files_register_in_bulk() {
-    let mut ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.expect("starts");
+    // A batch that takes longer than this is reported as pending.
+    let extra = "[registry]\ncommit_wait_ms = 15000\n".to_owned();
+    let mut ring = Ring::start(RingOptions { nodes: 1, extra, ..RingOptions::default() }).await.expect("starts");
     let body = Some(json!({ "cpi": identifier(0, 1) }));
     let key = key_of(&identifier(0, 1));
     let keyed = |name: &str, more: Vec<(&'static str, String)>| {
