@@ -84,6 +84,8 @@ pub async fn run(seed: u64, points: u64, mut say: impl FnMut(&str)) -> anyhow::R
         offsets: BTreeMap::new(),
     };
     world.calibrate().await.context("before the first point")?;
+    // A founder that is still the only voter would commit the writes that must stay pending.
+    crate::registry::voters(&world.ring, 0, 3).await?;
     for number in 0..points {
         let point = Point::draw(&mut world.random, number, world.ring.nodes.len());
         if let Err(error) = world.hit(&point).await {
