@@ -250,6 +250,8 @@ async fn the_only_voter_of_two_members_is_restored() {
             start(&mut ring, 0).await;
             arrives(&ring, 0, &later).await.unwrap();
             assert_eq!(status(&ring, 0).await["epoch"], version - 1);
+            // The other member restarts in the new epoch, and takes no deposit meanwhile.
+            shown(&ring, 1, "/v1/registry", |registry| registry["epoch"] == version - 1).await;
         }
 
         std::fs::write(folder.join("text"), version.to_string()).unwrap();
