@@ -234,6 +234,7 @@ pub(super) async fn status(context: &Context) -> Result<Exit, CliError> {
             "warning: array {name} ({id}) is lost. Its elements {recovered} are now single tasks; submit any others again"
         ));
     }
+    warn_of_lost_datasets(context).await?;
     for source in report["members"].as_array().into_iter().flatten() {
         let text = |field| node_cli::output::text_at(source, field);
         let counts = ["receipts", "receipts_without_task", "statements", "payments", "invalid"].into_iter();
@@ -254,6 +255,24 @@ pub(super) async fn status(context: &Context) -> Result<Exit, CliError> {
          the backup. Tasks submitted since then send no `notify` messages",
     );
     Ok(Exit::Ok)
+}
+
+/// The check of all copies that follows a start raises an alert for each lost dataset.
+async fn warn_of_lost_datasets(context: &Context) -> Result<(), CliError> {
+    let query = vec![("kind", Some(node_tasks::copies::DATASET_LOST.to_owned()))];
+    let page = match context.client()?.list("/v1/alerts", query, true).await {
+        Ok(page) => page,
+        Err(error) => {
+            context.output.say(format!("warning: cannot list the lost datasets: {error}"));
+            return Ok(());
+        }
+    };
+
+    for alert in page["items"].as_array().into_iter().flatten().filter(|alert| alert["closed_at"].is_null()) {
+        let [dataset, next_step] = ["subject", "next_step"].map(|field| node_cli::output::text_at(alert, field));
+        context.output.say(format!("warning: dataset {dataset} is lost. {next_step}"));
+    }
+    Ok(())
 }
 
 /// Restores a backup, or only verifies it.

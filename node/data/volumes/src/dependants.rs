@@ -8,6 +8,7 @@ use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::volumes::VolumeState;
 use node_dependencies::internal::{Dependant, Effect, Id, Kind, Object, Source, unreadable};
+use node_tasks::service::dependants::files_of;
 use std::collections::BTreeMap;
 
 fn moves_if(can_move: bool) -> Effect {
@@ -51,6 +52,10 @@ impl Source for Volumes {
                 object.uses(Kind::Worker.named(host), moves_if(is_ready));
                 object.uses(Id::class(&hosted.status.pool, class), moves_if(is_ready));
             }
+        }
+
+        for object in objects.values_mut() {
+            object.parts.push(files_of(&object.id));
         }
         Ok(objects.into_values().collect())
     }

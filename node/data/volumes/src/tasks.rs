@@ -54,6 +54,10 @@ impl Volumes {
 #[async_trait]
 impl Resolver for Volumes {
     async fn resolve(&self, project: &str, task: &mut TaskDocument) -> Result<(), ApiError> {
+        self.locate_volumes(project, task)
+    }
+
+    fn locate_volumes(&self, project: &str, task: &mut TaskDocument) -> Result<(), ApiError> {
         let volumes = &task.job.lasting_volumes;
         for volume in volumes {
             crate::snapshots::check_not_moving(&self.parts.records, project, &volume.name)?;

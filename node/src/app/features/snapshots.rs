@@ -100,24 +100,23 @@ impl SnapshotPorts for Ports {
         self.datasets.delete_unread(project, reference).await
     }
 
-    async fn users(&self, project: &str, volume: &str) -> Result<Vec<String>, ApiError> {
+    async fn users(&self, project: &str, volume: &str) -> Result<Vec<TaskId>, ApiError> {
         let dependants = self.dependencies.dependants(&[Kind::Volume.in_project(project, volume)]).await?;
 
-        // A stopped workspace finds its volume by name when it starts.
+        // Workspaces and services find their volumes by name whenever they start a task.
         let ids = dependants.into_iter().map(|dependant| dependant.object.id);
-        Ok(ids.filter(|id| matches!(id.kind, Kind::Task | Kind::Service)).map(|id| id.to_string()).collect())
+        Ok(ids.filter(|id| id.kind == Kind::Task).filter_map(|id| id.name.parse().ok()).collect())
     }
 
-    async fn cancel_tasks(&self, project: &str, volume: &str) -> Result<(), ApiError> {
-        // Services come first in the list.
-        for dependant in self.dependencies.dependants(&[Kind::Volume.in_project(project, volume)]).await? {
-            let id = &dependant.object.id;
-            match id.kind {
-                Kind::Service => return Err(ApiError::new(Code::Refused, format!("{id} uses it"))),
-                Kind::Task => self.dependencies.release(&dependant, "volume-move").await?,
-                _ => {}
-            }
-        }
-        Ok(())
+    fn follows(&self, task: TaskId) -> Result<bool, ApiError> {
+        Ok(self.tasks.follows_its_volumes(task)?)
+    }
+
+    async fn cancel(&self, task: TaskId) -> Result<(), ApiError> {
+        Ok(self.tasks.cancel("volume-move", task).await.map(drop)?)
+    }
+
+    async fn retry(&self, task: TaskId) -> Result<(), ApiError> {
+        Arc::clone(&self.tasks).retry_after_move(task).await
     }
 }

@@ -12,6 +12,7 @@ use node_api::services::{ReplicaState, ServiceState, ServiceView};
 use node_api::time::now_ms;
 use node_dependencies::internal::{Dependant, Kind, Object, Source, unreadable};
 use node_tasks::service::dependants::declare_uses;
+use node_tasks::service::volume_moves::OnMove;
 
 fn owner_of(entry: &Entry) -> Owner<'_> {
     Owner::parse(&entry.templates[&entry.controller.state().current].principal)
@@ -84,7 +85,8 @@ impl Source for Services {
             let state = entry.controller.state();
             for (version, template) in &entry.templates {
                 if *version == state.current || state.replicas.values().any(|replica| replica.version == *version) {
-                    declare_uses(&mut object, &here, project, &template.pinned_document().map_err(unreadable)?);
+                    let task = template.pinned_document().map_err(unreadable)?;
+                    declare_uses(&mut object, &here, project, &task, OnMove::Follows);
                 }
             }
             objects.push(object);

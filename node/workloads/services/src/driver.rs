@@ -5,6 +5,8 @@ use crate::service::{Entry, Key, Services};
 use crate::task;
 use consensus_store::StoreError;
 use cpi::ids::TaskId;
+use node_api::access::Owner;
+use node_api::problem::Code;
 use node_api::services::{ReplicaState, ServiceState};
 use node_api::time::now_ms;
 use node_gateway::internal::{ReplicaRoute, ServiceRoute};
@@ -92,6 +94,7 @@ impl Services {
             }
         }
         entry.controller.note_regions(now, &self.tasks.connected_regions());
+        entry.controller.awaits_volume = self.has_moving_volume(&key.0, entry);
         entry.controller.tick(now, load.peak);
         if entry.controller.state().current != version {
             tracing::warn!(project = %key.0, service = %key.1, version, "gave up a broken version of a service");
@@ -104,6 +107,17 @@ impl Services {
             }
         }
         self.store(key, entry).await
+    }
+
+    fn has_moving_volume(&self, project: &str, entry: &Entry) -> bool {
+        // This spares parsing the documents of all other services in every round.
+        let template = entry.template();
+        if !template.document.contains("\"site\"") {
+            return false;
+        }
+
+        let Ok(mut task) = template.pinned_document() else { return false };
+        self.tasks.locate_volumes(project, &mut task).is_err_and(|error| error.code == Code::Conflict)
     }
 
     /// `None` if the task cannot be read now.
@@ -143,6 +157,11 @@ impl Services {
             Err(error) => return Some(Err(format!("this release cannot read its document: {error}"))),
         };
         document.env.extend(spec.engine_key.clone().zip(template.engine_key.clone()));
+
+        // A failure must not prevent the submission, which may be the repetition that finds the replica's task.
+        if let Err(error) = self.tasks.locate_volumes(Owner::parse(&template.principal).project, &mut document) {
+            tracing::info!(replica = %document.name, error = error.detail, "failed to locate a replica's volumes");
+        }
 
         match self.tasks.submit_document(&template.principal, Some(key), document, None).await {
             Ok(submitted) => {

@@ -9,6 +9,7 @@ use node_api::access::Owner;
 use node_api::problem::ApiError;
 use node_api::workspaces::WorkspaceState;
 use node_dependencies::internal::{Dependant, Effect, Kind, Object, Source};
+use node_tasks::service::dependants::files_of;
 
 #[async_trait]
 impl Source for Workspaces {
@@ -36,7 +37,7 @@ impl Source for Workspaces {
             }
 
             // Deleting a workspace deletes its home, which other tasks and services may use.
-            object.parts.push(home);
+            object.parts.extend([files_of(&home), home]);
             objects.push(object);
         }
         Ok(objects)

@@ -15,6 +15,7 @@ use node_api::volume_snapshots::SnapshotOrder;
 use node_api::volumes::VolumeState;
 use node_mesh::CallError;
 use node_storage::internal::restore;
+use node_tasks::service::volume_moves::{RESTORE_KEY_PREFIX, SNAPSHOT_KEY_PREFIX};
 use node_telemetry::background;
 use std::time::Duration;
 
@@ -52,6 +53,9 @@ impl Snapshots {
         let stop = &self.stop;
         background::every("volume_snapshots", ROUND_EVERY, stop, (self.clone(), alerts), |(this, alerts)| async move {
             this.round().await;
+            for (project, alert) in this.retry_interrupted().await {
+                alerts.raise_for(&project, alert);
+            }
             alerts.observe("snapshot_overdue", (Duration::ZERO, Duration::ZERO), ROUND_EVERY, this.faults());
         });
     }
@@ -133,6 +137,9 @@ impl Snapshots {
     }
 
     async fn step(&self, key: &Key, row: Row, operation: Operation) -> Result<(), StepError> {
+        if operation.is_vacating {
+            return Ok(self.vacate(key, row, operation).await?);
+        }
         if let Some(id) = operation.export.filter(|_| operation.snapshot.is_none()) {
             return self.follow_export(key, row, operation, id).await;
         }
@@ -211,8 +218,8 @@ impl Snapshots {
         let document = operation.document.take().unwrap_or_default();
         let task = serde_json::from_str(&document).map_err(|error| StepError::Final(error.to_string()))?;
         let principal = Owner { user: &operation.user, project: &key.0 }.to_string();
-        let step = if operation.snapshot.is_some() { "restore" } else { "snapshot" };
-        let idempotency_key = format!("{step}:{}:{}", row.volume, operation.began_ms);
+        let prefix = if operation.snapshot.is_some() { RESTORE_KEY_PREFIX } else { SNAPSHOT_KEY_PREFIX };
+        let idempotency_key = format!("{prefix}{}:{}", row.volume, operation.began_ms);
 
         let submitted = self.ports.submit(&principal, idempotency_key, task).await?;
         operation.task = Some(submitted.map_err(|error| StepError::Final(error.detail))?);

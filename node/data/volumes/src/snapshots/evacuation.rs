@@ -111,7 +111,7 @@ impl Snapshots {
         match self.evacuate(&key, &owned, destination).await {
             Ok(None) => Ok(()),
             Ok(Some(place)) => {
-                let next_step = "Afterwards, start its tasks again, and delete its new snapshot if you do not need it.";
+                let next_step = "Afterwards, start its workspaces and arrays again, and delete its new snapshot.";
                 notify("is being moved", &format!("its new place is {place}"), next_step);
                 Ok(())
             }
@@ -153,12 +153,6 @@ impl Snapshots {
         };
         Policy::of(&parts.records, &parts.members, project)?.check_provider(member)?;
         let Status { pool, host, .. } = self.choose_place(&owned.status, member, pools).await?;
-
-        let users = self.ports.users(project, name).await?;
-        if !users.is_empty() {
-            self.ports.cancel_tasks(project, name).await?;
-            return Ok(None);
-        }
 
         let region = parts.members.region(member);
         let place = format!("{region}/{}", host.as_ref().unwrap_or(&pool));

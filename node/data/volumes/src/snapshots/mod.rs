@@ -13,6 +13,7 @@ mod documents;
 mod driver;
 pub(crate) mod evacuation;
 mod export;
+pub(crate) mod interruption;
 mod routes;
 
 pub use routes::router;
@@ -102,11 +103,17 @@ pub trait SnapshotPorts: Send + Sync {
     /// Deletes a version if it exists, unless a task reads it.
     async fn delete_version(&self, project: &str, reference: &str) -> Result<(), ApiError>;
 
-    /// The open tasks and the services that name a volume, such as `task ID`.
-    async fn users(&self, project: &str, volume: &str) -> Result<Vec<String>, ApiError>;
+    /// The open tasks that name a volume.
+    async fn users(&self, project: &str, volume: &str) -> Result<Vec<TaskId>, ApiError>;
 
-    /// Cancels those tasks. Fails if there is a service, which would replace them.
-    async fn cancel_tasks(&self, project: &str, volume: &str) -> Result<(), ApiError>;
+    /// Whether one of them is to be retried if a move cancels it now.
+    fn follows(&self, task: TaskId) -> Result<bool, ApiError>;
+
+    /// Cancels a task for a move.
+    async fn cancel(&self, task: TaskId) -> Result<(), ApiError>;
+
+    /// Retries that task, once.
+    async fn retry(&self, task: TaskId) -> Result<(), ApiError>;
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -126,6 +133,9 @@ struct Row {
     /// Whether a removal asked for the last move, and has not learned of a failure.
     #[serde(default)]
     is_evacuating: bool,
+    /// The tasks to retry after that move.
+    #[serde(default)]
+    interrupted: Vec<interruption::Interruption>,
 }
 
 impl Row {
@@ -161,6 +171,9 @@ struct Operation {
     user: String,
     began_ms: u64,
     is_scheduled: bool,
+    /// For a move that a removal asked for: whether the volume's tasks are still being stopped.
+    #[serde(default)]
+    is_vacating: bool,
     /// The id of the order to the volume's region, until that is done or a task must take the snapshot.
     export: Option<TaskId>,
     /// Whether that region has responded to it.
@@ -250,6 +263,7 @@ impl Snapshots {
             operation: None,
             problem: None,
             is_evacuating: false,
+            interrupted: Vec::new(),
         }))
     }
 
@@ -330,7 +344,10 @@ impl Snapshots {
         if !(is_exporting && request.snapshot.is_some()) {
             row.check_idle(&key.1)?;
         }
-        self.check_unused(key).await?;
+        let is_vacating = row.is_evacuating;
+        if !is_vacating {
+            self.check_unused(key).await?;
+        }
 
         let volume = self.volumes.get(&key.0, &key.1).await?;
         match request.snapshot {
@@ -363,7 +380,8 @@ impl Snapshots {
         let pool = self.volumes.find(&key.0, &key.1)?.map(|owned| owned.status.pool);
         let successor = successor_of(&volume, pool, &request);
         let name = Some(successor.name.clone());
-        row.operation = Some(Operation { successor: name, snapshot: request.snapshot, ..Operation::begin(user) });
+        row.operation =
+            Some(Operation { successor: name, snapshot: request.snapshot, is_vacating, ..Operation::begin(user) });
         self.store(key, &row).await?;
 
         if let Err(error) = self.volumes.create_as(&owner, successor, &key.1).await {
@@ -397,7 +415,7 @@ impl Snapshots {
         let users = self.ports.users(project, name).await?;
         let Some(first) = users.first() else { return Ok(()) };
 
-        let error = ApiError::new(Code::Conflict, format!("{first} uses volume {name}"));
+        let error = ApiError::new(Code::Conflict, format!("task {first} uses volume {name}"));
         Err(error.hint("Wait for it or stop it. After the move, `causeway task retry` runs a task in the new place."))
     }
 }

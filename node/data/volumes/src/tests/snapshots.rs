@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::snapshots::evacuation::Destination;
+use crate::snapshots::interruption::REFUSALS_MAX;
 use crate::snapshots::{SnapshotPorts, Snapshots, TaskOutcome, check_not_moving};
 use async_trait::async_trait;
 use cpi::ids::TaskId;
@@ -13,6 +14,11 @@ use node_api::volume_snapshots::{SnapshotOrder, VolumeActivity, VolumeMove, Volu
 use std::io::Read;
 use std::sync::{Arc, Mutex};
 
+const TRAINING: TaskId = TaskId([101; 16]);
+const REPLICA: TaskId = TaskId([102; 16]);
+/// Its retry is refused.
+const UNFUNDED: TaskId = TaskId([103; 16]);
+
 #[derive(Default)]
 struct State {
     /// The idempotency key of each task, and whether it has failed.
@@ -20,7 +26,8 @@ struct State {
     versions: Vec<DatasetView>,
     /// Tasks whose keys begin with this fail.
     failing: Option<&'static str>,
-    users: Vec<String>,
+    users: Vec<TaskId>,
+    retried: Vec<TaskId>,
 }
 
 /// Each task ends at once, and the first response to its submission is lost.
@@ -74,12 +81,24 @@ impl SnapshotPorts for Tasks {
         Ok(())
     }
 
-    async fn users(&self, _: &str, _: &str) -> Result<Vec<String>, ApiError> {
+    async fn users(&self, _: &str, _: &str) -> Result<Vec<TaskId>, ApiError> {
         Ok(self.0.lock().unwrap().users.clone())
     }
 
-    async fn cancel_tasks(&self, _: &str, _: &str) -> Result<(), ApiError> {
-        self.0.lock().unwrap().users.clear();
+    fn follows(&self, task: TaskId) -> Result<bool, ApiError> {
+        Ok(task != REPLICA)
+    }
+
+    async fn cancel(&self, task: TaskId) -> Result<(), ApiError> {
+        self.0.lock().unwrap().users.retain(|user| *user != task);
+        Ok(())
+    }
+
+    async fn retry(&self, task: TaskId) -> Result<(), ApiError> {
+        if task == UNFUNDED {
+            return Err(ApiError::new(Code::Refused, "no budget"));
+        }
+        self.0.lock().unwrap().retried.push(task);
         Ok(())
     }
 }
@@ -178,13 +197,13 @@ async fn a_move_that_fails_or_meets_a_user_leaves_the_volume_as_it_was() {
         tasks.0.lock().unwrap().failing = failing;
         snapshots.relocate(&key(), "ada", homewards(None)).await.unwrap();
         if failing.is_none() {
-            tasks.0.lock().unwrap().users.push("task late".to_owned());
+            tasks.0.lock().unwrap().users.push(TRAINING);
         }
         settle(&snapshots).await;
 
         let view = snapshots.view(&key()).unwrap();
         assert_eq!(view.activity, VolumeActivity::Idle);
-        assert!(view.problem.unwrap().contains(if failing.is_some() { "exit 2" } else { "task late" }));
+        assert!(view.problem.unwrap().contains(if failing.is_some() { "exit 2" } else { "uses volume" }));
         assert_eq!(home.stored().id, id);
         assert!(home.node.backend.sizes().is_empty());
     }
@@ -213,7 +232,7 @@ async fn an_evacuation_accepts_no_higher_price_and_keeps_the_volume_if_it_fails(
     let (_network, home, host) = regions().await;
     let id = home.create().await.id;
     let tasks = Arc::new(Tasks::default());
-    tasks.0.lock().unwrap().users.push("task waiting".to_owned());
+    tasks.0.lock().unwrap().users.push(TRAINING);
     let snapshots = service(&home, &tasks);
     let pools = Destination::Pools(vec![node_testkit::POOL.to_owned()]);
     let owned = home.volumes.find(PROJECT, NAME).unwrap().unwrap();
@@ -222,8 +241,8 @@ async fn an_evacuation_accepts_no_higher_price_and_keeps_the_volume_if_it_fails(
     cheaper.status.price_hour_micro -= 1;
     assert!(snapshots.evacuate(&key(), &cheaper, &pools).await.unwrap_err().detail.contains("costs more"));
 
-    // It cancels the task, begins the move, and waits for that.
-    for has_begun in [false, true, false] {
+    // It begins the move, and waits for that.
+    for has_begun in [true, false] {
         assert_eq!(snapshots.evacuate(&key(), &owned, &pools).await.unwrap().is_some(), has_begun);
     }
 
@@ -231,4 +250,34 @@ async fn an_evacuation_accepts_no_higher_price_and_keeps_the_volume_if_it_fails(
     assert!(snapshots.evacuate(&key(), &owned, &pools).await.unwrap_err().detail.contains("needs a task"));
     assert_eq!(home.stored().id, id);
     assert_eq!(host.node.backend.sizes(), [GIB]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tasks_that_an_evacuation_stops_are_retried_once_or_reported() {
+    let (_network, home, _host) = regions().await;
+    home.create().await;
+    let tasks = Arc::new(Tasks::default());
+    tasks.0.lock().unwrap().users.extend([TRAINING, REPLICA, UNFUNDED]);
+    let snapshots = service(&home, &tasks);
+    let pools = Destination::Pools(vec![node_testkit::POOL.to_owned()]);
+    let owned = home.volumes.find(PROJECT, NAME).unwrap().unwrap();
+
+    snapshots.evacuate(&key(), &owned, &pools).await.unwrap();
+    snapshots.round().await;
+    snapshots.retry_interrupted().await;
+    assert!(tasks.0.lock().unwrap().users.is_empty());
+    assert!(tasks.0.lock().unwrap().retried.is_empty());
+
+    drop(snapshots);
+    let home = home.restart_after(MINUTE).await;
+    let snapshots = service(&home, &tasks);
+    settle(&snapshots).await;
+
+    let mut alerts = Vec::new();
+    for _ in 0..=REFUSALS_MAX {
+        alerts.extend(snapshots.retry_interrupted().await);
+    }
+    assert_eq!(tasks.0.lock().unwrap().retried, [TRAINING]);
+    assert_eq!(alerts.len(), 1);
+    assert!(alerts[0].1.summary.contains("no budget"));
 }

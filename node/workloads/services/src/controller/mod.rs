@@ -92,6 +92,8 @@ pub(crate) struct Controller {
     connected: BTreeMap<String, u64>,
     /// How many numbers the next version skips.
     skipped: u32,
+    /// Whether one of its volumes is moving. It has no replicas meanwhile.
+    pub awaits_volume: bool,
 }
 
 impl Controller {
@@ -104,6 +106,7 @@ impl Controller {
             strict_from: 0,
             connected: BTreeMap::new(),
             skipped: 0,
+            awaits_volume: false,
         }
     }
 
@@ -355,6 +358,8 @@ impl Controller {
             ServiceState::Stopping
         } else if self.version().broken.is_some() {
             ServiceState::Failed
+        } else if self.awaits_volume && self.state.min_replicas > 0 && !self.state.is_expired {
+            ServiceState::Starting
         } else if *wanted == 0 {
             ServiceState::Idle
         } else if ready.is_empty() {

@@ -41,7 +41,7 @@ impl Controller {
         let (concurrency, window_ms) = (self.spec().concurrency, self.spec().scale_down_after_s * 1000);
         let needed = self.scaler.sample(now, load, concurrency, window_ms);
         let state = &mut self.state;
-        let is_stopped = state.is_down || state.is_expired;
+        let is_stopped = state.is_down || state.is_expired || self.awaits_volume;
         state.wanted = if is_stopped { 0 } else { needed.max(state.min_replicas).min(state.max_replicas) };
     }
 

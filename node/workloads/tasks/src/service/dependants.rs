@@ -1,6 +1,7 @@
 //! Declares the open tasks of this region's projects, and the runs and waiting tasks of guests.
 
 use super::TaskService;
+use super::volume_moves::OnMove;
 use crate::negotiation::{TaskEntry, TaskReadModel};
 use async_trait::async_trait;
 use consensus_core::negotiation::{HostInput, LeasePhase, LeaseRecord, Negotiator, Target, read_document};
@@ -15,8 +16,23 @@ use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The part of a volume that its deletion removes, and its move keeps.
+pub fn files_of(volume: &Id) -> Id {
+    Id { name: format!("{}/files", volume.name), ..volume.clone() }
+}
+
+fn declare_volume(object: &mut Object, volume: Id, on_move: OnMove) {
+    object.uses(files_of(&volume), Effect::Ends);
+    match on_move {
+        OnMove::Follows => object.uses(volume, Effect::Stalls),
+        OnMove::Ends => object.uses(volume, Effect::Ends),
+        // The move must not wait for its end, because a successor would start at once.
+        OnMove::IsReplaced => {}
+    }
+}
+
 /// Declares what a task, or the template of one, needs for each of its runs. `here` is the member that owns it.
-pub fn declare_uses(object: &mut Object, here: &Id, project: &str, task: &TaskDocument) {
+pub fn declare_uses(object: &mut Object, here: &Id, project: &str, task: &TaskDocument, on_move: OnMove) {
     let job = &task.job;
 
     for name in node_secrets::names_used_by(task) {
@@ -26,7 +42,7 @@ pub fn declare_uses(object: &mut Object, here: &Id, project: &str, task: &TaskDo
         object.uses(Kind::Dataset.in_project(project, input.from.trim_start_matches(DATASET_SCHEME)), Effect::Ends);
     }
     for volume in &job.lasting_volumes {
-        object.uses(Kind::Volume.in_project(project, &volume.name), Effect::Ends);
+        declare_volume(object, Kind::Volume.in_project(project, &volume.name), on_move);
     }
     if let Some(name) = &job.booking {
         object.uses(Kind::Booking.in_project(project, name), Effect::Waits);
@@ -40,13 +56,13 @@ pub fn declare_uses(object: &mut Object, here: &Id, project: &str, task: &TaskDo
     }
 }
 
-fn own_task(id: TaskId, here: &Id, principal: &str, document: &[u8]) -> Object {
+fn own_task(id: TaskId, here: &Id, principal: &str, document: &[u8], on_move: OnMove) -> Object {
     let owner = Owner::parse(principal);
     let mut object = Object::owned(Kind::Task, owner, id);
 
     // A task with an unreadable document cannot run, so it needs nothing.
     if let Ok(task) = read_document(document) {
-        declare_uses(&mut object, here, owner.project, &task);
+        declare_uses(&mut object, here, owner.project, &task, on_move);
         object.alias = Some(task.spec.name);
     }
     object
@@ -93,21 +109,21 @@ impl TaskObjects {
 
         let here = self.member(self.me);
         for (id, principal, document) in deferred {
-            self.all.insert(id, own_task(id, &here, &principal, &document));
+            self.all.insert(id, own_task(id, &here, &principal, &document, OnMove::Ends));
         }
 
         for task in tasks.tasks_before(|state| !state.is_ended(), None, usize::MAX).map_err(unreadable)? {
             let is_withdrawn = task.custody.cancel.is_some() && task.custody.binding.is_none();
             if task.custody.origin == self.me && !is_withdrawn {
-                self.add_submitted(&task);
+                self.add_submitted(&task, OnMove::of(&task.record, tasks));
             }
         }
         Ok(())
     }
 
-    fn add_submitted(&mut self, task: &TaskEntry) {
+    fn add_submitted(&mut self, task: &TaskEntry, on_move: OnMove) {
         let here = self.member(self.me);
-        let mut object = own_task(task.record.task, &here, &task.record.principal, &task.record.document);
+        let mut object = own_task(task.record.task, &here, &task.record.principal, &task.record.document, on_move);
         let provider = task.custody.binding.as_ref().map(|binding| binding.provider).filter(|it| *it != self.me);
 
         if let Some(provider) = provider {
@@ -142,7 +158,7 @@ impl TaskObjects {
         }
         let volumes = read_document(&run.lease.document).map(|task| task.job.lasting_volumes).unwrap_or_default();
         for site in volumes.into_iter().filter_map(|volume| volume.site) {
-            object.uses(Kind::Volume.named(site.id), Effect::Ends);
+            declare_volume(object, Kind::Volume.named(site.id), OnMove::IsReplaced);
         }
     }
 
@@ -190,9 +206,7 @@ impl Source for TaskService {
         let id: TaskId = dependant.object.id.name.parse().map_err(unreadable)?;
         let reason = match (dependant.effect, &dependant.object.origin) {
             (Effect::Ends, None) => return Ok(self.cancel(user, id).await.map(drop)?),
-            (Effect::Ends, Some(_)) => {
-                Reason::new(ReasonCode::InputLost, "the provider is moving or deleting the task's volume")
-            }
+            (Effect::Ends, Some(_)) => Reason::new(ReasonCode::InputLost, "the provider is deleting the task's volume"),
             _ => Reason::new(ReasonCode::RegionDraining, "the provider is removing the run's servers"),
         };
 

@@ -43,6 +43,8 @@ mod stall;
 pub mod storage;
 mod templates;
 pub(crate) mod usage;
+#[doc(hidden)]
+pub mod volume_moves;
 
 use crate::admission::Slot;
 use crate::checkpoints::{ResumeSource, TaskCheckpoints};

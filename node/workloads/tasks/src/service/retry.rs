@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 impl TaskService {
     /// The last task in the chain of retries that begins with `id`.
-    fn latest_retry(&self, mut id: TaskId) -> Result<TaskId, TaskError> {
+    pub(super) fn latest_retry(&self, mut id: TaskId) -> Result<TaskId, TaskError> {
         while let Some(next) = self.read_model().records().checkpoint_history(id)?.retried_as
             && self.document(next).is_ok()
         {

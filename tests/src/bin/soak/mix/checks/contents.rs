@@ -196,6 +196,14 @@ fn service(world: &World, object: &Object, view: &Value) -> anyhow::Result<Statu
 }
 
 fn long_task(world: &World, object: &mut Object, view: &Value) -> anyhow::Result<Status> {
+    if view["state"] == "cancelled" && object.kind == Kind::Dependant {
+        // A removal that moves its volume retries it.
+        let checkpoints = world.regions[object.home].get(&format!("tasks/{}/checkpoints", object.id))?;
+        if let Some(retry) = checkpoints["retried_as"].as_str() {
+            object.id = retry.to_owned();
+            bail!("it was just retried as {retry}");
+        }
+    }
     if has_ended(view) {
         return lost(object, &describe(view));
     }

@@ -97,14 +97,6 @@ pub fn retire_pool(world: &mut World, at: usize) -> anyhow::Result<()> {
         }
     }
 
-    // A cascade moves the volumes, and ends only their tasks.
-    for volume in world.objects.clone().iter().filter(|object| object.provider == at && object.kind == Kind::Volume) {
-        for user in world.objects.iter_mut().filter(|object| object.uses.as_ref() == Some(&volume.name)) {
-            user.allowed.loss = true;
-            user.allowed.waiting = true;
-        }
-    }
-
     let has_moved = world.shell.can_cascade("pool retire");
     for object in world.objects.iter_mut().filter(|object| object.provider == at) {
         let has_volume = matches!(object.kind, Kind::Volume | Kind::Workspace);

@@ -1,0 +1,64 @@
+//! What happens to a task whose volume must move. A task's document names the volume's place and never changes, so the
+//! task is cancelled, and its retry continues from its checkpoint in the new place.
+
+use super::{TaskError, TaskService};
+use crate::negotiation::TaskReadModel;
+use crate::table::{SERVICE_KEY_PREFIX, WORKSPACE_KEY_PREFIX};
+use consensus_core::negotiation::TaskRecord;
+use cpi::ids::TaskId;
+use node_api::access::Owner;
+use node_api::problem::ApiError;
+use node_api::tasks::checkpoint::RetryRequest;
+use std::sync::Arc;
+
+/// Begins the idempotency keys of the tasks that take a volume's snapshot.
+pub const SNAPSHOT_KEY_PREFIX: &str = "snapshot:";
+/// Begins those of the tasks that restore one.
+pub const RESTORE_KEY_PREFIX: &str = "restore:";
+
+/// What the move of a volume does to one of its users.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnMove {
+    /// It waits, and continues in the new place.
+    Follows,
+    /// The move itself stops it. Its service or its own region starts its successor.
+    IsReplaced,
+    /// It ends before the move.
+    Ends,
+}
+
+impl OnMove {
+    pub(super) fn of(task: &TaskRecord, tasks: &TaskReadModel) -> Self {
+        let key = task.idempotency_key.as_deref().unwrap_or_default();
+        if key.starts_with(SERVICE_KEY_PREFIX) {
+            return Self::IsReplaced;
+        }
+
+        let controllers = [WORKSPACE_KEY_PREFIX, SNAPSHOT_KEY_PREFIX, RESTORE_KEY_PREFIX];
+        let has_controller = controllers.iter().any(|prefix| key.starts_with(prefix));
+
+        // An array retries its elements with the document that it has.
+        let is_element = tasks.deferred().read_parent(task.task, |parent, _| parent.array.is_some()) == Some(true);
+        if has_controller || is_element { Self::Ends } else { Self::Follows }
+    }
+}
+
+impl TaskService {
+    /// Whether a task that is about to be cancelled for a move is to be retried after it.
+    #[doc(hidden)]
+    pub fn follows_its_volumes(&self, id: TaskId) -> Result<bool, TaskError> {
+        let Some(task) = self.read_model().task(id)? else { return Ok(false) };
+        Ok(task.custody.cancel.is_none() && OnMove::of(&task.record, self.read_model()) == OnMove::Follows)
+    }
+
+    /// Retries such a task for its owner, unless it has been retried or has ended by itself.
+    #[doc(hidden)]
+    pub async fn retry_after_move(self: Arc<Self>, id: TaskId) -> Result<(), ApiError> {
+        if self.latest_retry(id)? != id || matches!(self.get(id)?.state.as_str(), "succeeded" | "failed") {
+            return Ok(());
+        }
+
+        let user = Owner::parse(&self.find(id)?.record.principal).user.to_owned();
+        self.run_again(user, id, RetryRequest::default()).await.map(drop)
+    }
+}
