@@ -313,12 +313,17 @@ async fn a_revoked_token_ends_its_streams_and_downloads() {
         read_until(&mut stream, |_| true).await;
         streams.push(stream);
     }
+
+    // A run's log can be read before its start is recorded.
     let admin = ring.client(0).unwrap();
+    let path = format!("/v1/tasks/{id}");
+    until(WAIT_TIMEOUT, || async { admin.get(&path, vec![]).await.unwrap()["state"] == "running" }).await.unwrap();
+
     ann.revoke(&admin).await;
     for stream in streams {
         ends(stream).await;
     }
     let mut pieces = std::pin::pin!(pieces.filter_map(async |piece| piece.err()));
     assert!(pieces.next().await.is_some(), "the download is aborted");
-    assert_eq!(admin.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap()["state"], "running");
+    assert_eq!(admin.get(&path, vec![]).await.unwrap()["state"], "running");
 }
