@@ -137,6 +137,9 @@ async fn the_size_and_any_range_of_a_log_can_be_read_during_and_after_the_run(ri
     let (id, browser) = (text(&task["id"]), Browser::log_in(&node).await);
     let sizes = async || node.get(&format!("/v1/tasks/{id}/logs:size"), vec![]).await.unwrap();
     until(WAIT_TIMEOUT, || async { sizes().await["stderr_bytes"] == 5 }).await.unwrap();
+    // The streams are separate pipes, so the last lines of standard output may be logged later.
+    until(WAIT_TIMEOUT, || async { sizes().await["stdout_bytes"] == expected.len() }).await.unwrap();
+
     for complete in [false, true] {
         if complete {
             node.post(&format!("/v1/tasks/{id}/cancel"), json!({})).await.unwrap();
