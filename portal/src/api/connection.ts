@@ -17,6 +17,10 @@ function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
+function isAboutTasks({ queryKey }: { queryKey: readonly unknown[] }): boolean {
+  return /^\/v1\/tasks(?!.*\/logs)/.test(`${queryKey[1]}`);
+}
+
 let outdated = false;
 let refreshing = false;
 
@@ -26,8 +30,9 @@ async function refreshTasks(): Promise<void> {
   if (refreshing) return;
   refreshing = true;
   while (outdated) {
-    outdated = false;
-    await queries.invalidateQueries({ predicate: ({ queryKey }) => /^\/v1\/tasks(?!.*\/logs)/.test(`${queryKey[1]}`) });
+    // A query's first request is awaited, not restarted, and its response may be older than the change.
+    outdated = queries.isFetching({ predicate: (query) => isAboutTasks(query) && query.state.data === undefined }) > 0;
+    await queries.invalidateQueries({ predicate: isAboutTasks });
     await sleep(REFRESH_MS);
   }
   refreshing = false;
@@ -59,6 +64,8 @@ async function stayConnected(stop: AbortSignal): Promise<void> {
     failures = 0;
     if (!connected.get()) void queries.invalidateQueries();
     connected.set(true);
+    // A task may have changed between the page's first request and the start of the stream.
+    void refreshTasks();
   };
   while (!stop.aborted) {
     try {
