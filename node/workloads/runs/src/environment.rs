@@ -19,11 +19,25 @@ pub(crate) fn add_defaults(spec: &mut TaskDocument, image: Option<String>, mirro
 
     let is_set = |name: &str| spec.env.contains_key(name) || spec.job.secrets.iter().any(|secret| secret == name);
     let has_own_index = INDEX_VARIABLES.into_iter().any(is_set);
+
+    // pip ignores an index without TLS, unless its host is trusted.
+    let plain_host = mirrors.get("PIP_INDEX_URL").and_then(|url| plain_http_host(url));
+    if let Some(host) = plain_host.filter(|_| !has_own_index) {
+        let hosts = spec.env.entry("PIP_TRUSTED_HOST".to_owned()).or_default();
+        *hosts = format!("{hosts} {host}").trim_start().to_owned();
+    }
+
     for (name, value) in mirrors {
         if !(has_own_index && INDEX_VARIABLES.contains(&name.as_str())) {
             spec.env.entry(name).or_insert(value);
         }
     }
+}
+
+/// The host and port of an `http://` URL.
+fn plain_http_host(url: &str) -> Option<&str> {
+    let authority = url.strip_prefix("http://")?.split('/').next()?;
+    authority.rsplit('@').next()
 }
 
 /// Activates the task's environment in the variables of a run. Backends expand `$PWD` to the run's folder.
@@ -68,6 +82,20 @@ mod tests {
         activate(&spec, &mut env);
         assert_eq!(env["PATH"], "$PWD/.causeway-environment/bin:/opt/bin:$PATH");
         assert_eq!([&env["VIRTUAL_ENV"], &env["TZ"], &env["PYTHONPATH"]], ["$PWD/e", "Asia/Shanghai", "$PWD/src:lib"]);
+    }
+
+    #[test]
+    fn pip_trusts_a_mirror_only_if_it_has_no_tls() {
+        for (mirror, env, expected) in [
+            ("http://user:key@mirror:8081/simple", json!({}), Some("mirror:8081")),
+            ("http://mirror/simple", json!({ "PIP_TRUSTED_HOST": "own" }), Some("own mirror")),
+            ("http://mirror/simple", json!({ "PIP_INDEX_URL": "own" }), None),
+            ("https://mirror/simple", json!({}), None),
+        ] {
+            let mut spec: TaskDocument = serde_json::from_value(json!({ "name": "t", "env": env })).unwrap();
+            add_defaults(&mut spec, None, [("PIP_INDEX_URL".to_owned(), mirror.to_owned())].into());
+            assert_eq!(spec.env.get("PIP_TRUSTED_HOST").map(String::as_str), expected, "{mirror} {env}");
+        }
     }
 
     #[test]
