@@ -22,6 +22,8 @@ BIN = os.path.join(PREFIX, "bin")
 PYTHON = os.path.join(BIN, "python3")
 FILE = os.path.abspath(SETTINGS["file"] or "none")
 FOLDER = os.path.dirname(FILE)
+# With this option, mamba and micromamba would also hide their errors.
+CONDA_QUIET = ["-q"] if os.path.basename(CONDA) == "conda" else []
 
 # In the order of preference, if the version is left open.
 VERSIONS = ["3.12", "3.11", "3.13", "3.10", "3.14", "3.9"]
@@ -153,7 +155,7 @@ def install_python(version):
     if CONDA and os.environ.get("CONDA_OFFLINE") != "true":
         say("installing Python %s from conda-forge" % version)
         channel = ["--override-channels", "-c", "conda-forge"]
-        if succeeds(CONDA, "create", "-q", "-y", "-p", PREFIX, *channel, "python=" + version, "pip"):
+        if succeeds(CONDA, "create", *CONDA_QUIET, "-y", "-p", PREFIX, *channel, "python=" + version, "pip"):
             return True
         shutil.rmtree(PREFIX, ignore_errors=True)
 
@@ -264,7 +266,7 @@ def create_from_conda_file():
     write(FILE, re.sub(EDITABLE_PROJECT, r"\1- pip", text, flags=re.M))
 
     command = ["create", "-y"] if os.path.basename(CONDA) == "micromamba" else ["env", "create"]
-    run("conda could not install the packages", CONDA, *command, "-q", "-p", PREFIX, "-f", FILE)
+    run("conda could not install the packages", CONDA, *command, *CONDA_QUIET, "-p", PREFIX, "-f", FILE)
 
 
 def create():

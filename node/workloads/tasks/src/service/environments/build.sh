@@ -17,7 +17,7 @@ own=$(command -v python3 || true)
 python=$own
 
 if [ -z "$python" ] && [ -n "$conda" ]; then
-  "$conda" create -q -y -p "$scratch/python" --override-channels -c conda-forge python=3.12
+  "$conda" create -y -p "$scratch/python" --override-channels -c conda-forge python=3.12
   python=$scratch/python/bin/python3
 elif [ -z "$python" ] && command -v uv > /dev/null; then
   uv python install --no-config 3.12
