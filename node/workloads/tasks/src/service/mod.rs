@@ -58,6 +58,7 @@ use consensus_core::internal::Shared;
 use consensus_core::negotiation::{
     DOCUMENT_BYTES_MAX, Need, Pin, Preferences, Scores, Submission, TaskEvent, long_contents, read_document,
 };
+use consensus_core::time::Timestamp;
 use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
 use cpi::ids::{ContentDigest, MemberId, PlanId, RegionName, TaskId};
@@ -160,6 +161,11 @@ fn new_id(me: MemberId) -> [u8; 16] {
     id[6..10].copy_from_slice(&(me.0 as u32).to_be_bytes());
     // The first bit stays 0, as in the id's text form.
     id
+}
+
+/// When [`new_id`] generated an id.
+fn time_of_id(id: TaskId) -> Timestamp {
+    Timestamp((u128::from_be_bytes(id.0) >> 80) as u64)
 }
 
 /// Extracts the origin from a task id. Only a hint: ids from earlier releases have random bytes there.

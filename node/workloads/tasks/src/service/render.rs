@@ -1,5 +1,6 @@
 //! Renders tasks and events for the API.
 
+use super::environments::submission_time;
 use super::outputs::{file_view, missing, outputs_view};
 use crate::negotiation::TaskEntry;
 use crate::negotiation::copies::inputs_to_copy;
@@ -17,6 +18,7 @@ use node_membership::known::KnownMembers;
 pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> TaskView {
     let (record, custody, summary) = (&task.record, &task.custody, &task.summary);
     let document = read_document(&record.document);
+    let submitted = document.as_ref().ok().and_then(|spec| submission_time(record.task, spec));
     let (name, declared, job) = document.map(|it| (it.spec.name, it.spec.outputs, it.job)).unwrap_or_default();
     let returned = declared.iter().enumerate().filter(|(index, _)| !job.is_dataset_output(*index));
     let returned: Vec<_> = returned.map(|(_, output)| output.clone()).collect();
@@ -71,7 +73,7 @@ pub fn task_view(task: &TaskEntry, me: MemberId, members: &KnownMembers) -> Task
         ended_runs: task.ended_runs().iter().map(|run| run_view(run, members)).collect(),
         durability: task.durability.as_str().to_owned(),
         cancel_requested: custody.cancel.is_some(),
-        submitted_at: rfc3339(record.submitted),
+        submitted_at: rfc3339(submitted.unwrap_or(record.submitted)),
         started_at: summary.started.map(rfc3339),
         ended_at: summary.ended.map(rfc3339),
         decided_ms: summary.decided_ms,

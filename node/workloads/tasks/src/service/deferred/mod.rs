@@ -7,12 +7,11 @@ pub(crate) mod inputs;
 mod promotion;
 mod view;
 
-use super::{TaskError, TaskService, document_of, new_id, now_ms};
+use super::{TaskError, TaskService, document_of, new_id, time_of_id};
 use crate::deferred::{DeferredTask, DeferredTasks, Row};
 use crate::records::TaskRecords;
 use bytes::Bytes;
 use consensus_core::negotiation::{Need, Preferences};
-use consensus_core::time::Timestamp;
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -71,7 +70,7 @@ impl TaskService {
                 "a plan holds capacity for one task that starts now; submit this one without it",
             ));
         }
-        let (submitted, project) = (Timestamp(now_ms()), Owner::parse(principal).project);
+        let project = Owner::parse(principal).project;
         let after = self.resolve_dependencies(project, &mut spec).await?;
         let document = document_of(&spec)?;
 
@@ -83,6 +82,7 @@ impl TaskService {
         let mut id = TaskId(new_id(origin));
         // Leave room for the elements' ids in the random part.
         id.0[10] &= 0x7f;
+        let submitted = time_of_id(id);
         self.subscribe(id, spec.job.notify.clone()).await?;
         self.keep_inputs(id, &spec).await?;
         // Check again: an unpinned input may have been garbage-collected since the first check.

@@ -20,14 +20,15 @@ mod recipe;
 mod tests;
 
 use super::inputs::named_inputs;
-use super::{AcceptedTask, TaskError, TaskService, now_ms};
+use super::{AcceptedTask, TaskError, TaskService, now_ms, time_of_id};
 use bases::Base;
 use builds::{Build, BuildState};
 use consensus_core::internal::SuitableClass;
 use consensus_core::negotiation::{Scores, TaskState};
+use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::{EnvironmentStage, ResolvedEnvironment};
+use cpi::task::job::{ARRAY_INDEX_VARIABLE, EnvironmentStage, ResolvedEnvironment};
 use cpi::task::{FieldError, TaskDocument};
 use futures::future::BoxFuture;
 use node_api::access::Owner;
@@ -57,6 +58,15 @@ pub(super) fn replace_key(spec: &mut TaskDocument, key: Option<String>) -> Optio
 pub(crate) fn awaited_build(job: &cpi::task::job::JobOptions) -> Option<TaskId> {
     let resolved = job.environment.as_ref()?.resolved.as_ref()?;
     resolved.build.filter(|_| resolved.stage == EnvironmentStage::Awaited)
+}
+
+/// When a task with an environment was submitted, which its id records. Its record dates only from the end of the build.
+/// An element has none, because its id has its array's time.
+pub(super) fn submission_time(task: TaskId, spec: &TaskDocument) -> Option<Timestamp> {
+    let has_build = resolved(spec)?.build.is_some();
+    let is_element = spec.env.contains_key(ARRAY_INDEX_VARIABLE);
+
+    (has_build && !is_element).then(|| time_of_id(task))
 }
 
 impl TaskService {

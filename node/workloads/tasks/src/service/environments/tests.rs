@@ -3,12 +3,12 @@
 use super::bases::{self, Base};
 use super::builds::{Build, BuildResult};
 use super::recipe::{Recipe, key_in};
-use super::{attachment, awaited_build};
+use super::{attachment, awaited_build, submission_time};
 use consensus_core::internal::SuitableClass;
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::resource::{ChipKind, ChipModel, GIB, Quantity};
-use cpi::task::job::{Architecture, JobFeatures};
+use cpi::task::job::{ARRAY_INDEX_VARIABLE, Architecture, JobFeatures};
 use cpi::task::{Format, TaskDocument, parse_task, validate_task};
 use serde_json::json;
 
@@ -117,4 +117,18 @@ fn a_task_gets_the_builds_image_and_can_be_detached_again() {
 
     attachment::detach(&mut spec);
     assert_eq!(spec, written);
+}
+
+#[test]
+fn a_task_that_waited_for_its_build_keeps_its_submission_time() {
+    let id = TaskId((1234_u128 << 80).to_be_bytes());
+    let build =
+        Build { dataset: "env-1".to_owned(), task: TaskId([1; 16]), regions: Vec::new(), result: None, used_ms: 0 };
+
+    let mut spec = task("six", "");
+    attachment::await_build(&mut spec, &Base::default(), &build);
+    assert_eq!(submission_time(id, &spec).map(|time| time.0), Some(1234));
+
+    spec.env.insert(ARRAY_INDEX_VARIABLE.to_owned(), "3".to_owned());
+    assert_eq!(submission_time(id, &spec), None);
 }
