@@ -168,6 +168,10 @@ impl Job {
         if needs.installs {
             draft.remark("what the script installs is charged in every run; `environment` builds Python packages once");
         }
+        if needs.uses_python() && !has_own_image && self.python.is_none() {
+            draft
+                .remark("no version of Python is given: the run gets its image's or machine's, not the tool's default");
+        }
         if needs.runs_launcher() && draft.ranks > 1 {
             draft.remark("mpirun and ssh reach the other servers through causeway-ssh, which needs OpenSSH's client");
         }
