@@ -36,6 +36,9 @@ const USUALLY_IGNORED: [&str; 12] = [
     ".ruff_cache",
 ];
 
+/// A file of this size in the workdir, such as a fetched model, noticeably delays each run.
+const LARGE_FILE_BYTES: u64 = 100 << 20;
+
 /// How links in input folders are sent.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(crate) struct LinkArgs {
@@ -276,11 +279,13 @@ impl Reader<'_> {
         };
         let scripts: Vec<PathBuf> =
             listing.scan.entries.iter().filter(is_script).map(|entry| entry.path.clone()).collect();
+        let large = if *is_named { Vec::new() } else { large_files(&listing.scan.entries) };
 
         let notes = [
             ("warning: scripts with Windows line ends (CRLF) will fail on Linux; save them with LF", &scripts),
             ("ignored by Git or .causewayignore, and not sent", &listing.scan.ignored),
             ("sent, although Git ignores them", &listing.ignored_by_git),
+            ("large files delay every start; list them in .causewayignore unless the run reads them", &large),
             ("links are sent with their targets' contents", &listing.followed),
             ("sockets, pipes and devices are not sent", &listing.scan.special),
         ];
@@ -298,6 +303,12 @@ impl Reader<'_> {
         self.inputs.parts.extend(parts.into_iter().chain([manifest]));
         Ok(input)
     }
+}
+
+fn large_files(entries: &[Entry]) -> Vec<PathBuf> {
+    let is_large =
+        |entry: &&Entry| matches!(&entry.kind, EntryKind::File(file) if file.size_bytes() >= LARGE_FILE_BYTES);
+    entries.iter().filter(is_large).map(|entry| entry.path.clone()).collect()
 }
 
 /// Whether the first line of a shell script, or a `#!` line, ends in CRLF.
