@@ -144,12 +144,14 @@ impl Shell {
         self.query(&format!("causeway {verb} --help")).is_ok_and(|help| help.contains("--cascade"))
     }
 
-    /// Repeats `attempt` until it succeeds. Returns its last error after the timeout.
+    /// Repeats `attempt` until it succeeds. Returns the error of the first attempt that begins after the timeout, because
+    /// a slow one may report what it saw long before.
     pub fn eventually<T>(&self, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let begin = Instant::now();
         loop {
+            let is_last = begin.elapsed() >= self.timeout;
             match attempt() {
-                Err(_) if begin.elapsed() < self.timeout => {}
+                Err(_) if !is_last => {}
                 result => return result,
             }
             std::thread::sleep((begin.elapsed() / 4).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX));
