@@ -448,9 +448,15 @@ impl Placement {
 /// Converts the `[negotiation]` section to the negotiator's configuration.
 pub fn negotiation_config(section: &NegotiationSection) -> NegotiationConfig {
     let defaults = NegotiationConfig::default();
+
+    // The negotiator waits for a region's usual response time, within two bounds. A longer timeout raises the lower
+    // one too, or it would not help a region that is only sometimes slow.
+    let scaled_ms = section.ask_timeout_ms.saturating_mul(defaults.ask_deadline_ms_min) / defaults.ask_deadline_ms_max;
+    let shortest_wait_ms = scaled_ms.max(defaults.ask_deadline_ms_min);
+
     NegotiationConfig {
         wave_size: section.wave_size,
-        ask_deadline_ms_min: defaults.ask_deadline_ms_min.min(section.ask_timeout_ms),
+        ask_deadline_ms_min: shortest_wait_ms.min(section.ask_timeout_ms),
         ask_deadline_ms_max: section.ask_timeout_ms,
         hold_ttl_ms: section.hold_ttl_ms,
         plan_ttl_ms: section.plan_hold_ttl_ms,
@@ -575,6 +581,14 @@ mod tests {
         let section = NegotiationSection::default();
         assert_eq!(negotiation_config(&section), NegotiationConfig::default());
         assert_eq!(digest_pace(&section), DigestPace::default());
+    }
+
+    #[test]
+    fn a_longer_ask_timeout_also_lengthens_the_shortest_wait() {
+        for (ask_timeout_ms, shortest_ms) in [(50, 50), (1_000, 150), (2_000, 150), (40_000, 3_000)] {
+            let section = NegotiationSection { ask_timeout_ms, ..NegotiationSection::default() };
+            assert_eq!(negotiation_config(&section).ask_deadline_ms_min, shortest_ms);
+        }
     }
 
     #[test]
