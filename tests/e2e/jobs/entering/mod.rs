@@ -1,8 +1,17 @@
 //! Entering a run with `exec`, `port-forward` and real OpenSSH, and workspaces. Each scenario is a script in this folder.
 
 use super::machines::{Machine, expect, invite, one_node};
+use e2e::ring::timers::Timer;
 use e2e::ring::{Ring, RingOptions, binary};
 use std::process::{Command, Stdio};
+
+/// A region that stalls for up to 3 s is not left out of a plan or a placement, and does not count as distant.
+const PATIENT_PLACEMENT: &[Timer] = &[("negotiation.ask_timeout_ms", 40_000), ("negotiation.weights.latency", 0)];
+
+/// For scenarios that depend on the regions that a plan or a placement chooses.
+pub(super) fn patient_ring(nodes: usize) -> RingOptions {
+    RingOptions { nodes, timers: &[PATIENT_PLACEMENT], ..RingOptions::default() }
+}
 
 /// Runs `NAME.sh` after `common.sh` in the ring's folder, with `variables`. A failure shows its trace.
 pub(super) fn scenario(ring: &Ring, name: &str, variables: &[(&str, &str)]) {
@@ -27,7 +36,7 @@ pub(super) fn scenario_in(area: &str, ring: &Ring, name: &str, variables: &[(&st
 }
 
 async fn ring(nodes: usize) -> Ring {
-    Ring::start(RingOptions { nodes, ..RingOptions::default() }).await.unwrap()
+    Ring::start(patient_ring(nodes)).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,6 @@
 //! The gateway of services. Each scenario is a Python script in this folder.
 
-use super::entering::scenario_in;
+use super::entering::{patient_ring, scenario_in};
 use e2e::ring::{Ring, RingOptions};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,7 +26,7 @@ async fn requests_are_passed_on_limited_metered_and_cancelled() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_fails_after_a_region_falls_silent_or_is_killed() {
-    scenario(&Ring::start(RingOptions::default()).await.unwrap(), "regions", 0);
+    scenario(&Ring::start(patient_ring(3)).await.unwrap(), "regions", 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,6 @@
 //! Services, with a stand-in for the engine. Each scenario is a script in this folder.
 
-use super::entering::scenario_in;
+use super::entering::{patient_ring, scenario_in};
 use super::machines::{Machine, expect, invite, one_node};
 use e2e::ring::{Ring, RingOptions};
 
@@ -20,7 +20,7 @@ async fn real_requests_replace_a_broken_replica_and_roll_back_a_broken_version()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_are_spread_and_outlive_a_crash_of_the_origin_and_the_loss_of_a_region() {
-    let mut ring = Ring::start(RingOptions::default()).await.unwrap();
+    let mut ring = Ring::start(patient_ring(3)).await.unwrap();
     scenario(&ring, "spread");
     ring.kill_and_restart(0).await.unwrap();
     ring.all_see_all().await.unwrap();
@@ -39,7 +39,7 @@ async fn the_notice_of_a_preemption_replaces_a_spot_replica() {
 async fn replicas_use_other_chips_and_move_back_to_a_region_that_returns() {
     let chips = ["chip = { model = 'NVH800S80', kind = 'GPU' }", "chip = { model = 'HWA910B3', kind = 'NPU' }"];
     let pools = chips.map(|chip| Some(super::accelerators::pool(&[(chip, 2000)]))).to_vec();
-    scenario(&Ring::start(RingOptions { nodes: 2, pools, ..RingOptions::default() }).await.unwrap(), "variants");
+    scenario(&Ring::start(RingOptions { pools, ..patient_ring(2) }).await.unwrap(), "variants");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
