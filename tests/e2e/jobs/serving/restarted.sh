@@ -2,5 +2,6 @@
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
 eventually prints 'from one' ask
-holds "[r['number'] for r in ready] == [1, 2, 3]"
+# A probe may have failed before its region was connected again.
+eventually holds "[r['number'] for r in ready] == [1, 2, 3]"
 open_tasks 3
