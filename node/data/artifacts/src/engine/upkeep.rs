@@ -60,6 +60,9 @@ fn round_trip(backend: &dyn Backend, bytes: usize) -> io::Result<()> {
         return Err(io::Error::other("it returns other bytes than were written"));
     }
     if !backend.list(PROBE_FOLDER)?.iter().any(|name| name == PROBE_NAME) {
+        // SeaweedFS may remove an empty folder just as an object arrives. Only a new object brings the folder back,
+        // so the next probe must not overwrite this one.
+        backend.delete(PROBE_NAME)?;
         return Err(io::Error::other("it does not list an object that was just written"));
     }
     backend.delete(PROBE_NAME)
@@ -168,5 +171,56 @@ impl Engine {
         self.change_stores(|stores| stores.retain(|other| other.id != store.id))?;
         tracing::info!(url = store.settings.url.as_str(), "an earlier storage engine is empty and no longer used");
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Mutex;
+
+    /// A store of one object, whose folder is created only with a new object.
+    struct OneFolder {
+        object: Mutex<Option<Vec<u8>>>,
+        listed: Mutex<Vec<String>>,
+    }
+
+    impl Backend for OneFolder {
+        fn put(&self, name: &str, object: Vec<u8>) -> io::Result<()> {
+            if lock(&self.object).replace(object).is_none() {
+                lock(&self.listed).push(name.to_owned());
+            }
+            Ok(())
+        }
+
+        fn get(&self, _: &str) -> io::Result<Vec<u8>> {
+            lock(&self.object).clone().ok_or_else(|| io::ErrorKind::NotFound.into())
+        }
+
+        fn delete(&self, _: &str) -> io::Result<()> {
+            *lock(&self.object) = None;
+            lock(&self.listed).clear();
+            Ok(())
+        }
+
+        fn list(&self, _: &str) -> io::Result<Vec<String>> {
+            Ok(lock(&self.listed).clone())
+        }
+
+        fn upload_address(&self, _: &str, _: u64) -> Option<String> {
+            None
+        }
+
+        fn download_address(&self, _: &str) -> Option<String> {
+            None
+        }
+    }
+
+    #[test]
+    fn an_object_that_has_lost_its_folder_fails_only_one_probe() {
+        let store = OneFolder { object: Mutex::new(Some(Vec::new())), listed: Mutex::default() };
+
+        round_trip(&store, PROBE_BYTES).expect_err("the object is not listed");
+        round_trip(&store, PROBE_BYTES).expect("the folder is back");
     }
 }
