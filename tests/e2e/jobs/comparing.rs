@@ -1,9 +1,10 @@
 //! A submitter leaves a sweep running, comes back to it, and finds its best run.
 
-use e2e::ring::{Ring, RingOptions, command};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, until};
 
-const SCRIPT: &str =
-    r#"test $CAUSEWAY_ARRAY_INDEX != 2 && echo "{\"loss\": $((5 - CAUSEWAY_ARRAY_INDEX))}" > metrics.json"#;
+/// It lasts long enough for a cost that is not rounded down to nothing.
+const SCRIPT: &str = r#"sleep 0.1
+test $CAUSEWAY_ARRAY_INDEX != 2 && echo "{\"loss\": $((5 - CAUSEWAY_ARRAY_INDEX))}" > metrics.json"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sweep_is_fetched_later_and_sorted_by_its_own_results() {
@@ -25,5 +26,5 @@ async fn a_sweep_is_fetched_later_and_sorted_by_its_own_results() {
 
     let table = cli("ps --array train.sh --sort loss --columns lr,loss", 0);
     assert_eq!(table.split_whitespace().collect::<Vec<_>>(), ["LR", "LOSS", "0.1", "4", "0.1", "5", "0.1", "-"]);
-    assert!(cli("cost", 0).contains("train.sh"));
+    until(WAIT_TIMEOUT, || async { cli("cost", 0).contains("train.sh") }).await.unwrap();
 }
