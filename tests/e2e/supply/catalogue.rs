@@ -36,7 +36,10 @@ async fn another_region_lists_filters_and_places_on_a_thousand_pools() {
         [(0, "chip = NVA100P40", "p999"), (1, "pool = p998", "p998"), (0, "pool = p500", "p500")]
     {
         if pool != "p999" {
-            ring.kill_and_restart(origin).await.unwrap();
+            // Submit without waiting for the peer's connection, which brings the catalogue.
+            ring.nodes[origin].kill().unwrap();
+            ring.nodes[origin].start().unwrap();
+            ring.ready(origin).await.unwrap();
         }
         let (client, mut document) = (ring.client(origin).unwrap(), shell_task(pool, "true", &[]));
         (document["placement"], document["outputs"]) = (json!({ "filter": filter }), json!([]));
