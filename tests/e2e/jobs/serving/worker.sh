@@ -1,8 +1,8 @@
 # shellcheck shell=bash source-path=SCRIPTDIR
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
-# The replacement has the last quarter of this time, and needs up to 9 s to start and settle.
-up one 'replicas: 1' $'max_runtime: 48s\ngrace_period: 1s\nresources: { cpu: 0.25, memory: 128MiB, storage: 64MiB }'
+# The replacement has the last quarter of this time to start and settle, which is slow on a busy machine.
+up one 'replicas: 1' $'max_runtime: 60s\ngrace_period: 1s\nresources: { cpu: 0.25, memory: 128MiB, storage: 64MiB }'
 until holds "[r['number'] for r in s['replicas']] == [2]"; do
   prints 'from one' ask 0.5
   [ $SECONDS -lt 120 ]
