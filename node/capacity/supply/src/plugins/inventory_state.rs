@@ -144,8 +144,7 @@ pub(super) fn job_features(declared: &[PoolSpec], backends: &Backends) -> BTreeM
     let of = |pool: &PoolSpec| {
         let started = backends.get(&pool.backend).filter(|it| it.describe().version != adapter_host::NOT_STARTED);
         let own = started.map_or(JobFeatures(u32::MAX), |adapter| {
-            // Nothing is known of a platform's machines, so only the operator can rule builds out.
-            let assumed = JobFeatures::BUILDS.with(JobFeatures::PYTHON);
+            let assumed = assumed_software(&adapter.describe().backend);
             adapter.job_features().with(if adapter.capabilities().by_runner { assumed } else { JobFeatures::NONE })
         });
         let own = own.with(JobFeatures::STALL_TIMEOUT).with(JobFeatures::OWN_SHARDS).with(JobFeatures::COPIES);
@@ -159,6 +158,12 @@ pub(super) fn job_features(declared: &[PoolSpec], backends: &Backends) -> BTreeM
         }
     };
     declared.iter().map(|pool| (pool.name.clone(), of(pool))).collect()
+}
+
+/// Nothing is known of a platform's machines, so only the operator can rule builds out. But a pod never sees its machine's
+/// Python, and the image that `adapter add kubernetes` gives it has none.
+fn assumed_software(backend: &str) -> JobFeatures {
+    if backend == "kubernetes" { JobFeatures::BUILDS } else { JobFeatures::BUILDS.with(JobFeatures::PYTHON) }
 }
 
 /// Returns plugin `name`'s pools that are shared with other users of the platform, with their latest reported classes.
@@ -189,6 +194,12 @@ mod tests {
             carbon_g_per_kwh: None,
             cordoned: false,
         }
+    }
+
+    #[test]
+    fn kubernetes_builds_an_environment_only_on_an_image() {
+        assert_eq!(assumed_software("kubernetes"), JobFeatures::BUILDS);
+        assert!(assumed_software("slurm").contains(JobFeatures::PYTHON));
     }
 
     #[test]
