@@ -7,6 +7,10 @@ use serde_json::{Value, json};
 /// Installs a module that tells one build from another. It needs no package index.
 const SETUP: &str = r#"echo "WORD = '$(cat word) $$ $(date +%N)'" > "$(python -c 'import site; print(site.getsitepackages()[0])')/built.py""#;
 
+/// Fails unless the user's packages directly follow the environment's, and so precede the machine's.
+const CHECK_ORDER: &str = r#"mkdir -p "$(python -m site --user-site)"
+python -c 'import site, sys; assert sys.path[sys.path.index(site.USER_SITE) - 1].startswith(sys.prefix), sys.path'"#;
+
 /// Writes a document whose program prints the module's word and `code`.
 fn write(ring: &Ring, word: &str, code: &str, setup: &str) {
     let offline = json!({ "PIP_NO_INDEX": "1", "CONDA_OFFLINE": "true", "UV_PYTHON_DOWNLOADS": "never" });
@@ -36,7 +40,7 @@ async fn an_environment_is_built_again_only_if_its_files_change() {
     write(&ring, "one", "edited", SETUP);
     assert_eq!(run(&ring), first);
 
-    write(&ring, "two", "edited", SETUP);
+    write(&ring, "two", "edited", &format!("{SETUP}\n{CHECK_ORDER}"));
     assert!(run(&ring).starts_with("two "));
     let datasets: Value = serde_json::from_str(&ok(&ring, "data list -o json")).unwrap();
     assert_eq!(e2e::ring::items(&datasets).len(), 2, "{datasets}");
@@ -44,4 +48,17 @@ async fn an_environment_is_built_again_only_if_its_files_change() {
     write(&ring, "two", "edited", "echo no compiler; false");
     let message = refusal(cli(&ring, "task run task.json --wait --logs"));
     assert!(message.contains("no compiler") && message.contains("could not be built"), "{message}");
+
+    let failed = message.split("causeway task logs ").nth(1).and_then(|rest| rest.split('`').next()).unwrap();
+    let build: Value = serde_json::from_str(&ok(&ring, &format!("task status {failed} -o json"))).unwrap();
+    assert!(build["name"].as_str().unwrap().starts_with("env-"), "{build}");
+    assert!(build["artifacts"][0].is_null(), "{build}");
+
+    // A build ends with the last task that waits for it.
+    write(&ring, "two", "edited", "sleep 3600");
+    let task: Value = serde_json::from_str(&ok(&ring, "task run task.json -o json")).unwrap();
+    ok(&ring, &format!("task cancel {}", task["id"].as_str().unwrap()));
+
+    let message = refusal(cli(&ring, &format!("task wait {}", task["environment_build"].as_str().unwrap())));
+    assert!(message.contains("cancelled"), "{message}");
 }

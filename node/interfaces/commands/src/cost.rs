@@ -79,7 +79,15 @@ async fn show_task(context: &Context, task: &str) -> Result<(), CliError> {
         item["time"] = json!(time_text(row.run_ms));
         item["chip_hours"] = json!(chip_hours_text(row.chip_ms));
     }
-    context.output.one(&item, ONE_TASK, "id")
+    context.output.one(&item, ONE_TASK, "id")?;
+
+    if is_table(context)
+        && let Ok(view) = context.client()?.get(&format!("/v1/tasks/{}/document", row.task.id), Vec::new()).await
+        && !view["document"]["environment"].is_null()
+    {
+        context.output.say("the build of its environment is charged separately; `causeway cost` lists it as env-…");
+    }
+    Ok(())
 }
 
 async fn show_month(context: &Context, arguments: CostArgs) -> Result<(), CliError> {

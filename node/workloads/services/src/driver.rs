@@ -87,6 +87,11 @@ impl Services {
                 entry.pin_images(replica.version, self.tasks.pinned_images(id));
             }
             if let Some(phase) = self.phase(id, entry.templates[&replica.version].is_spot) {
+                if let Phase::Ended { failure: Some(cause) } = &phase
+                    && self.tasks.failed_build(id).is_some_and(|build| task::has_exited_with_error(&build))
+                {
+                    entry.controller.build_failed(number, cause);
+                }
                 entry.controller.observe(now, number, phase, load.replicas.get(&id).copied().unwrap_or(0));
             }
             if let Some(verdict) = verdicts.remove(&id) {

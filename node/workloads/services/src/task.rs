@@ -51,7 +51,16 @@ pub(crate) fn document(
 }
 
 pub(crate) fn describe(reason: &ReasonView) -> String {
+    // The detail of this reason has only ids.
+    if reason.code == ReasonCode::WaitingForTasks.code() {
+        return format!("task {} builds its environment", reason.detail);
+    }
     if reason.detail.is_empty() { reason.sentence.clone() } else { reason.detail.clone() }
+}
+
+/// Whether a task has failed through its own program, and not through its pool.
+pub(crate) fn has_exited_with_error(task: &TaskView) -> bool {
+    task.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::ExitNonzero.code())
 }
 
 pub(crate) fn phase(task: &TaskView, is_preempted: bool) -> Phase {

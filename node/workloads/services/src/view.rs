@@ -37,7 +37,12 @@ impl Services {
         };
         view.models = self.gateway.models(&key.0, &key.1);
         view.stops_at = controller.stops_at_ms().map(time_text);
-        view.failed_task = state.last_failure.as_ref().and_then(|failure| failure.task).map(|task| task.to_string());
+
+        // A replica whose environment could not be built has no log of its own.
+        let failed = state.last_failure.as_ref().and_then(|failure| failure.task);
+        view.failed_task =
+            failed.map(|task| self.tasks.failed_build(task).map_or_else(|| task.to_string(), |build| build.id));
+
         for (number, replica) in &state.replicas {
             let mut shown = ServiceReplica::default();
             (shown.number, shown.version, shown.state) =

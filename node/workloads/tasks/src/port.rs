@@ -110,6 +110,8 @@ impl Tasks {
         background::spawn("deferred_tasks", crate::service::deferred::driver::run(Arc::clone(&service), stop.clone()));
         let interval = crate::service::environments::builds::SWEEP_INTERVAL;
         background::every("environments", interval, &stop, Arc::clone(&service), TaskService::sweep_environments);
+        let builds = crate::service::environments::spending::watch_builds(Arc::clone(&service), stop.clone());
+        background::spawn("environment_builds", builds);
         let shown = Arc::clone(&service);
         background::spawn("task_events", async move {
             while let Some(next) = stop.run_until_cancelled(watch.recv()).await {

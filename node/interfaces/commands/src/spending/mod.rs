@@ -12,15 +12,19 @@ use serde::Serialize;
 pub(crate) async fn announce(client: &Client, output: &Output, noun: &str, request: &impl Serialize) {
     if !output.quiet
         && let Ok(estimate) = fetch(client, noun, request).await
+        && !estimate.costs.is_empty()
     {
-        show_cost(output, &estimate);
+        output.say(quote(&estimate, request));
     }
 }
 
 /// Like [`announce`], for a dry run. It also says if there is no charge, and what would refuse the request.
 pub(crate) async fn preview(client: &Client, output: &Output, noun: &str, request: &impl Serialize) {
     match fetch(client, noun, request).await {
-        Ok(estimate) => show_all(output, &estimate),
+        Ok(estimate) => {
+            output.say(quote(&estimate, request));
+            show_obstacle(output, &estimate);
+        }
         Err(error) => output.say(format!("the cost is not available: {error}")),
     }
 }
@@ -70,11 +74,28 @@ fn show_cost(output: &Output, estimate: &EstimateView) {
 
 pub(crate) fn show_all(output: &Output, estimate: &EstimateView) {
     output.say(cost_text(estimate));
+    show_obstacle(output, estimate);
+}
+
+fn show_obstacle(output: &Output, estimate: &EstimateView) {
     if let Some(refusal) = &estimate.refusal {
         output.say(format!("warning: it would be refused: {refusal}"));
     } else if estimate.needs_approval {
         output.say("it needs a second person's approval; making the request asks for that");
     }
+}
+
+/// The cost of a request. No estimate includes the build of an environment.
+fn quote(estimate: &EstimateView, request: &impl Serialize) -> String {
+    let request = serde_json::to_value(request).unwrap_or_default();
+    // A workspace has its task in `document`.
+    let task = request.get("document").unwrap_or(&request);
+
+    let text = cost_text(estimate);
+    if task["environment"].is_null() || estimate.costs.is_empty() {
+        return text;
+    }
+    format!("{text}, plus the build of its environment if that is not built yet")
 }
 
 fn cost_text(estimate: &EstimateView) -> String {
@@ -98,6 +119,19 @@ fn cost_text(estimate: &EstimateView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_quote_names_the_build_that_it_leaves_out() {
+        let costs = vec![CostEstimate::total("CNY", 1_000_000)];
+        let estimate =
+            EstimateView { kind: SpendKind::Task, costs, priced: true, count: 1, needs_approval: false, refusal: None };
+        let task = json!({ "environment": "requirements.txt" });
+
+        assert!(quote(&estimate, &task).contains("plus the build"));
+        assert!(quote(&estimate, &json!({ "document": task })).contains("plus the build"));
+        assert_eq!(quote(&estimate, &json!({})), "cost: up to 1.00 CNY in total");
+    }
 
     #[test]
     fn a_cost_names_its_total_or_its_day_in_each_currency() {

@@ -7,6 +7,7 @@ use crate::Context;
 use crate::exit::CliError;
 use crate::output::Output;
 use cpi::task::TaskDocument;
+use node_api::spending::costs_in_words;
 use serde_json::Value;
 use std::path::Path;
 
@@ -32,6 +33,11 @@ pub(super) async fn show_build(context: &Context, task: &Value, follows: bool) -
     let Some(build) = task["environment_build"].as_str() else { return Ok(()) };
     let output = &context.output;
     output.say(format!("task {build} builds the environment first; later tasks reuse it"));
+    if !output.quiet
+        && let Some(cost) = most_for(context, build).await
+    {
+        output.say(format!("cost of the build: up to {cost}"));
+    }
 
     if follows && !output.quiet {
         // The build writes only to standard error. If it fails or cannot be followed, the task itself reports that.
@@ -40,4 +46,13 @@ pub(super) async fn show_build(context: &Context, task: &Value, follows: bool) -
         let _ = wait_for_end(&client, context.limit(), true).await;
     }
     Ok(())
+}
+
+/// The most that a build costs, if it has a price.
+async fn most_for(context: &Context, build: &str) -> Option<String> {
+    let client = context.client().ok()?;
+    let view = client.get(&format!("/v1/tasks/{build}/document"), Vec::new()).await.ok()?;
+    let estimate = crate::spending::fetch(&client, "tasks", &view["document"]).await.ok()?;
+
+    (!estimate.costs.is_empty()).then(|| costs_in_words(&estimate.costs))
 }

@@ -57,7 +57,18 @@ pub(crate) async fn print_logs(
     options: LogOptions,
     limit: Option<Duration>,
 ) -> Result<(), CliError> {
-    copy(task, options, limit, &mut Printer::new(options, false, &task.line)).await
+    let mut printer = Printer::new(options, false, &task.line);
+    copy(task, options, limit, &mut printer).await?;
+
+    // The log that explains such a failure is another task's.
+    if !printer.has_printed
+        && let Ok(status) = task.status().await
+        && let Some(reason) = &status.reason
+        && reason.code == cpi::reason::ReasonCode::DependencyFailed.code()
+    {
+        task.say(format!("{} {}", reason.sentence, reason.next_step));
+    }
+    Ok(())
 }
 
 /// Follows both streams of a task that is being waited for, and ends their last lines. If the reader of standard output

@@ -98,6 +98,19 @@ impl Controller {
         self.state.failures >= FAILURES_MAX && !self.version().is_proven && !self.has_working(now)
     }
 
+    /// Reports that a replica's environment cannot be built, before its end is observed. Another replica would only
+    /// repeat the build, so a version that has never served is given up at once.
+    pub fn build_failed(&mut self, number: u32, cause: &str) {
+        let state = &mut self.state;
+        let Some(replica) = state.replicas.get(&number) else { return };
+        let Some(version) = state.versions.get_mut(&replica.version) else { return };
+
+        if replica.version == state.current && replica.stage == Stage::Active && !version.has_served {
+            version.broken.get_or_insert_with(|| cause.to_owned());
+            state.failures = state.failures.max(FAILURES_MAX);
+        }
+    }
+
     fn judge_version(&mut self, now: u64) {
         let Some(failure) = self.state.last_failure.clone() else { return };
         if now >= failure.at_ms + FORGET_AFTER_MS && self.has_current(&self.numbers(now, &[Ready])) {

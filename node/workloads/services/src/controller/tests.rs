@@ -239,6 +239,21 @@ fn a_broken_first_version_stops_and_stays_stopped() {
 }
 
 #[test]
+fn a_version_whose_environment_cannot_be_built_is_tried_once() {
+    let mut world = World::serving(spec(1, 1));
+    world.capacity = 1;
+    world.update(spec(1, 1), Program::Good);
+    world.run(5);
+
+    world.controller.build_failed(2, "no such package");
+    world.tasks.get_mut(&2).unwrap().phase = Phase::Ended { failure: Some("no such package".to_owned()) };
+    world.run(5 * MINUTE);
+
+    assert_eq!((world.stored.current, world.ready(), world.tasks.len()), (1, vec![1], 2));
+    assert_eq!(world.stored.versions[&2].broken.as_deref(), Some("no such package"));
+}
+
+#[test]
 fn a_proven_version_outlasts_a_long_outage() {
     let mut world = World::serving(spec(1, 1));
     world.run(6 * MINUTE);

@@ -47,7 +47,7 @@ impl TaskService {
     }
 
     /// The price of `spec` in each suitable server class.
-    async fn list_prices(&self, project: &str, spec: &TaskDocument) -> Result<Vec<ListPrice>, TaskError> {
+    pub(super) async fn list_prices(&self, project: &str, spec: &TaskDocument) -> Result<Vec<ListPrice>, TaskError> {
         // Volumes, datasets and restrictions narrow the choice of pools. What is wrong with them, the submission reports.
         let mut spec = spec.clone();
         if spec.job.lasting_volumes.iter().any(|volume| volume.site.is_none()) {

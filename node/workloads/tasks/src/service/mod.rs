@@ -140,6 +140,9 @@ pub struct TaskService {
     volume_lock: Arc<tokio::sync::RwLock<()>>,
     /// Held while the build of an environment is started.
     environment_lock: Mutex<()>,
+    /// Read while a task with an environment is submitted, and written while builds without waiters are cancelled.
+    build_waiters_lock: tokio::sync::RwLock<()>,
+    build_started: tokio::sync::Notify,
     resolvers: std::sync::RwLock<Vec<Arc<dyn resolve::Resolver>>>,
     /// Tasks that the notifier has yet to follow.
     subscribed: std::sync::Mutex<std::collections::BTreeSet<TaskId>>,
@@ -201,6 +204,8 @@ impl TaskService {
             retry_lock: Mutex::default(),
             volume_lock: Arc::default(),
             environment_lock: Mutex::default(),
+            build_waiters_lock: tokio::sync::RwLock::default(),
+            build_started: tokio::sync::Notify::new(),
             resolvers: Default::default(),
             subscribed: Default::default(),
         }
@@ -329,6 +334,7 @@ impl TaskService {
         let may_wait = deferred::is_deferred(&spec) || spec.job.environment.is_some();
         let unpinned = if may_wait { document_of(&spec)? } else { Bytes::new() };
         self.pin_datasets(project, &mut spec).await?;
+        let _waiter = if spec.job.environment.is_some() { Some(self.build_waiters_lock.read().await) } else { None };
         self.provide_environment(principal, idempotency_key.as_deref(), &mut spec, plan.is_some()).await?;
         let (document, mut need, mut wishes) = self.read(&spec, true, &[])?;
         self.check_secrets(project, &spec).map_err(TaskError::Refused)?;

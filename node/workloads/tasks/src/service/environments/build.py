@@ -39,11 +39,22 @@ PROJECT_HOOK = (
     "import os, sys; top = os.path.dirname(os.environ.get('CAUSEWAY_ENVIRONMENT', sys.prefix)); "
     "sys.path.extend([os.path.join(top, 'src'), top])\n"
 )
+USER_SITE_HOOK = (
+    "import os, site; user = site.getusersitepackages(); "
+    "site.check_enableusersite() and os.path.isdir(user) and site.addsitedir(user)\n"
+)
 CERTIFICATES_HOOK = (
     "import os, sys; found = list(filter(os.path.exists, ['/etc/ssl/certs/ca-certificates.crt', "
     "'/etc/pki/tls/certs/ca-bundle.crt', sys.prefix + '/ssl/cacert.pem'])); "
     "found and os.environ.setdefault('SSL_CERT_FILE', found[0])\n"
 )
+# Goes at the top of the environment's `pip`.
+PIP_WARNING = b"""import os, sys
+if "CAUSEWAY_WORKSPACE" in os.environ and "install" in sys.argv and not {"--user", "--target", "-t"} & set(sys.argv):
+    sys.stderr.write("warning: changes to the environment are lost at a stop; `pip install --user` keeps a package\\n")
+"""
+# How pip and uv report a local path that is absent.
+MISSING_FILE = rb"No such file|not found at|File not found|does not exist|not appear to be a Python|is not installable"
 
 
 class BuildError(Exception):
@@ -186,10 +197,10 @@ def extend_own_python():
         for library in glob.glob(evaluate(OWN_PYTHON, "sys.base_prefix") + "/lib/libpython3*.so*"):
             shutil.copy(library, PREFIX + "/lib")
 
-    # That Python may itself be a virtual environment.
+    # That Python may itself be a virtual environment. The user's packages precede its own, as they do there.
     folders = [folder for folder in evaluate(OWN_PYTHON, "site.getsitepackages()") if os.path.isdir(folder)]
     lines = ["import site; site.addsitedir(%r)\n" % folder for folder in folders]
-    write(os.path.join(site_packages(), "~causeway-base.pth"), "".join(lines))
+    write(os.path.join(site_packages(), "~causeway-base.pth"), USER_SITE_HOOK + "".join(lines))
 
     add_stubs(folders)
     add_own_scripts()
@@ -374,6 +385,18 @@ def project_options(uv):
     return ["--no-config", "--no-deps", "-r", exported] + ["--extra-index-url=" + url for url in sorted(indexes)]
 
 
+def install(command):
+    advice = ""
+    with subprocess.Popen(command, stderr=subprocess.PIPE) as installer:
+        for line in installer.stderr:
+            sys.stderr.buffer.write(line)
+            if re.search(MISSING_FILE, line):
+                advice = "; if a local file is missing, add it to `environment.inputs`"
+
+    if installer.returncode != 0:
+        raise BuildError("the packages could not be installed" + advice)
+
+
 def install_packages():
     """Returns the variables that the installed packages need."""
     uv, top = find_uv(PYTHON), os.getcwd()
@@ -393,9 +416,8 @@ def install_packages():
     # Resolve both together, unless a lock has fixed the file's versions.
     packages = SETTINGS["packages"]
     rounds = [options, packages] if "--no-deps" in options else [options + packages]
-    failure = "the packages could not be installed; if a local file is missing, add it to `environment.inputs`"
     for arguments in filter(None, rounds):
-        run(failure, *installer, *arguments)
+        install(installer + arguments)
 
     if names_project:
         add_project()
@@ -445,6 +467,11 @@ def relocate():
         if interpreter and not os.path.islink(path) and os.path.realpath(interpreter).startswith(PREFIX):
             write(path, LAUNCHER + body, 0o755)
 
+    for path in glob.glob(BIN + "/pip") + glob.glob(BIN + "/pip3*"):
+        script = read(path).encode()
+        if script.startswith(LAUNCHER) and not os.path.islink(path):
+            write(path, LAUNCHER + PIP_WARNING + script[len(LAUNCHER) :], 0o755)
+
     for script in glob.glob(BIN + "/[aA]ctivate*"):
         os.remove(script)
     write(BIN + "/activate", 'export PATH="$CAUSEWAY_ENVIRONMENT/bin:$PATH"\n')
@@ -453,10 +480,10 @@ def relocate():
     for folder, folders, files in os.walk(PREFIX):
         for path in filter(os.path.islink, (os.path.join(folder, name) for name in folders + files)):
             target = os.path.realpath(path)
-            if os.path.exists(target) and target.startswith(PREFIX + "/"):
-                continue
             os.remove(path)
-            if os.path.isfile(target):
+            if os.path.exists(target) and target.startswith(PREFIX + "/"):
+                os.symlink(os.path.relpath(target, folder), path)
+            elif os.path.isfile(target):
                 shutil.copy(target, path)
             elif os.path.isdir(target):
                 say("warning: left out %s, which links to %s" % (os.path.relpath(path, PREFIX), target))
@@ -510,6 +537,8 @@ def main():
     configure_uv()
     uses_machine = create()
     os.makedirs(BIN, exist_ok=True)
+    # A run with chips returns the files that it leaves behind, except in caches.
+    write(PREFIX + "/CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55\n")
     activate()
 
     variables = {}
@@ -526,6 +555,8 @@ def main():
     if os.path.exists(PYTHON):
         finish_python()
     report(variables, not SETTINGS["has_image"] and (uses_machine or needs_this_system()))
+
+    os.rename(PREFIX, SETTINGS["result"])
     say("built")
 
 

@@ -7,12 +7,12 @@ use crate::service::{TaskError, TaskService, now_ms};
 use consensus_core::negotiation::TaskState;
 use consensus_store::Records;
 use cpi::ids::{ContentDigest, RegionName, TaskId};
-use cpi::task::is_variable_name;
 use cpi::task::job::{DATASET_SCHEME, DatasetInput, DatasetRef, Environment};
+use cpi::task::{TaskDocument, is_variable_name};
 use node_storage::{Table, tables};
 use node_telemetry::internal::spawn_blocking;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,11 +66,20 @@ struct Facts {
     variables: BTreeMap<String, String>,
 }
 
+impl BuildResult {
+    /// Whether it works in one of the task's regions. A shared build may have moved since the task began to wait.
+    pub fn suits(&self, task: &TaskDocument) -> bool {
+        let allowed = &task.placement.regions;
+        allowed.is_empty() || self.region.iter().all(|region| allowed.contains(region))
+    }
+}
+
 impl Build {
-    /// Whether its result works, or will work, where `base` is.
-    pub fn suits(&self, base: &Base) -> bool {
+    /// Whether its result works, or will work, where `base` is. `place` is the region of its run, if it has one.
+    pub fn suits(&self, base: &Base, place: Option<&RegionName>) -> bool {
         match &self.result {
             Some(result) => result.region.iter().all(|region| base.regions.contains(region)),
+            None if place.is_some_and(|region| base.regions.contains(region)) => true,
             None => self.regions.iter().all(|region| base.regions.contains(region)),
         }
     }
@@ -95,6 +104,24 @@ impl TaskService {
         let mut builds: Vec<Build> = rows.collect::<Result<_, _>>().map_err(unreadable)?;
         builds.retain(|build| key_in(&build.dataset) == Some(key));
         Ok(builds)
+    }
+
+    /// The tasks of the builds that have not ended.
+    pub(super) fn open_builds(&self) -> Result<BTreeSet<TaskId>, TaskError> {
+        let mut open = BTreeSet::new();
+        for row in BUILDS.rows(self.build_records()) {
+            let (_, build) = row.map_err(unreadable)?;
+            if build.result.is_none() && self.read_model().state(build.task)?.is_some_and(|state| !state.is_ended()) {
+                open.insert(build.task);
+            }
+        }
+        Ok(open)
+    }
+
+    /// The region in which a build has been placed.
+    pub(super) fn place_of_build(&self, build: &Build) -> Option<RegionName> {
+        let provider = self.find(build.task).ok()?.custody.binding.as_ref()?.provider;
+        self.parts.members.region(provider).parse().ok()
     }
 
     /// The build that writes the dataset `name`, unless it has failed or its result is gone.

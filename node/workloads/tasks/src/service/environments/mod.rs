@@ -10,12 +10,14 @@
 //! | `bases` | chooses the base |
 //! | `recipe` | the key of a build, and its task; `build.sh` and `build.py` run in that task |
 //! | `builds` | the stored builds: their results and their expiry |
+//! | `spending` | the budget of a build, and its cancellation |
 //! | `attachment` | what a build changes in the document of a task that uses it |
 
 pub(crate) mod attachment;
 mod bases;
 pub(crate) mod builds;
 mod recipe;
+pub(crate) mod spending;
 #[cfg(test)]
 mod tests;
 
@@ -32,7 +34,7 @@ use cpi::task::job::{ARRAY_INDEX_VARIABLE, EnvironmentStage, ResolvedEnvironment
 use cpi::task::{FieldError, TaskDocument};
 use futures::future::BoxFuture;
 use node_api::access::Owner;
-use node_api::tasks::ReasonView;
+use node_api::tasks::{ReasonView, TaskView};
 use recipe::Recipe;
 
 fn invalid(field: &str, message: impl Into<String>) -> TaskError {
@@ -166,6 +168,11 @@ impl TaskService {
             let why = format!("the environment {name} was deleted or lost; `causeway task retry` builds it again");
             return Err(TaskError::Refused(Reason::new(ReasonCode::InputLost, why)));
         };
+        if !result.suits(spec) {
+            let why = format!("the environment {name} works only in another region; `causeway task retry` builds one");
+            return Err(TaskError::Refused(Reason::new(ReasonCode::InputLost, why)));
+        }
+
         attachment::attach(spec, &result, *dataset)?;
         self.note_use(project, build).await?;
         Ok(true)
@@ -183,21 +190,21 @@ impl TaskService {
 
         match self.named_build(project, &earlier.dataset).await? {
             Some((_, BuildState::Running)) => Ok(false),
-            Some((_, BuildState::Ready(result, dataset))) => {
+            Some((_, BuildState::Ready(result, dataset))) if result.suits(spec) => {
                 // The task of the build may have been forgotten since.
                 if earlier.stage == EnvironmentStage::Awaited {
                     attachment::attach(spec, &result, *dataset)?;
                 }
                 Ok(false)
             }
-            None => {
+            _ => {
                 attachment::detach(spec);
                 Ok(true)
             }
         }
     }
 
-    /// Rewords the reason of a task that waits for `build`, or that has failed with it.
+    /// Rewords the reason of a task that waits for `build`, has failed with it, or was cancelled before its end.
     pub(super) fn explain_build(&self, reason: &mut ReasonView, build: TaskId) {
         let Ok(Some(state)) = self.read_model().state(build) else { return };
         let has_failed = state.is_ended() && state != TaskState::Succeeded;
@@ -209,7 +216,22 @@ impl TaskService {
             reason.sentence = "The task's environment could not be built.".to_owned();
             reason.next_step =
                 format!("`causeway task logs {build}` shows why. Correct it, and submit the task again.");
+            if let Some(cause) = self.find(build).ok().and_then(|task| task.summary.reason) {
+                reason.detail = format!("its environment's build, task {build}, ended with {cause}");
+            }
+        } else if reason.code == ReasonCode::Cancelled.code() && !state.is_ended() {
+            reason.next_step =
+                format!("No action needed: its build, task {build}, stops too unless others wait for it.");
         }
+    }
+
+    /// The build that a task has waited for, if that has failed.
+    #[doc(hidden)]
+    pub fn failed_build(&self, task: TaskId) -> Option<TaskView> {
+        let build = self.deferred().read(task, |task| task.build)??;
+        let state = self.read_model().state(build).ok()??;
+
+        if state == TaskState::Failed { self.get(build).ok() } else { None }
     }
 
     /// The build that a task waits for, unless that has ended.
@@ -234,7 +256,8 @@ impl TaskService {
         classes.await?.map_err(TaskError::Refused)
     }
 
-    /// A build that the task can use. One for a base without free capacity counts only if no base has any.
+    /// A build that the task can use, a finished one if possible. One for a base without free capacity counts only if
+    /// no base has any.
     async fn find_build<'a>(
         &self,
         project: &str,
@@ -242,6 +265,7 @@ impl TaskService {
         bases: &'a [Base],
     ) -> Result<Option<(&'a Base, Build, BuildState)>, TaskError> {
         let has_room = bases.iter().any(|base| base.has_room);
+        let mut running = None;
 
         for base in bases {
             if has_room && !base.has_room && self.choose_builder(project, recipe, &bases[..1]).await.is_ok() {
@@ -249,13 +273,16 @@ impl TaskService {
             }
             for build in self.builds_of(project, &recipe.key(base))? {
                 if let Some((build, state)) = self.state_of(project, build).await?
-                    && build.suits(base)
+                    && build.suits(base, self.place_of_build(&build).as_ref())
                 {
-                    return Ok(Some((base, build, state)));
+                    if matches!(state, BuildState::Ready(..)) {
+                        return Ok(Some((base, build, state)));
+                    }
+                    running.get_or_insert((base, build, state));
                 }
             }
         }
-        Ok(None)
+        Ok(running)
     }
 
     /// The first of `bases` for which some pool can build, with the task that does so.
@@ -299,7 +326,11 @@ impl TaskService {
         bases: &'a [Base],
     ) -> Result<(&'a Base, Build, BuildState), TaskError> {
         let project = Owner::parse(principal).project;
-        let (base, task) = self.choose_builder(project, recipe, bases).await?;
+        let (base, mut task) = self.choose_builder(project, recipe, bases).await?;
+        if let Some(budget) = recipe.budget() {
+            let prices = self.list_prices(project, &task).await?;
+            spending::limit_to(&mut task, budget, &prices).map_err(TaskError::Refused)?;
+        }
 
         let dataset = resolved(&task).map(|resolved| resolved.dataset.clone()).unwrap_or_default();
         let regions = if base.image.is_none() { task.placement.regions.clone() } else { Vec::new() };
@@ -310,6 +341,7 @@ impl TaskService {
 
         let build = Build { dataset, task: accepted.task, regions, result: None, used_ms: now_ms() };
         self.store_build(project, &build).await?;
+        self.build_started.notify_one();
         tracing::info!(task_id = %build.task, project, environment = build.dataset, "building an environment");
         Ok((base, build, BuildState::Running))
     }

@@ -8,13 +8,15 @@ use consensus_core::internal::SuitableClass;
 use cpi::ids::ContentDigest;
 use cpi::resource::GIB;
 use cpi::task::job::{DATASET_SCHEME, Environment, EnvironmentStage, FolderInput, ResolvedEnvironment};
-use cpi::task::{InputFile, TaskDocument};
+use cpi::task::{Budget, InputFile, TaskDocument};
 use cpi::units::{ByteSize, CpuAmount, DurationText};
 use serde_json::json;
 use std::collections::BTreeMap;
 
 /// The output in which the build reports how its result is used.
 pub(super) const FACTS_FILE: &str = ".causeway-environment.json";
+/// The environment is moved here once it is complete. A run that fails or is stopped would return a half-made output.
+const RESULT_FOLDER: &str = ".causeway-built";
 
 const BOOTSTRAP: &str = include_str!("build.sh");
 const PROGRAM: &str = include_str!("build.py");
@@ -90,6 +92,11 @@ impl Recipe {
         Ok(Self { task: task.clone(), environment, files, folders })
     }
 
+    /// The budget of the task that needs the environment.
+    pub fn budget(&self) -> Option<&Budget> {
+        self.task.budget.as_ref()
+    }
+
     /// Builds with the same key have the same result, apart from versions that nothing fixes.
     pub fn key(&self, base: &Base) -> String {
         let Environment { file, packages, python, setup, env, secrets, gpus, .. } = &self.environment;
@@ -122,6 +129,7 @@ impl Recipe {
             "has_image": base.image.is_some(),
             "architecture": base.architecture,
             "folder": Environment::FOLDER,
+            "result": RESULT_FOLDER,
             "facts": FACTS_FILE,
         });
 
@@ -143,7 +151,7 @@ impl Recipe {
             "priority": self.task.priority,
             "inputs": self.files,
             "outputs": [
-                { "path": format!("{}/", Environment::FOLDER), "to": format!("{DATASET_SCHEME}{dataset}") },
+                { "path": format!("{RESULT_FOLDER}/"), "to": format!("{DATASET_SCHEME}{dataset}") },
                 { "path": FACTS_FILE },
             ],
             "placement": {

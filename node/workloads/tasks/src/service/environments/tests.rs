@@ -3,13 +3,14 @@
 use super::bases::{self, Base};
 use super::builds::{Build, BuildResult};
 use super::recipe::{Recipe, key_in};
-use super::{attachment, awaited_build, submission_time};
+use super::{attachment, awaited_build, spending, submission_time};
 use consensus_core::internal::SuitableClass;
+use consensus_core::negotiation::ListPrice;
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::resource::{ChipKind, ChipModel, GIB, Quantity};
 use cpi::task::job::{ARRAY_INDEX_VARIABLE, Architecture, JobFeatures};
-use cpi::task::{Format, TaskDocument, parse_task, validate_task};
+use cpi::task::{Budget, Format, TaskDocument, parse_task, validate_task};
 use serde_json::json;
 
 /// A task as a client submits it, with these requirements.
@@ -131,4 +132,39 @@ fn a_task_that_waited_for_its_build_keeps_its_submission_time() {
 
     spec.env.insert(ARRAY_INDEX_VARIABLE.to_owned(), "3".to_owned());
     assert_eq!(submission_time(id, &spec), None);
+}
+
+#[test]
+fn a_build_runs_only_as_long_as_the_budget_pays() {
+    let prices = [("CNY", 72_000_000), ("CNY", 36_000_000), ("EUR", 0)];
+    let prices = prices.map(|(code, hour_micro)| ListPrice { currency: code.into(), hour_micro, egress_micro: 0 });
+    let seconds = |amount_minor, currency: &str| {
+        let budget = Budget { amount_minor, currency: currency.to_owned() };
+        let mut build = Recipe::of(&task("six", "")).unwrap().smallest_task(&Base::default()).unwrap();
+        spending::limit_to(&mut build, &budget, &prices).ok()?;
+
+        assert_eq!(build.budget, Some(budget));
+        Some(build.max_runtime.ms / 1000)
+    };
+
+    // Stopping takes 8 s.
+    assert_eq!(seconds(300, "CNY"), Some(292));
+    assert_eq!(seconds(20, "CNY"), None);
+    assert_eq!(seconds(100_000, "CNY"), Some(7200));
+    assert_eq!(seconds(1, "EUR"), Some(7200));
+}
+
+#[test]
+fn a_task_of_one_region_shares_a_build_that_runs_there() {
+    let user = task("six", "placement: { regions: dalian }");
+    let base = bases::of(&user, vec![class("dalian", "A", None)]).unwrap().remove(0);
+    let regions = vec!["beijing".parse().unwrap(), "dalian".parse().unwrap()];
+    let build = Build { dataset: "env-1".to_owned(), task: TaskId([1; 16]), regions, result: None, used_ms: 0 };
+
+    assert!(!build.suits(&base, None));
+    for (region, expected) in build.regions.iter().zip([false, true]) {
+        let result = BuildResult { region: Some(region.clone()), ..BuildResult::default() };
+        assert_eq!(build.suits(&base, Some(region)), expected);
+        assert_eq!(result.suits(&user), expected);
+    }
 }
