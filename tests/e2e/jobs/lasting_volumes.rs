@@ -186,7 +186,15 @@ async fn a_volume_moves_to_another_worker_and_outlives_it_in_a_snapshot() {
     b.start(&ring);
     let is_back = || async { cli(&ring, 0, "worker list").1.split_whitespace().any(|word| word == "ready") };
     until(WAIT_TIMEOUT, is_back).await.unwrap();
+    let user = start(&ring, &task("cp h/key out", &["home:h", "near:n"])).await;
     prints(&ring, 0, "worker remove a --cascade -y", 0, "");
+
+    // Its task has waited, and follows it.
+    let client = ring.client(0).unwrap();
+    let path = format!("/v1/tasks/{user}/checkpoints");
+    let retry = async || client.get(&path, vec![]).await.unwrap()["retried_as"].as_str().map(str::to_owned);
+    until(WAIT_TIMEOUT, || async { retry().await.is_some() }).await.unwrap();
+    reaches(&ring, &retry().await.unwrap(), "succeeded").await;
 
     // The same holds for its pool, and its neighbour stays with it.
     let invitation = ok(&ring, "worker invite --pool spare");

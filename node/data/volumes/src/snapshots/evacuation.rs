@@ -130,7 +130,6 @@ impl Snapshots {
         owned: &Owned,
         destination: &Destination,
     ) -> Result<Option<String>, ApiError> {
-        let (project, name) = key;
         let _turn = self.turn(key).await;
         // After the move it is deleted in the background.
         if self.id_of(key)? != Some(owned.id) {
@@ -151,7 +150,7 @@ impl Snapshots {
             Destination::Pools(pools) => (owned.member, pools.clone()),
             Destination::Home => (parts.mesh.me(), self.volumes.hosting.pools_by_size().await?),
         };
-        Policy::of(&parts.records, &parts.members, project)?.check_provider(member)?;
+        Policy::of(&parts.records, &parts.members, &key.0)?.check_provider(member)?;
         let Status { pool, host, .. } = self.choose_place(&owned.status, member, pools).await?;
 
         let region = parts.members.region(member);

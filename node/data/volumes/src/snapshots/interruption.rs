@@ -2,7 +2,7 @@
 
 use super::{Key, Operation, Row, Snapshots, VOLUME_SNAPSHOTS};
 use crate::failed;
-use cpi::ids::TaskId;
+use cpi::ids::{MemberId, TaskId};
 use node_alerts::NewAlert;
 use node_api::problem::ApiError;
 use node_api::time::now_ms;
@@ -53,9 +53,13 @@ impl Snapshots {
                 continue;
             }
 
-            // A task may have another volume, which is still on its way.
-            let may_wait = rows.iter().any(|(other, row)| other.0 == key.0 && row.activity() == VolumeActivity::Move);
-            match self.retry_tasks_of(key, may_wait).await {
+            // Its neighbours arrive first. A task may need them too, or take the room of the tasks that restore them.
+            let place = self.place_of(&key.0, &key.1);
+            if rows.iter().any(|((project, _), other)| self.destination_of(project, other) == place) {
+                continue;
+            }
+
+            match self.retry_tasks_of(key).await {
                 Ok(given_up) => alerts.extend(given_up.into_iter().map(|alert| (key.0.clone(), alert))),
                 Err(error) => tracing::warn!(volume = key.1, error = error.detail, "failed to retry a volume's tasks"),
             }
@@ -63,7 +67,19 @@ impl Snapshots {
         alerts
     }
 
-    async fn retry_tasks_of(&self, key: &Key, may_wait: bool) -> Result<Vec<NewAlert>, ApiError> {
+    /// A volume's region, and its worker or else its pool.
+    fn place_of(&self, project: &str, name: &str) -> Option<(MemberId, String)> {
+        let owned = self.volumes.find(project, name).ok()??;
+        Some((owned.member, owned.status.host.unwrap_or(owned.status.pool)))
+    }
+
+    /// Where a removal is moving the row's volume.
+    fn destination_of(&self, project: &str, row: &Row) -> Option<(MemberId, String)> {
+        let operation = row.operation.as_ref().filter(|_| row.is_evacuating)?;
+        self.place_of(project, operation.successor.as_ref()?)
+    }
+
+    async fn retry_tasks_of(&self, key: &Key) -> Result<Vec<NewAlert>, ApiError> {
         let _turn = self.turn(key).await;
         let mut row = self.row(key)?;
         let restored_at_ms = restore::last(self.records()).map_err(failed)?.map_or(0, |last| last.restored_at_ms);
@@ -77,7 +93,7 @@ impl Snapshots {
             }
 
             let Err(error) = self.ports.retry(task).await else { continue };
-            interruption.refusals += u32::from(!may_wait);
+            interruption.refusals += 1;
             if interruption.refusals < REFUSALS_MAX {
                 row.interrupted.push(interruption);
             } else {
