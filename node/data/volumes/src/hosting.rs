@@ -245,7 +245,8 @@ impl Hosting {
         hosted.status.ended_periods.extend(ended);
         hosted.rent.follow(&hosted.status, at, at);
         HOSTED_VOLUMES.store(&self.parts.records, &id, hosted).await.map_err(failed)?;
-        if hosted.rent.report(self.parts.accounts.as_ref(), id, Rental::To(hosted.owner)).await {
+        let is_own = hosted.owner == self.parts.mesh.me();
+        if hosted.rent.report(self.parts.accounts.as_ref(), id, Rental::To(hosted.owner), is_own).await {
             HOSTED_VOLUMES.store(&self.parts.records, &id, hosted).await.map_err(failed)?;
         }
         Ok(())

@@ -548,7 +548,7 @@ impl Volumes {
         owned.rent.stop_at(owned.deleted_at);
         self.store(key, owned).await.map_err(SyncError::Unanswered)?;
         let rental = Rental::From(owned.member, key.0.clone());
-        let is_reported = owned.rent.report(self.parts.accounts.as_ref(), id, rental).await;
+        let is_reported = owned.rent.report(self.parts.accounts.as_ref(), id, rental, true).await;
         if owned.is_deleting && result.is_ok() && !owned.rent.is_due {
             let mut batch = RecordBatch::default();
             VOLUMES.delete(&mut batch, key);

@@ -7,6 +7,10 @@ use cpi::ids::TaskId;
 use node_billing::Accounts;
 use serde::{Deserialize, Serialize};
 
+/// How many reported periods a volume's own region keeps. After a restore, the escrow has newer periods than billing,
+/// which would never end those of the backup.
+const PERIODS_KEPT: usize = 16;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rent {
     /// The last period, after those that billing may lack.
@@ -63,7 +67,7 @@ impl Rent {
     }
 
     /// Reports the periods to billing if they are due. Returns whether that changed them.
-    pub async fn report(&mut self, accounts: Option<&Accounts>, volume: TaskId, rental: Rental) -> bool {
+    pub async fn report(&mut self, accounts: Option<&Accounts>, volume: TaskId, rental: Rental, is_own: bool) -> bool {
         if !self.is_due {
             return false;
         }
@@ -73,7 +77,10 @@ impl Rent {
             tracing::warn!(%volume, error = error.detail, "failed to meter a volume; will retry");
             return false;
         }
-        self.periods.drain(..self.periods.len().saturating_sub(1));
+
+        // A provider gets the ends of its sales back from their buyers.
+        let kept = if is_own { PERIODS_KEPT } else { 1 };
+        self.periods.drain(..self.periods.len().saturating_sub(kept));
         self.is_due = false;
         true
     }
@@ -92,5 +99,17 @@ mod tests {
         let spans: Vec<_> =
             rent.periods.iter().map(|it| (it.number, it.began_at.0, it.ended_at.map(|at| at.0))).collect();
         assert_eq!(spans, [(1, 9, Some(30)), (2, 29, Some(40)), (3, 59, None)]);
+    }
+
+    #[tokio::test]
+    async fn the_end_of_a_period_can_be_reported_again_after_a_restore() {
+        let mut rent = Rent::default();
+        for number in 1..=20 {
+            rent.follow(&Status { period: Some(number), ..Status::default() }, Timestamp(0), Timestamp(1));
+            assert!(rent.report(None, TaskId([0; 16]), Rental::To(node_testkit::HOME), true).await);
+        }
+
+        let ended = rent.periods.iter().filter(|period| period.ended_at.is_some());
+        assert!(ended.map(|period| period.number).eq(5..20));
     }
 }
