@@ -57,7 +57,7 @@ async fn an_environment_is_built_again_only_if_its_files_change() {
     // A build ends with the last task that waits for it.
     write(&ring, "two", "edited", "sleep 3600");
     let task: Value = serde_json::from_str(&ok(&ring, "task run task.json -o json")).unwrap();
-    ok(&ring, &format!("task cancel {}", task["id"].as_str().unwrap()));
+    ok(&ring, &format!("task cancel {} --yes", task["id"].as_str().unwrap()));
 
     let message = refusal(cli(&ring, &format!("task wait {}", task["environment_build"].as_str().unwrap())));
     assert!(message.contains("cancelled"), "{message}");
