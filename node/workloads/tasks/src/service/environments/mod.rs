@@ -217,7 +217,7 @@ impl TaskService {
             reason.next_step =
                 format!("`causeway task logs {build}` shows why. Correct it, and submit the task again.");
             if let Some(cause) = self.find(build).ok().and_then(|task| task.summary.reason) {
-                reason.detail = format!("its environment's build, task {build}, ended with {cause}");
+                reason.detail = format!("its environment's build, task {build}, has ended: {cause}");
             }
         } else if reason.code == ReasonCode::Cancelled.code() && !state.is_ended() {
             reason.next_step =
