@@ -100,4 +100,16 @@ mod tests {
             rent.periods.iter().map(|it| (it.number, it.began_at.0, it.ended_at.map(|at| at.0))).collect();
         assert_eq!(spans, [(1, 9, Some(30)), (2, 29, Some(40)), (3, 59, None)]);
     }
+
+    #[tokio::test]
+    async fn the_end_of_a_period_can_be_reported_again_after_a_restore() {
+        let mut rent = Rent::default();
+        for number in 1..=20 {
+            rent.follow(&Status { period: Some(number), ..Status::default() }, Timestamp(0), Timestamp(1));
+            assert!(rent.report(None, TaskId([0; 16]), Rental::To(node_testkit::HOME), true).await);
+        }
+
+        let ended = rent.periods.iter().filter(|period| period.ended_at.is_some());
+        assert!(ended.map(|period| period.number).eq(5..20));
+    }
 }

@@ -3,7 +3,10 @@
 use crate::app::App;
 use crate::app::placement::{Placement, PlacementParts, storage};
 use anyhow::Context as _;
+use consensus_core::negotiation::HostInput;
 use consensus_core::registry::Standing;
+use cpi::ids::MemberId;
+use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::projects::ProjectArtifacts;
 use node_billing::Inbox;
 use node_billing::budgets::StoredBudgets;
@@ -14,6 +17,7 @@ use node_membership::roster::Members;
 use node_registry::dictionary::DictionaryService;
 use node_scheduling::StoredPolicy;
 use node_tasks::metrics;
+use node_tasks::negotiation::NegotiationHandle;
 use node_tasks::observer::{RunObserver, SubmitObserver};
 use node_tasks::quotas::Quotas;
 use node_tasks::readiness::PlacementReady;
@@ -183,13 +187,40 @@ pub(super) async fn quotas(app: &mut App) -> anyhow::Result<()> {
 }
 
 pub(super) async fn expelled_origins(app: &mut App) -> anyhow::Result<()> {
-    let state = (app.placement()?.tasks.service(), app.get::<Members>()?);
-    background::every("expelled_origins", Duration::from_secs(5), &app.stop, state, |(tasks, members)| async move {
+    let placement = app.placement()?;
+    let state = (placement.tasks.service(), placement.negotiation.clone(), app.get::<Members>()?);
+    let period = Duration::from_secs(5);
+
+    background::every("expelled_origins", period, &app.stop, state, |(tasks, negotiation, members)| async move {
         let records = members.borrow().clone();
         let expelled = records.iter().filter(|record| record.standing == Standing::Expelled);
-        tasks.cancel_adopted_from(&expelled.map(|record| record.member).collect::<Vec<_>>()).await
+        let expelled: Vec<MemberId> = expelled.map(|record| record.member).collect();
+
+        tasks.cancel_adopted_from(&expelled).await?;
+        stop_abandoned_runs(&negotiation, expelled).await
     });
     Ok(())
+}
+
+/// Stops the guests' runs whose leases only `expelled` members could renew. Frozen, they would keep their servers for hours.
+async fn stop_abandoned_runs(negotiation: &NegotiationHandle, expelled: Vec<MemberId>) -> anyhow::Result<()> {
+    if expelled.is_empty() {
+        return Ok(());
+    }
+
+    let stop = negotiation.update(move |machine, now| {
+        let me = machine.me();
+        let is_gone = |member: &MemberId| *member != me && expelled.contains(member);
+        let leases = machine.provider().leases().map(|lease| &lease.record);
+        let abandoned = leases.filter(|lease| is_gone(&lease.origin) && lease.custodians.iter().all(is_gone));
+        let runs: Vec<_> = abandoned.map(|lease| lease.attempt).collect();
+
+        for run in runs {
+            let reason = Reason::new(ReasonCode::NotPermitted, "the task's region is no longer a member");
+            machine.handle_host(now, HostInput::Displace(run, reason));
+        }
+    });
+    Ok(stop.await?)
 }
 
 /// Announces the node's stop, so that runs continue through it.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::snapshots::evacuation::Destination;
+use crate::snapshots::interruption::REFUSALS_MAX;
 use crate::snapshots::{SnapshotPorts, Snapshots, TaskOutcome, check_not_moving};
 use async_trait::async_trait;
 use cpi::ids::TaskId;
@@ -14,6 +15,9 @@ use std::io::Read;
 use std::sync::{Arc, Mutex};
 
 const TRAINING: TaskId = TaskId([101; 16]);
+const REPLICA: TaskId = TaskId([102; 16]);
+/// Its retry is refused.
+const UNFUNDED: TaskId = TaskId([103; 16]);
 
 #[derive(Default)]
 struct State {
@@ -23,6 +27,7 @@ struct State {
     /// Tasks whose keys begin with this fail.
     failing: Option<&'static str>,
     users: Vec<TaskId>,
+    retried: Vec<TaskId>,
 }
 
 /// Each task ends at once, and the first response to its submission is lost.
@@ -80,8 +85,8 @@ impl SnapshotPorts for Tasks {
         Ok(self.0.lock().unwrap().users.clone())
     }
 
-    fn follows(&self, _: TaskId) -> Result<bool, ApiError> {
-        Ok(true)
+    fn follows(&self, task: TaskId) -> Result<bool, ApiError> {
+        Ok(task != REPLICA)
     }
 
     async fn cancel(&self, task: TaskId) -> Result<(), ApiError> {
@@ -89,7 +94,11 @@ impl SnapshotPorts for Tasks {
         Ok(())
     }
 
-    async fn retry(&self, _: TaskId) -> Result<(), ApiError> {
+    async fn retry(&self, task: TaskId) -> Result<(), ApiError> {
+        if task == UNFUNDED {
+            return Err(ApiError::new(Code::Refused, "no budget"));
+        }
+        self.0.lock().unwrap().retried.push(task);
         Ok(())
     }
 }
@@ -241,4 +250,34 @@ async fn an_evacuation_accepts_no_higher_price_and_keeps_the_volume_if_it_fails(
     assert!(snapshots.evacuate(&key(), &owned, &pools).await.unwrap_err().detail.contains("needs a task"));
     assert_eq!(home.stored().id, id);
     assert_eq!(host.node.backend.sizes(), [GIB]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tasks_that_an_evacuation_stops_are_retried_once_or_reported() {
+    let (_network, home, _host) = regions().await;
+    home.create().await;
+    let tasks = Arc::new(Tasks::default());
+    tasks.0.lock().unwrap().users.extend([TRAINING, REPLICA, UNFUNDED]);
+    let snapshots = service(&home, &tasks);
+    let pools = Destination::Pools(vec![node_testkit::POOL.to_owned()]);
+    let owned = home.volumes.find(PROJECT, NAME).unwrap().unwrap();
+
+    snapshots.evacuate(&key(), &owned, &pools).await.unwrap();
+    snapshots.round().await;
+    snapshots.retry_interrupted().await;
+    assert!(tasks.0.lock().unwrap().users.is_empty());
+    assert!(tasks.0.lock().unwrap().retried.is_empty());
+
+    drop(snapshots);
+    let home = home.restart_after(MINUTE).await;
+    let snapshots = service(&home, &tasks);
+    settle(&snapshots).await;
+
+    let mut alerts = Vec::new();
+    for _ in 0..=REFUSALS_MAX {
+        alerts.extend(snapshots.retry_interrupted().await);
+    }
+    assert_eq!(tasks.0.lock().unwrap().retried, [TRAINING]);
+    assert_eq!(alerts.len(), 1);
+    assert!(alerts[0].1.summary.contains("no budget"));
 }

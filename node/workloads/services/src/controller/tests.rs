@@ -521,3 +521,16 @@ fn no_history_leaks_a_replica_and_each_ends_in_the_wanted_state() {
         assert!(world.open().is_empty() && world.stored.replicas.is_empty(), "seed {seed}");
     }
 }
+
+#[test]
+fn a_service_has_no_replicas_while_its_volume_moves_and_gets_them_back() {
+    let mut world = World::serving(spec(2, 2));
+
+    world.controller.awaits_volume = true;
+    world.run(10 * MINUTE);
+    assert_eq!((world.state(), world.open().len()), (ServiceState::Starting, 0));
+
+    world.controller.awaits_volume = false;
+    world.run(MINUTE);
+    assert_eq!((world.state(), world.ready()), (ServiceState::Ready, vec![3, 4]));
+}
