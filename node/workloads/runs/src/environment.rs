@@ -85,6 +85,20 @@ mod tests {
     }
 
     #[test]
+    fn pip_trusts_a_mirror_only_if_it_has_no_tls() {
+        for (mirror, env, expected) in [
+            ("http://user:key@mirror:8081/simple", json!({}), Some("mirror:8081")),
+            ("http://mirror/simple", json!({ "PIP_TRUSTED_HOST": "own" }), Some("own mirror")),
+            ("http://mirror/simple", json!({ "PIP_INDEX_URL": "own" }), None),
+            ("https://mirror/simple", json!({}), None),
+        ] {
+            let mut spec: TaskDocument = serde_json::from_value(json!({ "name": "t", "env": env })).unwrap();
+            add_defaults(&mut spec, None, [("PIP_INDEX_URL".to_owned(), mirror.to_owned())].into());
+            assert_eq!(spec.env.get("PIP_TRUSTED_HOST").map(String::as_str), expected, "{mirror} {env}");
+        }
+    }
+
+    #[test]
     fn the_tasks_image_and_index_win_over_the_regions() {
         let mirrors =
             || ["PIP_INDEX_URL", "UV_DEFAULT_INDEX"].map(|name| (name.to_owned(), "mirror".to_owned())).into();

@@ -197,6 +197,12 @@ mod tests {
     }
 
     #[test]
+    fn kubernetes_builds_an_environment_only_on_an_image() {
+        assert_eq!(assumed_software("kubernetes"), JobFeatures::BUILDS);
+        assert!(assumed_software("slurm").contains(JobFeatures::PYTHON));
+    }
+
+    #[test]
     fn a_plugin_reports_only_its_own_pools() {
         let mut seen = InventoryState::default();
         let pools = ["mine", "theirs", "nobodys"].map(|name| pool(name, Firmness::Held));

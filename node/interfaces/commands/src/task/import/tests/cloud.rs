@@ -126,6 +126,14 @@ fn the_commands_decide_the_image_the_user_and_the_vendor() {
 }
 
 #[test]
+fn a_python_version_that_the_tool_would_choose_gets_a_note() {
+    for (fields, expected) in [("", true), ("python: '3.11'", false), ("image: a/b", false)] {
+        let draft = convert(&format!("type: task\ncommands: [pip install x]\n{fields}"), "file").unwrap();
+        assert_eq!(draft.notes().iter().any(|note| note.contains("no version of Python")), expected, "{fields}");
+    }
+}
+
+#[test]
 fn a_job_that_cannot_work_gives_a_document_that_does_not_run() {
     for (text, obstacle) in [
         ("run: ls\nfile_mounts: { /out: { source: 's3://b' } }", "line 2: /out: writable bucket mounts"),
