@@ -396,10 +396,13 @@ impl Seller {
                 if objection.ground == Ground::Amount && is_lost && sale.may_be_lost && sale.concede_results() {
                     self.issue(run, sale, Kind::Final, signed.receipt.until);
                 }
+
+                // After a restore, a region's own run may be metered past its end, and no partner has its receipt.
+                let trusts_buyer = sale.missed_outcome || sale.buyer == self.me;
                 if let Some(wall_ms) = objection.ending.and_then(|ending| ending.wall_ms)
                     && objection.ground == Ground::Time
                     && signed.receipt.kind == Kind::Final
-                    && sale.missed_outcome
+                    && trusts_buyer
                     && let Some(excess_ms @ 1..) = sale.meter.usage.running_ms.checked_sub(wall_ms)
                 {
                     sale.meter.usage.running_ms = wall_ms;

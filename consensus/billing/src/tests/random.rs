@@ -87,8 +87,9 @@ fn both_ledgers_agree_or_name_a_dispute_and_no_second_is_charged_twice() {
         for Plan { deal, fate, ran_ms, .. } in plans {
             let sale = world.stored(deal.provider, deal.run, Side::Provider);
             let missed_outcome = matches!(sale, Some(Run::Sale(sale)) if sale.missed_outcome);
+            let is_own = deal.buyer == deal.provider;
             match fate {
-                Fate::Overtime if missed_outcome => assert_eq!(world.agreed(deal), ran_ms),
+                Fate::Overtime if missed_outcome || is_own => assert_eq!(world.agreed(deal), ran_ms),
                 Fate::Succeeds => assert!((ran_ms - 3_000..=ran_ms).contains(&world.agreed(deal)), "{deal:?}"),
                 Fate::Lost | Fate::Superseded => assert_eq!(world.agreed(deal), 0),
                 Fate::Overpriced => assert_disputed(&world, deal, Ground::Terms),

@@ -3,6 +3,7 @@
 use super::world::{World, identity, member};
 use crate::ledger::Account;
 use crate::money::{Currency, Money};
+use crate::observation::Outcome;
 use crate::payment::{Payment, PaymentKey};
 use crate::period::Calendar;
 use crate::recovery::{Cursor, Document, documents};
@@ -65,6 +66,26 @@ fn a_restored_buyer_keeps_paying_for_its_volume() {
     world.pass(10_000);
     assert_eq!(world.disputes, []);
     assert_eq!(world.balance(1, Account::Partner(member(0))), 60_000);
+}
+
+#[test]
+fn an_own_run_that_ended_after_the_backup_is_charged_for_its_reported_time() {
+    let mut world = World::new(0);
+    let deal = world.start(0, 0);
+    world.pass(2_000);
+    let backup = world.nodes[0].disk.lock().rows.clone();
+
+    // The run ends after 3 s. No partner has its receipt, and the backup still has its lease.
+    world.pass(5_000);
+    world.nodes[0].disk.lock().rows = backup;
+    world.restart(0);
+
+    // A custodian returns the task's end, and the backend no longer knows the run.
+    world.end_at_buyer(deal, Some(3_000), false);
+    world.end_at_provider(deal, Some(Outcome::default()));
+    world.pass(10_000);
+
+    assert_eq!(world.agreed(deal), 3_000);
 }
 
 #[test]
