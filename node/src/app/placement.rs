@@ -506,21 +506,23 @@ fn digest_pace(section: &NegotiationSection) -> DigestPace {
 fn follow_members(parts: &PlacementParts) -> KnownMembers {
     let known = KnownMembers::default();
     let mut members = parts.members.clone();
-    known.set(snapshot(&members.borrow_and_update()));
+    let me = parts.mesh.me();
+    known.set(snapshot(me, &members.borrow_and_update()));
     let (follower, stop) = (known.clone(), parts.stop.clone());
     background::spawn("known_members", async move {
         while let Some(Ok(())) = stop.run_until_cancelled(members.changed()).await {
-            follower.set(snapshot(&members.borrow_and_update()));
+            follower.set(snapshot(me, &members.borrow_and_update()));
         }
     });
     known
 }
 
-fn snapshot(records: &[MemberRecord]) -> BTreeMap<MemberId, KnownMember> {
-    let in_ring = records.iter().filter(|record| record.standing != Standing::Expelled);
+/// A region that has left stays active in its own view, so that it keeps its name and can run its own tasks.
+fn snapshot(me: MemberId, records: &[MemberRecord]) -> BTreeMap<MemberId, KnownMember> {
+    let in_ring = records.iter().filter(|record| record.member == me || record.standing != Standing::Expelled);
     let known = in_ring.map(|record| {
         let keys = record.signing_keys.iter().filter(|span| span.until.is_none()).map(|span| span.key);
-        let active = record.standing == Standing::Active;
+        let active = matches!(record.standing, Standing::Active | Standing::Expelled);
         (record.member, KnownMember { place: record.place.clone(), active, signing_keys: keys.collect() })
     });
     known.collect()

@@ -219,7 +219,14 @@ async fn volumes_return_to_their_owners_when_a_member_leaves() {
     for at in 0..2 {
         let volume = ring.client(at).unwrap().get("/v1/volumes/home", vec![]).await.unwrap();
         assert!(volume["state"] == "ready" && volume["problem"].is_null(), "{volume}");
-        assert_eq!(volume["region"], volume["origin"]);
+        assert_eq!(volume["region"], format!("r{at}"));
     }
     assert_says(&ring, "default", &task("cp h/file out", &["home:h"]), "one").await;
+
+    // The region that has left can still use its own.
+    let former = ring.client(1).unwrap();
+    former.post("/v1/region/uncordon", json!({})).await.unwrap();
+    let accepted = submit(&former, &task("ls h > out", &["home:h"]), "alone").await.unwrap();
+    let done = ended(&former, accepted["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap();
+    assert_eq!(done["state"], "succeeded", "{done}");
 }
