@@ -3,7 +3,7 @@
 use crate::app::App;
 use crate::app::placement::{Placement, PlacementParts, storage};
 use anyhow::Context as _;
-use consensus_core::negotiation::HostInput;
+use consensus_core::negotiation::{HostInput, Input, LeasePhase, Message};
 use consensus_core::registry::Standing;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -213,11 +213,16 @@ async fn stop_abandoned_runs(negotiation: &NegotiationHandle, expelled: Vec<Memb
         let is_gone = |member: &MemberId| *member != me && expelled.contains(member);
         let leases = machine.provider().leases().map(|lease| &lease.record);
         let abandoned = leases.filter(|lease| is_gone(&lease.origin) && lease.custodians.iter().all(is_gone));
-        let runs: Vec<_> = abandoned.map(|lease| lease.attempt).collect();
+        let runs: Vec<_> = abandoned.map(|lease| (lease.attempt, lease.origin, lease.phase)).collect();
 
-        for run in runs {
-            let reason = Reason::new(ReasonCode::NotPermitted, "the task's region is no longer a member");
-            machine.handle_host(now, HostInput::Displace(run, reason));
+        for (run, origin, phase) in runs {
+            if phase == LeasePhase::Ended {
+                // A run's files stay until its end is acknowledged, and no member is left to do that.
+                machine.handle(now, Input::Message { from: origin, message: Message::EndAck(run) });
+            } else {
+                let reason = Reason::new(ReasonCode::NotPermitted, "the task's region is no longer a member");
+                machine.handle_host(now, HostInput::Displace(run, reason));
+            }
         }
     });
     Ok(stop.await?)
