@@ -32,7 +32,11 @@ impl ChunkBackend for PluginAdapter {
     }
 
     async fn transfer(&self, key: RunKey, transfer: Transfer, store: Arc<dyn StoreLink>) -> Result<(), AdapterError> {
-        if self.gateway_view(&key).is_some() || self.can().await?.by_runner {
+        if let Some((gateway, _)) = self.gateway_view(&key) {
+            let Transfer::Deliver(part) = transfer else { return Ok(()) };
+            return gateway.deliver(key, part).await;
+        }
+        if self.can().await?.by_runner {
             return Ok(());
         }
 

@@ -12,17 +12,24 @@ use adapter_files::delivery::restore::write_archive;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 pub(crate) struct ChunksService(pub Arc<Inner>);
+
+impl ChunksService {
+    fn authenticate(&self, headers: &MetadataMap, run: &str) -> Result<RunKey, Status> {
+        let token = headers.get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+        let key = token.filter(|token| is_token(&self.0.secret, run, token)).and_then(|_| key_of(run));
+        key.ok_or_else(|| Status::unauthenticated("the token is not for this run"))
+    }
+}
 
 #[tonic::async_trait]
 impl proto::run_chunks_server::RunChunks for ChunksService {
     async fn call_store(&self, request: Request<proto::StoreCall>) -> Result<Response<proto::StoreReply>, Status> {
         let (headers, _, proto::StoreCall { run, rank, head, body }) = request.into_parts();
-        let token = headers.get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-        let key = token.filter(|token| is_token(&self.0.secret, &run, token)).and_then(|_| key_of(&run));
-        let key = key.ok_or_else(|| Status::unauthenticated("the token is not for this run"))?;
+        let key = self.authenticate(&headers, &run)?;
         self.0.note_sending(&key, rank).ok_or_else(|| Status::not_found("the run has ended, or has no such rank"))?;
 
         let gateway = Arc::clone(&self.0);
@@ -30,6 +37,21 @@ impl proto::run_chunks_server::RunChunks for ChunksService {
         match called.unwrap_or_else(|error| Err(error.into())) {
             Ok(StoreMessage { head, body }) => Ok(Response::new(proto::StoreReply { head, body })),
             Err(error) => Err(Status::unavailable(error.to_string())),
+        }
+    }
+
+    async fn poll_delivery(
+        &self,
+        request: Request<proto::DeliveryPoll>,
+    ) -> Result<Response<proto::DeliveryWanted>, Status> {
+        let (headers, _, poll) = request.into_parts();
+        let key = self.authenticate(&headers, &poll.run)?;
+
+        let gateway = Arc::clone(&self.0);
+        let polled = tokio::task::spawn_blocking(move || gateway.poll_delivery(&key, &poll)).await;
+        match polled.unwrap_or_else(|error| Err(error.into())) {
+            Ok(sequence) => Ok(Response::new(proto::DeliveryWanted { sequence })),
+            Err(error) => Err(Status::unavailable(format!("failed to record the delivery: {error}"))),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The ranks of a run at the gateway: which runner owns each, and its connection. Their coordinator decides the rest.
 
 use crate::config::GatewayConfig;
+use crate::deliveries::DeliveryRequest;
 use crate::proto;
 use crate::record::GatewayRecord;
 use adapter_contract::chunks::CHUNKS_FEATURE;
@@ -28,6 +29,7 @@ pub(super) struct Rank {
     pub end: Option<RunEnd>,
     /// The connection during which it last reported the state of its checkpoints.
     pub reported_on: Option<u64>,
+    pub delivery: DeliveryRequest,
     /// Its last warning, or report on a transfer.
     pub progress: Option<String>,
     /// When it last sent a piece of an output or a checkpoint.

@@ -19,6 +19,7 @@ mod checkpoints;
 mod chunks;
 mod config;
 mod coordination;
+mod deliveries;
 mod files;
 mod gang;
 pub mod gateway;

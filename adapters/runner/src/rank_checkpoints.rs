@@ -1,10 +1,12 @@
 //! Makes a gang's checkpoint from those that its ranks have sent, and serves `RunRanks`, which takes their reports.
 
 use crate::checkpoints::latest;
+use crate::deliveries::last_delivered;
 use crate::gateway::RunnerGateway;
 use crate::inner::Inner;
 use crate::record::GatewayFolder;
 use crate::{is_token, proto};
+use adapter_contract::chunks::CHUNKS_VARIABLE;
 use adapter_contract::contract::{AdapterError, RunKey, RunState};
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::job::CheckpointFound;
@@ -116,7 +118,17 @@ impl Inner {
         let Some(sequence) = progress.due(&ranks, (after, checkpoint.every_ms), has_failed, false)? else {
             return Ok(None);
         };
-        let parts = found.into_iter().enumerate().filter_map(|(rank, found)| Some((rank, found?))).collect();
+
+        let mut parts: Vec<(usize, CheckpointFound)> =
+            found.into_iter().enumerate().filter_map(|(rank, found)| Some((rank, found?))).collect();
+        if record.request.env.contains_key(CHUNKS_VARIABLE) {
+            // The checkpoint does not wait for the logs of a rank that is out of contact.
+            parts.retain(|(rank, found)| {
+                let is_dispensable = progress.without_files(*rank).is_some_and(|report| report.is_stale);
+                !is_dispensable || last_delivered(&folder.rank(*rank as u32)) >= found.sequence
+            });
+        }
+
         let whole = combine_saves(parts, &progress.writers(), sequence, folder.0.join(COMBINED))
             .inspect_err(|error| progress.refused(error))
             .map_err(CombineError::into_adapter_error)?;

@@ -1,5 +1,6 @@
 //! The runner as a real process against a real runner gateway, including restarts and failures on either side.
 
+mod deliveries;
 mod entering;
 mod environment;
 mod jobs;

@@ -3,7 +3,7 @@
 mod connection;
 mod order;
 pub(crate) mod phases;
-mod result;
+pub(crate) mod result;
 mod storage;
 
 use crate::inner::Inner;

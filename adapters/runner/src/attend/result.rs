@@ -53,7 +53,7 @@ fn hash(path: &Path) -> io::Result<(ContentDigest, u64)> {
 }
 
 /// The reason that a runner reports; `None` for success.
-pub(super) fn reason_of(code: &str, detail: &str) -> Option<Reason> {
+pub(crate) fn reason_of(code: &str, detail: &str) -> Option<Reason> {
     let known = ReasonCode::ALL.iter().copied().find(|known| known.code() == code);
     (!code.is_empty())
         .then(|| Reason::new(known.unwrap_or(ReasonCode::Internal), detail.replace(char::is_control, " ")))

@@ -28,7 +28,7 @@ pub(super) struct Saver {
     step: Option<JoinHandle<Option<Attempt>>>,
     next: Option<Attempt>,
     has_stopped: bool,
-    is_rank: bool,
+    pub is_rank: bool,
 }
 
 /// The state after a step.

@@ -23,6 +23,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 /// A restart of the node during a transfer looks like one refusal.
 const REFUSALS_MAX: u32 = 3;
+/// The pause between a rank's polls while its latest checkpoint is not requested.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct GatewayStore {
     run: String,
@@ -34,9 +37,7 @@ pub(super) struct GatewayStore {
 impl StoreLink for GatewayStore {
     fn call(&self, StoreMessage { head, body }: StoreMessage) -> io::Result<StoreMessage> {
         let (channel, runtime) = lock(&self.connection).clone().ok_or(io::ErrorKind::NotConnected)?;
-        let mut request = Request::new(proto::StoreCall { run: self.run.clone(), rank: self.rank, head, body });
-        let bearer = format!("Bearer {}", self.token).parse();
-        request.metadata_mut().insert("authorization", bearer.map_err(|_| io::Error::other("the token is invalid"))?);
+        let request = self.request(proto::StoreCall { run: self.run.clone(), rank: self.rank, head, body })?;
 
         let (sender, reply) = mpsc::channel();
         let call = runtime.spawn(async move {
@@ -58,6 +59,13 @@ impl GatewayStore {
 
     pub fn connected(&self, channel: Channel) {
         *lock(&self.connection) = Some((channel, Handle::current()));
+    }
+
+    fn request<T>(&self, message: T) -> io::Result<Request<T>> {
+        let mut request = Request::new(message);
+        let bearer = format!("Bearer {}", self.token).parse();
+        request.metadata_mut().insert("authorization", bearer.map_err(|_| io::Error::other("the token is invalid"))?);
+        Ok(request)
     }
 
     /// Restores a checkpoint into the folder `into` of the runner's `folder`, and outlasts a stop of the node. Blocking.
@@ -87,11 +95,15 @@ impl GatewayStore {
     /// Sends the chunks of `file`, if that is a descriptor. Its spool is in `spools`.
     async fn send(self: &Arc<Self>, spools: &Path, file: &Path) -> io::Result<()> {
         for part in parts_of(file)? {
-            let store = Arc::clone(self);
-            let spools = spools.to_owned();
-            tokio::task::spawn_blocking(move || delivery::send(&spools, part, store.as_ref())).await??;
+            self.send_part(spools, part).await?;
         }
         Ok(())
+    }
+
+    async fn send_part(self: &Arc<Self>, spools: &Path, part: Part) -> io::Result<()> {
+        let store = Arc::clone(self);
+        let spools = spools.to_owned();
+        tokio::task::spawn_blocking(move || delivery::send(&spools, part, store.as_ref())).await?
     }
 
     /// Delivers the latest of the checkpoints `saved`, and passes it to `delivered`. Returns once no more will come.
@@ -127,6 +139,67 @@ impl GatewayStore {
             }
         }
         Ok(())
+    }
+
+    /// Delivers those of a rank's checkpoints `saved` that the node requests, and the last one. Returns once no more
+    /// will come.
+    pub async fn send_requested_checkpoints(
+        self: Arc<Self>,
+        folder: PathBuf,
+        mut saved: watch::Receiver<Option<CheckpointFound>>,
+    ) -> io::Result<()> {
+        let mut poll = proto::DeliveryPoll { run: self.run.clone(), rank: self.rank, ..Default::default() };
+        let mut refusals_of_last = 0;
+
+        while saved.changed().await.is_ok() {
+            loop {
+                let Ok(wanted) = self.poll_delivery(&poll).await else {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    continue;
+                };
+                poll.refused = 0;
+
+                let is_last = saved.has_changed().is_err();
+                let latest = saved.borrow_and_update().as_ref().map_or(0, |found| found.sequence);
+                if latest <= poll.delivered {
+                    break;
+                }
+                let sequence = if is_last { latest } else { wanted };
+                if sequence <= poll.delivered {
+                    let _ = tokio::time::timeout(POLL_INTERVAL, saved.changed()).await;
+                    continue;
+                }
+
+                let part = Part { rank: self.rank, name: PartName::Checkpoint(sequence) };
+                match self.send_part(&folder, part).await {
+                    Ok(()) => poll.delivered = sequence,
+                    Err(error) if delivery::is_lasting(&error) && !is_last => {
+                        let reason = delivery::adapter_error(error).reason;
+                        poll.refused = sequence;
+                        reason.code.code().clone_into(&mut poll.reason_code);
+                        poll.reason_detail = reason.detail;
+                    }
+                    Err(error) => {
+                        refusals_of_last += u32::from(delivery::is_lasting(&error));
+                        if refusals_of_last >= REFUSALS_MAX {
+                            return Err(error);
+                        }
+                        tokio::time::sleep(RETRY_PAUSE).await;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the checkpoint that the node requests, or 0.
+    async fn poll_delivery(&self, poll: &proto::DeliveryPoll) -> io::Result<u64> {
+        let (channel, _) = lock(&self.connection).clone().ok_or(io::ErrorKind::NotConnected)?;
+        let mut client = proto::run_chunks_client::RunChunksClient::new(channel);
+        let request = self.request(poll.clone())?;
+
+        let reply = tokio::time::timeout(POLL_TIMEOUT, client.poll_delivery(request)).await?;
+        Ok(reply.map_err(io::Error::other)?.into_inner().sequence)
     }
 
     /// Delivers an output. Waits for space in the store, except for the files left behind.

@@ -1,4 +1,5 @@
 //! Gets the chunks of the command's checkpoints and outputs into the store, before the connection sends their descriptors.
+//! In a gang, a checkpoint's descriptor goes first, and the node requests the chunks.
 
 use super::{Channels, JobControl};
 use crate::program::store::GatewayStore;
@@ -16,31 +17,50 @@ pub(super) struct Delivery {
     store: Arc<GatewayStore>,
     folder: PathBuf,
     progress: Progress,
-    saved: watch::Sender<Option<CheckpointFound>>,
+    /// `None` after the last checkpoint.
+    saved: Option<watch::Sender<Option<CheckpointFound>>>,
+    is_on_request: bool,
     checkpoints: JoinHandle<io::Result<()>>,
 }
 
 impl Delivery {
-    pub fn start(setting: &Setting, channels: &Channels) -> Self {
-        let checkpoint_tx = channels.checkpoint_tx.clone();
-        let changes = Arc::clone(&channels.changes);
-        let delivered = move |found: CheckpointFound| {
-            checkpoint_tx.send_replace(Some(found));
-            changes.send_modify(|count| *count += 1);
-        };
-
+    /// `is_on_request` is for a rank of a gang that saves chunks.
+    pub fn start(setting: &Setting, channels: &Channels, is_on_request: bool) -> Self {
         let store = Arc::clone(&setting.store);
         let folder = setting.folder().to_owned();
         let progress = Arc::clone(&setting.progress);
         let (saved, latest) = watch::channel(None);
-        let sending = Arc::clone(&store).send_checkpoints(folder.clone(), latest, Arc::clone(&progress), delivered);
-        Self { store, folder, progress, saved, checkpoints: tokio::spawn(sending) }
+
+        let checkpoints = if is_on_request {
+            tokio::spawn(Arc::clone(&store).send_requested_checkpoints(folder.clone(), latest))
+        } else {
+            let checkpoint_tx = channels.checkpoint_tx.clone();
+            let changes = Arc::clone(&channels.changes);
+            let delivered = move |found: CheckpointFound| {
+                checkpoint_tx.send_replace(Some(found));
+                changes.send_modify(|count| *count += 1);
+            };
+            tokio::spawn(Arc::clone(&store).send_checkpoints(folder.clone(), latest, Arc::clone(&progress), delivered))
+        };
+        Self { store, folder, progress, saved: Some(saved), is_on_request, checkpoints }
     }
 
-    pub fn note_saved(&self, latest: Option<CheckpointFound>) {
-        if latest.is_some() && latest != *self.saved.borrow() {
-            self.saved.send_replace(latest);
+    pub fn note_saved(&self, latest: Option<CheckpointFound>, channels: &Channels) {
+        let Some(saved) = &self.saved else { return };
+        if latest.is_none() || latest == *saved.borrow() {
+            return;
         }
+
+        if self.is_on_request {
+            channels.checkpoint_tx.send_replace(latest.clone());
+            channels.changes.send_modify(|count| *count += 1);
+        }
+        saved.send_replace(latest);
+    }
+
+    /// Marks the latest checkpoint as the last, which is sent without a request.
+    pub fn end_checkpoints(&mut self) {
+        self.saved = None;
     }
 
     /// Waits for the last checkpoint, and sends `outputs`. Gives up once the gateway has been silent for `linger`, or
@@ -51,7 +71,7 @@ impl Delivery {
         linger: Duration,
         controls: &mut mpsc::UnboundedReceiver<JobControl>,
     ) -> Vec<String> {
-        let Self { store, folder, progress, saved, checkpoints } = self;
+        let Self { store, folder, progress, saved, checkpoints, .. } = self;
         drop(saved);
 
         let sending = async {

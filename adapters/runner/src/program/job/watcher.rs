@@ -94,6 +94,9 @@ impl Watcher {
         lease: Duration,
         channels: Channels,
     ) -> Self {
+        let in_chunks = order.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE);
+        let is_on_request = in_chunks && saver.as_ref().is_some_and(|saver| saver.is_rank);
+
         Self {
             memory: MemoryMonitor::new(child.id()),
             child,
@@ -107,7 +110,7 @@ impl Watcher {
             entry: setting.entry.get().cloned(),
             logs,
             saver,
-            delivery: Delivery::start(setting, &channels),
+            delivery: Delivery::start(setting, &channels, is_on_request),
             rank: None,
             checkpoint_warning: None,
             progress: Arc::clone(&setting.progress),
@@ -244,6 +247,7 @@ impl Watcher {
         let status = status.filter(|_| !self.was_oom_killed(status));
         let report = saver.save_final(status, &self.logs.tails()).await;
         self.note_checkpoint(report);
+        self.delivery.end_checkpoints();
     }
 
     /// Sends the uploads and collects the rest. Returns that, and the run's reason.
@@ -286,7 +290,7 @@ impl Watcher {
         if rank.is_some() && self.channels.rank_tx.send_replace(rank) != rank {
             self.channels.changes.send_modify(|count| *count += 1);
         }
-        self.delivery.note_saved(latest);
+        self.delivery.note_saved(latest, &self.channels);
         if warning != self.checkpoint_warning {
             self.progress.send_replace(warning.clone().unwrap_or_default());
             warning.iter().for_each(|warning| self.logs.note(warning));
