@@ -9,7 +9,7 @@ use nix::sys::time::TimeValLike as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::ExitStatus;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The result, kept until it is reported.
 #[derive(Clone)]
@@ -25,7 +25,7 @@ pub(in crate::program) struct Ended {
 impl Ended {
     pub(super) fn without_command(reason: Reason) -> Self {
         let at = Instant::now();
-        Self { end: end_of(None, Some(reason), at, Vec::new()), at, notice: None, sources: Vec::new() }
+        Self { end: end_of(None, Some(reason), Duration::ZERO, Vec::new()), at, notice: None, sources: Vec::new() }
     }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn reason_of(status: Option<ExitStatus>) -> Option<Reason> {
 pub(super) fn end_of(
     status: Option<ExitStatus>,
     reason: Option<Reason>,
-    started: Instant,
+    ran_for: Duration,
     outputs: Vec<proto::OutputFound>,
 ) -> proto::End {
     let usage = getrusage(UsageWho::RUSAGE_CHILDREN).ok();
@@ -54,7 +54,7 @@ pub(super) fn end_of(
         signal: status.and_then(|status| status.signal()),
         reason_code: reason.as_ref().map(|reason| reason.code.code().to_owned()).unwrap_or_default(),
         reason_detail: reason.map(|reason| reason.detail).unwrap_or_default(),
-        wall_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
+        wall_ms: u64::try_from(ran_for.as_millis()).unwrap_or(u64::MAX),
         cpu_ms: u64::try_from(cpu_ms).unwrap_or(0),
         memory_peak_bytes: usage.map_or(0, |usage| u64::try_from(usage.max_rss()).unwrap_or(0) * 1024),
         outputs,

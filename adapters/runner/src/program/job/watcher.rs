@@ -196,11 +196,17 @@ impl Watcher {
 
         // The checkpoint goes first, because the platform may kill the job at any moment.
         let failure = self.failure(status);
+        let command_time = self.started.elapsed();
         self.save_final(status).await;
-        let (outputs, reason) = self.deliver(failure, limit).await;
+
+        // As on workers, uploads are charged and packing is not.
+        let uploads_began = Instant::now();
+        let (events, uploaded) = self.upload(limit).await;
+        let ran_for = command_time + uploads_began.elapsed();
+        let (outputs, reason) = self.collect_outputs(failure, events, uploaded.err()).await;
 
         let (found, sources): (Vec<_>, Vec<_>) = outputs.into_iter().unzip();
-        let end = end_of(status, reason, self.started, found);
+        let end = end_of(status, reason, ran_for, found);
         if !self.is_rejected {
             let in_chunks = self.order.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE);
             let files = if in_chunks { sources.as_slice() } else { &[] };
@@ -250,13 +256,18 @@ impl Watcher {
         self.delivery.end_checkpoints();
     }
 
-    /// Sends the uploads and collects the rest. Returns that, and the run's reason.
-    async fn deliver(&mut self, failure: Option<Reason>, limit: Option<Instant>) -> (outputs::Outputs, Option<Reason>) {
-        let (events, uploaded) = self.upload(limit).await;
+    /// Collects what was not uploaded. Returns that, and the run's reason.
+    async fn collect_outputs(
+        &mut self,
+        failure: Option<Reason>,
+        upload_events: Vec<UploadEvent>,
+        upload_failure: Option<Reason>,
+    ) -> (outputs::Outputs, Option<Reason>) {
         let mut ending = outputs::ending(&self.folder, &self.order, &self.options);
         ending.rank = self.rank;
         (ending.failure, ending.limits) = (failure, self.limits.hits());
-        (ending.upload_failure, ending.upload_events) = (uploaded.err(), events);
+        ending.upload_failure = upload_failure;
+        ending.upload_events = upload_events;
         let (outputs, collected) = outputs::collect(ending, &self.order).await;
         collected.warnings.iter().for_each(|warning| self.logs.note(warning));
         (outputs, collected.failure)

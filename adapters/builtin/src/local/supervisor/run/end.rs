@@ -55,6 +55,9 @@ impl Supervision<'_> {
     }
 
     fn end(&mut self, upload_failure: Option<Reason>) -> RunEnd {
+        // Packing the outputs is not charged. Zero would mean that the time is unknown.
+        let wall_ms = if self.status.is_some() { clock::boot_ms().saturating_sub(self.started_ms).max(1) } else { 0 };
+
         let (exit_code, signal) = match self.status {
             Some(WaitStatus::Exited(_, code)) => (Some(code), None),
             Some(WaitStatus::Signaled(_, signal, _)) => (None, Some(signal as i32)),
@@ -73,7 +76,6 @@ impl Supervision<'_> {
         let reason = collected.failure.map(|reason| self.limits.explain(reason));
         let (cpu_ms, resident_peak) = children_usage();
         let memory_peak_bytes = self.group.as_ref().and_then(RunGroup::memory_peak).unwrap_or(resident_peak);
-        let wall_ms = if self.status.is_some() { clock::boot_ms().saturating_sub(self.started_ms) } else { 0 };
         let usage = Usage { wall_ms, cpu_ms, memory_peak_bytes };
         RunEnd { exit_code, signal, reason, usage, outputs: collected.found }
     }
