@@ -40,22 +40,32 @@ impl Rank {
         Self { number, since }
     }
 
-    /// Whether the rank's command has written or changed an entry.
-    pub(crate) fn has_written(&self, meta: &Metadata) -> bool {
-        UNIX_EPOCH + Duration::new(meta.ctime().unsigned_abs(), meta.ctime_nsec() as u32) > self.since
+    /// Whether the rank's command has written or changed an entry with this [`change_time`].
+    pub(crate) fn has_written(&self, changed: SystemTime) -> bool {
+        changed > self.since
     }
 
     /// Returns whether an entry belongs in this rank's archive, and marks its header if it is inherited.
-    pub(crate) fn includes(&self, meta: &Metadata, header: &mut Header) -> bool {
-        self.has_written(meta) || (self.number == 0 && header.set_groupname(INHERITED).is_ok())
+    pub(crate) fn includes(&self, changed: SystemTime, header: &mut Header) -> bool {
+        self.has_written(changed) || (self.number == 0 && header.set_groupname(INHERITED).is_ok())
     }
+}
+
+/// The last change of an entry's content or attributes, which a program cannot set.
+pub(crate) fn change_time(meta: &Metadata) -> SystemTime {
+    UNIX_EPOCH + Duration::new(meta.ctime().unsigned_abs(), meta.ctime_nsec() as u32)
 }
 
 /// A path with `#` for each of its numbers.
 pub(crate) fn series_of(path: &Path) -> String {
-    let mut name: Vec<char> = path.to_string_lossy().replace(|c: char| c.is_ascii_digit(), "#").chars().collect();
-    name.dedup_by(|a, b| (*a, *b) == ('#', '#'));
-    name.into_iter().collect()
+    let path = path.to_string_lossy();
+    let mut series = String::with_capacity(path.len());
+    for c in path.chars().map(|c| if c.is_ascii_digit() { '#' } else { c }) {
+        if c != '#' || !series.ends_with('#') {
+            series.push(c);
+        }
+    }
+    series
 }
 
 /// Where a rank's entry goes in the result.

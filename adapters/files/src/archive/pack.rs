@@ -11,7 +11,7 @@ use super::{ArchiveError, Limits, header, is_safe_link, relative_link};
 use crate::delivery::snapshot::Snapshot;
 use crate::folder::Hashing;
 use crate::outputs::inputs::{Inputs, Tally};
-use crate::ranks::Rank;
+use crate::ranks::{Rank, change_time};
 use crate::store::{Content, Entry};
 use cpi::ids::ContentDigest;
 use rustix::fs::FileType;
@@ -213,7 +213,7 @@ impl<'a, 's> Packer<'a, 's> {
     fn file(&mut self, folder: &Folder, name: &OsStr, path: &Path) -> Result<(), ArchiveError> {
         let (file, meta) = folder.open(name).map_err(|error| ArchiveError::io(&folder.path().join(name), error))?;
         let mut header = header(EntryType::Regular, meta.mode(), meta.len(), mtime(&meta));
-        if self.rank.is_some_and(|rank| !rank.includes(&meta, &mut header)) {
+        if self.rank.is_some_and(|rank| !rank.includes(change_time(&meta), &mut header)) {
             return Ok(());
         }
 
@@ -233,7 +233,7 @@ impl<'a, 's> Packer<'a, 's> {
                 tar.append_data(&mut header, path, content)
             }
             Target::Snapshot(snapshot) => {
-                let is_inherited = self.rank.is_some_and(|rank| !rank.has_written(&meta));
+                let is_inherited = self.rank.is_some_and(|rank| !rank.has_written(change_time(&meta)));
                 let entry = Entry { is_inherited, ..entry_of(path, &meta) };
                 snapshot.add_final(entry, &file, meta.len(), &folder.path().join(name))
             }

@@ -13,7 +13,6 @@ use adapter_contract::chunks::{Part, PartName};
 use cpi::ids::ContentDigest;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -40,7 +39,7 @@ impl Base {
 /// Identifies a large file that is at rest. Writes through a memory map may not show in the time of a recent one.
 fn version_of(entry: &Entry) -> Option<ContentDigest> {
     let is_at_rest = entry.size >= CHUNK_BYTES_MIN as u64 && entry.writer.is_none() && entry.is_idle();
-    is_at_rest.then(|| ContentDigest::of(entry.version().as_bytes()))
+    is_at_rest.then(|| ContentDigest::of(&entry.version()))
 }
 
 impl Checkpoints {
@@ -75,24 +74,23 @@ impl Checkpoints {
         let spool = SpoolWriter::create(&self.spool(sequence), stored, Ledger::of(&self.store).reserve(0)?)?;
         let mut snapshot = Snapshot::new(&spool, self.origin(listing, state));
         for listed in &listing.entries {
-            let Entry { path, meta, .. } = listed;
-            let mtime = meta.mtime().try_into().unwrap_or(0);
-            let mut entry = store::Entry::new(path.clone(), meta.mode() & 0o777, mtime, Content::Folder);
-            entry.is_inherited = self.rank.is_some_and(|rank| !rank.has_written(meta));
+            let path = &listed.path;
+            let mut entry = store::Entry::new(path.clone(), listed.mode, listed.mtime, Content::Folder);
+            entry.is_inherited = self.rank.is_some_and(|rank| !rank.has_written(listed.changed));
             entry.writer = (entry.is_inherited && own_shards.contains(path)).then_some(rank);
             if entry.is_inherited && rank > 0 && entry.writer.is_none() {
                 continue;
             }
 
-            if meta.is_dir() {
+            if listed.is_folder() {
                 snapshot.add(entry)?;
-            } else if meta.is_file() {
+            } else if listed.kind.is_file() {
                 let version = version_of(listed);
                 snapshot.origin.versions.extend(version);
                 let is_unchanged = version.is_some_and(|version| base.versions.contains(&version));
                 match base.files.remove(path).filter(|_| is_unchanged) {
                     Some(chunks) => snapshot.add(store::Entry { content: Content::File(chunks), ..entry })?,
-                    None => snapshot.add_changing(entry, &listing.open(path)?, meta.len())?,
+                    None => snapshot.add_changing(entry, &listing.open(path)?, listed.size)?,
                 }
             } else if let Some(target) = listing.link_target(path, &self.inside)? {
                 snapshot.add(store::Entry { content: Content::Link(target), ..entry })?;

@@ -5,12 +5,12 @@ use super::formats::{self, Content};
 use crate::archive::ENTRIES_MAX;
 use crate::delivery::snapshot::read_whole;
 use crate::folder::{Hasher, Hashing};
-use crate::ranks::Rank;
+use crate::ranks::{Rank, change_time};
 use cpi::ids::ContentDigest;
 use nix::fcntl::{OFlag, openat, readlinkat};
 use nix::sys::stat::Mode;
 use std::collections::BTreeMap;
-use std::fs::{File, Metadata};
+use std::fs::{File, FileType, Metadata};
 use std::io::{self, BufWriter};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -46,14 +46,18 @@ pub(super) fn writers(pids: &[i32]) -> Writers {
     found
 }
 
-/// A file, folder or link.
+/// A file, folder or link. A listing may have millions, so it keeps only a part of its `Metadata`.
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
     pub path: PathBuf,
     pub inode: u64,
     /// The last change of its content or attributes, which a program cannot set.
     pub changed: SystemTime,
-    pub meta: Metadata,
+    pub kind: FileType,
+    /// The permission bits.
+    pub mode: u32,
+    /// In Unix seconds.
+    pub mtime: u64,
     /// A file's length, or the number of a folder's entries.
     pub size: u64,
     /// A process that has it open for writing.
@@ -63,12 +67,22 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    fn new(path: PathBuf, meta: Metadata, size: u64, writers: &Writers) -> Self {
+    fn new(path: PathBuf, meta: &Metadata, size: u64, writers: &Writers) -> Self {
         let (writer, appends) = writers.get(&(meta.dev(), meta.ino())).copied().unzip();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_log = appends == Some(true) || is_log_name(&name);
-        let changed = UNIX_EPOCH + Duration::new(meta.ctime().unsigned_abs(), meta.ctime_nsec() as u32);
-        Self { inode: meta.ino(), changed, size, writer, is_log, path, meta }
+
+        Self {
+            inode: meta.ino(),
+            changed: change_time(meta),
+            kind: meta.file_type(),
+            mode: meta.mode() & 0o777,
+            mtime: meta.mtime().try_into().unwrap_or(0),
+            size,
+            writer,
+            is_log,
+            path,
+        }
     }
 
     pub fn is_idle(&self) -> bool {
@@ -76,17 +90,22 @@ impl Entry {
     }
 
     pub fn is_folder(&self) -> bool {
-        self.meta.is_dir()
+        self.kind.is_dir()
     }
 
     /// Whether it is a regular file other than a log.
     pub fn is_state(&self) -> bool {
-        self.meta.is_file() && !self.is_log
+        self.kind.is_file() && !self.is_log
     }
 
-    /// A text that changes when the entry does.
-    pub fn version(&self) -> String {
-        format!("{:?}", (&self.path, self.inode, self.meta.len(), self.changed))
+    /// Bytes that change when the entry does.
+    pub fn version(&self) -> Vec<u8> {
+        let path = self.path.as_os_str().as_encoded_bytes();
+        let length = if self.kind.is_file() { self.size } else { 0 };
+        let changed_ns = self.changed.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
+
+        let numbers = [self.inode, length, changed_ns, path.len() as u64].map(u64::to_be_bytes);
+        [numbers.as_flattened(), path].concat()
     }
 
     fn changed_within(&self, period: Duration) -> bool {
@@ -154,8 +173,8 @@ impl Listing {
     }
 
     pub fn bytes(&self) -> u64 {
-        let files = self.entries.iter().filter(|entry| entry.meta.is_file());
-        files.fold(0, |sum, entry| sum.saturating_add(entry.meta.len()))
+        let files = self.entries.iter().filter(|entry| entry.kind.is_file());
+        files.fold(0, |sum, entry| sum.saturating_add(entry.size))
     }
 
     /// A digest that changes when an entry does.
@@ -184,21 +203,22 @@ impl Listing {
     pub fn pack(&self, archive: &Path, inside: &Path, rank: Option<Rank>) -> io::Result<(ContentDigest, u64)> {
         let file = Hashing::new(File::create(archive)?);
         let mut tar = tar::Builder::new(BufWriter::with_capacity(1 << 20, file));
-        for Entry { path, meta, .. } in &self.entries {
+        for entry in &self.entries {
+            let path = &entry.path;
             let mut header = tar::Header::new_gnu();
-            header.set_mode(meta.mode() & 0o777);
-            header.set_mtime(meta.mtime().try_into().unwrap_or(0));
+            header.set_mode(entry.mode);
+            header.set_mtime(entry.mtime);
             header.set_size(0);
-            if rank.is_some_and(|rank| !rank.includes(meta, &mut header)) {
+            if rank.is_some_and(|rank| !rank.includes(entry.changed, &mut header)) {
                 continue;
             }
-            if meta.is_dir() {
+            if entry.is_folder() {
                 header.set_entry_type(tar::EntryType::Directory);
                 tar.append_data(&mut header, path, io::empty())?;
-            } else if meta.is_file() {
+            } else if entry.kind.is_file() {
                 header.set_entry_type(tar::EntryType::Regular);
-                header.set_size(meta.len());
-                read_whole(path, &self.open(path)?, meta.len(), |content| tar.append_data(&mut header, path, content))?;
+                header.set_size(entry.size);
+                read_whole(path, &self.open(path)?, entry.size, |content| tar.append_data(&mut header, path, content))?;
             } else if let Some(target) = self.link_target(path, inside)? {
                 header.set_entry_type(tar::EntryType::Symlink);
                 tar.append_link(&mut header, path, target)?;
@@ -211,7 +231,7 @@ impl Listing {
 
 fn fingerprint<'a>(entries: impl Iterator<Item = &'a Entry>) -> ContentDigest {
     let mut hash = Hasher::default();
-    entries.for_each(|entry| hash.update(entry.version().as_bytes()));
+    entries.for_each(|entry| hash.update(&entry.version()));
     hash.finish()
 }
 
@@ -248,7 +268,7 @@ fn walk(
             }
             if meta.is_dir() || meta.is_file() || meta.is_symlink() {
                 let size = if meta.is_file() { meta.len() } else { (entries.len() - before) as u64 };
-                entries.push(Entry::new(path.join(&name), meta, size, writers));
+                entries.push(Entry::new(path.join(&name), &meta, size, writers));
             }
             Ok(())
         });

@@ -6,7 +6,7 @@ use super::s3::{SIGNED_FOR, Store, not_s3, with_namespace};
 use super::walk::{self, Output};
 use super::{FILES_AT_ONCE, Session, UploadEvent, UploadOutcome, about};
 use crate::archive::ArchiveError;
-use crate::ranks::Rank;
+use crate::ranks::{Rank, change_time};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::Upload;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -181,7 +181,7 @@ impl<'a> Uploader<'a> {
     async fn file(&self, store: &Store<'_>, key: String, file: File, rank: Option<Rank>) -> Result<(), Reason> {
         let url = format!("s3://{}/{key}", store.bucket().name());
         let meta = file.metadata().map_err(|error| about(&url, disk_failure(&error)))?;
-        if rank.is_some_and(|rank| rank.number > 0 && !rank.has_written(&meta)) {
+        if rank.is_some_and(|rank| rank.number > 0 && !rank.has_written(change_time(&meta))) {
             return Ok(());
         }
 
