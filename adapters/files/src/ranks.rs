@@ -7,7 +7,7 @@
 use crate::archive::{ArchiveError, ENTRIES_MAX, Packed, to_file};
 use crate::delivery::{Descriptor, merge};
 use cpi::ids::ContentDigest;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, Metadata};
 use std::io::{self, BufWriter, Read as _, Write};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -78,11 +78,11 @@ pub(crate) enum Place {
 }
 
 /// The names that are taken in the result. A folder has no content.
-pub(crate) struct Names<C>(BTreeMap<PathBuf, Option<C>>);
+pub(crate) struct Names<C>(HashMap<PathBuf, Option<C>>);
 
 impl<C> Names<C> {
     pub fn new() -> Self {
-        Self(BTreeMap::new())
+        Self(HashMap::new())
     }
 
     /// Gives an entry its name. Written entries must come before inherited ones, and lower ranks before higher ones.

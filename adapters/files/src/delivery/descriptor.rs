@@ -78,7 +78,8 @@ impl Descriptor {
         let mut file = BufReader::new(File::open(path)?);
         let Some(header) = Header::read_from(&mut file)? else { return Ok(None) };
 
-        let mut bytes = Vec::new();
+        let length = file.get_ref().metadata()?.len();
+        let mut bytes = Vec::with_capacity(length.min(MANIFEST_BYTES_MAX) as usize);
         file.take(MANIFEST_BYTES_MAX + 1).read_to_end(&mut bytes)?;
         Ok(Some(Self { header, manifest: FolderManifest::parse(bytes)? }))
     }

@@ -68,6 +68,7 @@ pub fn stage(staging: &Path, rank: u32, restore: &Restore, link: &dyn StoreLink)
     let claim = Ledger::of(staging).reserve(disk_bytes(manifest).saturating_sub(reused_bytes))?;
 
     let mut small = FolderManifest::default();
+    small.reserve(manifest.as_bytes().len());
     manifest.entries().filter(|entry| !is_large(entry)).try_for_each(|entry| small.push(&entry))?;
     let limits = Limits { entries_max: u64::MAX, bytes_max: small.file_bytes() };
     let options = UnpackOptions { limits, ..UnpackOptions::default() };

@@ -47,6 +47,7 @@ fn shard_series(manifest: &FolderManifest, restore: &Restore) -> BTreeMap<String
 pub(super) fn select(manifest: &FolderManifest, restore: &Restore, rank: u32) -> io::Result<Descriptor> {
     let shards = shard_series(manifest, restore);
     let mut selected = Descriptor::default();
+    selected.manifest.reserve(manifest.as_bytes().len());
 
     for mut entry in manifest.entries() {
         entry.writer = entry.writer.filter(|_| !shards.is_empty() && shards.contains_key(&series(&entry)));

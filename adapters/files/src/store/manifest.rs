@@ -74,6 +74,11 @@ impl FolderManifest {
         &self.bytes
     }
 
+    /// Makes room for entries of this encoded length. Growing step by step would briefly take twice the memory.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve_exact(bytes.min(MANIFEST_BYTES_MAX as usize));
+    }
+
     /// Appends an entry. After an error the manifest is unchanged.
     pub fn push(&mut self, entry: &Entry) -> io::Result<()> {
         validate(entry)?;
@@ -111,9 +116,14 @@ impl FolderManifest {
     /// The distinct chunks, in the order of their first use.
     pub fn chunks(&self) -> Vec<Chunk> {
         let mut listed = HashSet::new();
-        let mut chunks = Vec::new();
+        let mut chunks: Vec<Chunk> = Vec::new();
         for entry in self.entries() {
-            chunks.extend(entry.content.chunks().iter().copied().filter(|chunk| listed.insert(*chunk)));
+            for chunk in entry.content.chunks() {
+                // The files of a pack follow each other.
+                if chunks.last() != Some(chunk) && listed.insert(*chunk) {
+                    chunks.push(*chunk);
+                }
+            }
         }
         chunks
     }
