@@ -246,7 +246,12 @@ impl RankService {
             return Err(missing());
         }
 
-        let manifest = self.store.share_with_run(self.key, digest)?.ok_or_else(missing)?;
+        // Sharing visits every chunk, so doing it for each piece would be quadratic.
+        let manifest = match offset {
+            0 => self.store.share_with_run(self.key, digest)?,
+            _ => self.store.view(digest)?.and_then(|view| view.layout.manifest.clone()),
+        };
+        let manifest = manifest.ok_or_else(missing)?;
         let rest = manifest.as_bytes().get(offset..).unwrap_or_default();
         Ok(rest[..rest.len().min(MANIFEST_PIECE_BYTES)].to_vec())
     }
