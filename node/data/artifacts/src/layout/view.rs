@@ -112,6 +112,12 @@ impl View {
     }
 
     fn chunk(&self, row: usize, access: Access) -> io::Result<Bytes> {
+        // Another region requests each chunk of a folder once, and has a view for each of its streams.
+        if self.is_body && access == Access::Random {
+            let (chunk, id) = &self.layout.table.rows[row];
+            return self.objects.read(*id, chunk).map(Bytes::from);
+        }
+
         let mut cache = lock(&self.cache);
         let position = cache.iter().position(|(cached, _)| *cached == row);
         if let Some((_, bytes)) = position.and_then(|position| cache.remove(position)) {
