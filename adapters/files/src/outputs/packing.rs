@@ -7,7 +7,7 @@ use crate::delivery::snapshot::Snapshot;
 use crate::delivery::spool::{Origin, Spool, SpoolWriter};
 use crate::delivery::{Header, Kind, MAGIC};
 use crate::ranks::Rank;
-use crate::space::Ledger;
+use crate::space::{Claim, Ledger};
 use crate::store::{Content, Entry};
 use adapter_contract::chunks::{Part, PartName};
 use adapter_contract::contract::OutputFound;
@@ -52,6 +52,8 @@ impl Packing<'_> {
             let limits = Limits { bytes_max: bytes_max.min(SMALL.bytes_max), ..SMALL };
             match self.archive(name, path, limits, disk_bytes_max, add) {
                 Err(ArchiveError::TooLarge(_) | ArchiveError::TooManyEntries(_)) => {}
+                // Chunks can stay in the run's files.
+                Err(ArchiveError::Write(error)) if error.kind() == io::ErrorKind::StorageFull => {}
                 packed => return packed,
             }
         }
@@ -98,7 +100,8 @@ impl Packing<'_> {
     ) -> Result<(Packed, OutputFound), ArchiveError> {
         let source = Spool::of(self.archives, name).0.with_extension("tar");
         let (packed, digest, size_bytes) = to_file(&source, |out| {
-            let mut out = Bounded { out, bytes_left: disk_bytes_max };
+            let claim = Ledger::of(self.archives).empty_claim();
+            let mut out = Bounded { out, bytes_left: disk_bytes_max, claim, is_only_form: !self.in_chunks };
             let mut packer = Packer::new(&mut out, limits);
             add(&mut packer)?;
             packer.finish()
@@ -126,23 +129,52 @@ impl Packing<'_> {
     }
 }
 
-/// A writer that fails instead of exceeding a length.
+/// A writer that claims its space, and fails instead of exceeding a length.
 struct Bounded<W> {
     out: W,
     bytes_left: u64,
+    claim: Claim,
+    /// The output would be lost without this file, so it is written even if the claim is refused.
+    is_only_form: bool,
 }
 
 impl<W: Write> Write for Bounded<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if bytes.len() as u64 > self.bytes_left {
+        let length = bytes.len() as u64;
+        if length > self.bytes_left {
             return Err(io::Error::other("the outputs have too many files, or their paths are too long"));
         }
-        let count = self.out.write(bytes)?;
-        self.bytes_left -= count as u64;
-        Ok(count)
+        if let Err(refusal) = self.claim.grow(length)
+            && !self.is_only_form
+        {
+            return Err(refusal.into());
+        }
+
+        self.out.write_all(bytes)?;
+        self.claim.written(length);
+        self.bytes_left -= length;
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_archive_uses_the_floor_of_a_disk_only_if_chunks_cannot_replace_it() {
+        let write = |floor: u64, is_only_form: bool| {
+            let claim = Ledger::of(&std::env::temp_dir()).keeping(floor).empty_claim();
+            let mut out = Bounded { out: io::sink(), bytes_left: 100, claim, is_only_form };
+            out.write_all(b"result").map_err(|error| error.kind())
+        };
+
+        assert_eq!(write(0, false), Ok(()));
+        assert_eq!(write(u64::MAX, false), Err(io::ErrorKind::StorageFull));
+        assert_eq!(write(u64::MAX, true), Ok(()));
     }
 }
