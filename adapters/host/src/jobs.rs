@@ -52,7 +52,7 @@ impl JobSupport {
     }
 }
 
-/// The length of an input, or of the checkpoint that it stands for.
+/// The length of an input, or the disk space of the checkpoint that it stands for.
 pub(super) fn input_bytes(input: &RunInput) -> Option<u64> {
     let restored = (input.path == RESTORED_INPUT).then(|| content_bytes(&input.source)).flatten();
     restored.or_else(|| Some(input.source.metadata().ok()?.len()))

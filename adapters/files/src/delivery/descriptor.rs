@@ -34,7 +34,7 @@ pub struct Header {
     pub kind: Kind,
     /// The parts that have its chunks.
     pub parts: Vec<Part>,
-    /// The total length of its files.
+    /// The total length of its files. For [`Kind::Restored`], their disk space, which also grows with their number.
     pub size_bytes: u64,
     /// For a checkpoint: how often the run's ranks have saved files other than logs.
     pub saves: u64,

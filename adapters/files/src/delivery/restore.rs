@@ -87,7 +87,8 @@ pub fn stage(staging: &Path, rank: u32, restore: &Restore, link: &dyn StoreLink)
     spool.mark_delivered()
 }
 
-fn disk_bytes(manifest: &FolderManifest) -> u64 {
+/// The most disk space that a restored folder takes.
+pub fn disk_bytes(manifest: &FolderManifest) -> u64 {
     manifest.file_bytes().saturating_add(manifest.entry_count() * BLOCK_BYTES)
 }
 

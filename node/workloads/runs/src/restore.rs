@@ -4,6 +4,7 @@ use crate::delivery::{blocking, moves_chunks, transfer_all};
 use adapter_contract::chunks::{Restore, Transfer};
 use adapter_contract::contract::{Adapter, AdapterError, RunInput, RunKey};
 use adapter_files::checkpoint::RESTORED_INPUT;
+use adapter_files::delivery::restore::disk_bytes;
 use adapter_files::delivery::{Descriptor, Header, Kind, Outage, writers_of};
 use adapter_files::store::{Content, Entry, FolderManifest, FolderWriter, Naming};
 use cpi::ids::ContentDigest;
@@ -78,7 +79,7 @@ fn prepare(
     store.lay_out(key, &[]).map_err(io::Error::other)?;
     let source = store.input_path(key, &restore.digest).with_file_name("restored-checkpoint");
     let kind = Kind::Restored { restore, writers: writers_of(&manifest) };
-    let header = Header { kind, size_bytes: manifest.file_bytes(), ..Header::default() };
+    let header = Header { kind, size_bytes: disk_bytes(&manifest), ..Header::default() };
     let (digest, _) = Descriptor { header, ..Descriptor::default() }.write(&source)?;
     Ok((RunInput { path, source, digest, executable: false }, Some(restore)))
 }
