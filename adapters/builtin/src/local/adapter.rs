@@ -632,13 +632,15 @@ impl Adapter for LocalAdapter {
             inner.space.note_end(key.task, &inner.folder(&name));
             let _ = inner.set_aside(key);
             // The rename removes the run atomically; deleting the tree may take a while.
-            std::fs::rename(&from, &to)?;
-            remove_tree(&to)
+            let removed = std::fs::rename(&from, &to).and_then(|()| remove_tree(&to));
+
+            // The caller may have timed out meanwhile.
+            if let (Some(uid), Some(pool)) = (uid, lock(&inner.uids).as_mut()) {
+                pool.free(uid);
+            }
+            removed
         });
         let removed = removed.await.map_err(|error| AdapterError::fatal(ReasonCode::Internal, error.to_string()))?;
-        if let (Some(uid), Some(pool)) = (uid, lock(&self.inner.uids).as_mut()) {
-            pool.free(uid);
-        }
         match removed {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(disk_error("removing the run's folder", &error))
