@@ -22,6 +22,9 @@ pub(super) const STOP_WITHIN: Duration = Duration::from_secs(2);
 
 /// Large enough for the credentials header.
 const HEADERS_BYTES_MAX: u32 = 64 << 10;
+/// The same HTTP/2 windows as towards the node. The default of 1 MiB for both holds less than one chunk of a restore.
+const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 5 << 20;
 
 /// Why a plugin cannot serve.
 #[derive(Debug, thiserror::Error)]
@@ -92,6 +95,8 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
 pub(super) fn builder() -> Server {
     Server::builder()
         .http2_max_header_list_size(HEADERS_BYTES_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(adapter_files::delivery::FRAME_BYTES_MAX)
 }
 
