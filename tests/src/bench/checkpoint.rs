@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 const RANKS: u64 = 4;
@@ -63,9 +63,10 @@ async fn costs(shape: Shape) -> anyhow::Result<Value> {
     let all = gang.ring.folder();
     let written_at_start = written_bytes(all);
     let kept_at_start = kept_bytes(all);
-    for _ in 0..SAVES {
-        gang.save().await?;
+    for number in 1..=SAVES {
+        let took = gang.save().await?;
         settle(&gang).await?;
+        eprintln!("save {number} took {took:.0?}, and is copied; peak MiB so far: {}", memory.peaks());
     }
     let mut result = json!({
         "written_per_save": in_saves((written_bytes(all) - written_at_start) / SAVES),
@@ -87,6 +88,9 @@ async fn costs(shape: Shape) -> anyhow::Result<Value> {
         "stored_by_other_regions": in_saves(written[1..].iter().sum()),
     });
     result["memory_peak_mib"] = memory.finish();
+
+    // Deleting a million files takes minutes.
+    eprintln!("deleting the files, after measuring {result}");
     Ok(result)
 }
 
@@ -216,7 +220,8 @@ fn kept_bytes(folder: &Path) -> u64 {
 /// Samples the anonymous resident memory of the largest node, and of the largest process on a worker.
 struct MemoryWatch {
     stop: mpsc::Sender<()>,
-    thread: std::thread::JoinHandle<Value>,
+    thread: std::thread::JoinHandle<()>,
+    peaks: Arc<Mutex<BTreeMap<&'static str, u64>>>,
 }
 
 impl MemoryWatch {
@@ -224,22 +229,27 @@ impl MemoryWatch {
         let folder = gang.ring.folder().to_owned();
         let nodes: Vec<u32> = gang.ring.nodes.iter().filter_map(|node| node.pid()).collect();
 
+        let peaks: Arc<Mutex<BTreeMap<&'static str, u64>>> = Arc::default();
+        let shared = Arc::clone(&peaks);
         let (stop, stopped) = mpsc::channel();
         let thread = std::thread::spawn(move || {
-            let mut peaks: BTreeMap<&str, u64> = BTreeMap::new();
             while stopped.recv_timeout(Duration::from_millis(500)) == Err(mpsc::RecvTimeoutError::Timeout) {
                 for pid in processes(&folder) {
+                    let mut peaks = shared.lock().unwrap_or_else(PoisonError::into_inner);
                     let peak = peaks.entry(if nodes.contains(&(pid as u32)) { "node" } else { "worker" }).or_default();
                     *peak = (*peak).max(counter(pid, "status", "RssAnon:") >> 10);
                 }
             }
-            json!(peaks)
         });
-        Self { stop, thread }
+        Self { stop, thread, peaks }
+    }
+
+    fn peaks(&self) -> Value {
+        json!(*self.peaks.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn finish(self) -> Value {
         drop(self.stop);
-        self.thread.join().unwrap_or_default()
+        self.thread.join().map_or(Value::Null, |()| json!(*self.peaks.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 }
