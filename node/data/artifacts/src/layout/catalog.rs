@@ -5,7 +5,7 @@ use crate::draft::Stored;
 use crate::objects::{Hold, ObjectId, Objects, if_found};
 use crate::store::ArtifactStore;
 use adapter_contract::sync::lock;
-use adapter_files::chunks::BackgroundChunker;
+use adapter_files::chunks::{BackgroundChunker, CHUNKED_BYTES_MIN};
 use adapter_files::store::{Hasher, Naming};
 use cpi::ids::ContentDigest;
 use node_storage::encrypted::cipher::PIECE_BYTES;
@@ -164,6 +164,12 @@ impl ArtifactStore {
 
         let table = layout.table.encode();
         let manifest = layout.manifest.as_ref().map_or(&[][..], |manifest| manifest.as_bytes());
+
+        // A small layout may use the floor, as a small result does.
+        let layout_bytes = (table.len() + manifest.len()) as u64;
+        let _claim =
+            (layout_bytes >= CHUNKED_BYTES_MIN).then(|| self.inner.ledger.reserve(layout_bytes)).transpose()?;
+
         let draft = self.draft_path("layout");
         self.write_encrypted(&draft, &layout_name(&digest), &[table.as_slice(), manifest])
             .and_then(|file| file.sync_all())
