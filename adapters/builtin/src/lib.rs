@@ -7,6 +7,7 @@ pub mod local;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::local::supervisor::holder::NetworkHolder;
+    pub use crate::local::supervisor::own_mounts::OwnMounts;
 
     /// What `causeway-run-supervisor --version` prints.
     pub const SUPERVISOR_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+", env!("SOURCES_DIGEST"));

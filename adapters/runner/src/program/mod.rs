@@ -9,6 +9,7 @@ mod link;
 mod memory;
 mod outputs;
 mod own_network;
+mod passwd;
 mod phase;
 mod platform;
 mod processes;
@@ -20,7 +21,7 @@ mod transfers;
 mod tunnel;
 mod volumes;
 
-use adapter_builtin::internal::NetworkHolder;
+use adapter_builtin::internal::{NetworkHolder, OwnMounts};
 use adapter_contract::ticket::{
     CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RUN_VARIABLE, TOKEN_VARIABLE,
     URL_VARIABLE, VOLUMES_VARIABLE,
@@ -67,6 +68,8 @@ struct Setting {
     stable_folder: std::cell::OnceCell<Option<PathBuf>>,
     /// Locked while this runner uses its folder.
     folder_lock: std::cell::OnceCell<Option<std::fs::File>>,
+    /// Set if the command can get a passwd entry of its own.
+    mounts: Option<OwnMounts>,
     /// Where the platform put the run's volumes.
     volumes: Option<PathBuf>,
     /// This runner's rank, in a job on several servers.
@@ -96,13 +99,15 @@ pub fn main() -> ExitCode {
     }
 
     crate::choose_crypto();
-    let setting = match setting() {
+    let mut setting = match setting() {
         Ok(setting) => setting,
         Err(why) => {
             eprintln!("causeway-runner: {why}");
             return ExitCode::from(EXIT_USAGE);
         }
     };
+    setting.mounts = passwd::prepare();
+
     // Non-dumpable hides the token in /proc from the same user's processes. As a subreaper, this process adopts
     // orphans.
     let _ = nix::sys::prctl::set_dumpable(false);
@@ -160,6 +165,7 @@ fn setting() -> Result<Setting, String> {
         token,
         ca_pem: std::env::var(CA_VARIABLE).ok(),
         proxy: proxy.as_deref().map(proxy::Proxy::parse).transpose()?,
+        mounts: None,
         volumes: std::env::var_os(VOLUMES_VARIABLE).map(PathBuf::from),
         rank,
         progress: std::sync::Arc::default(),

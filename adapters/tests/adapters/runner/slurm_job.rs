@@ -7,6 +7,7 @@ use adapters::contract::{LogStream, RunOutput, RunState};
 use cpi::reason::ReasonCode;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use tokio::process::Command;
 
@@ -44,4 +45,43 @@ async fn a_job_is_suspended_resumed_and_warned_and_still_returns_its_result() {
     assert_eq!(std::fs::read(&ended.outputs[0].source).unwrap(), b"saved\n");
     assert_eq!(log(&gateway, &run.key, LogStream::Stdout), "unset n1\n");
     assert_eq!(runner.wait().await.unwrap().code(), Some(151));
+}
+
+#[tokio::test]
+async fn the_passwd_entry_names_home_unless_the_site_prevents_it() {
+    // Only root can start the runner as another user.
+    if !nix::unistd::geteuid().is_root() {
+        return;
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let copy = dir.path().join("runner");
+    let run_dir = dir.path().join("jobs");
+    std::fs::create_dir(&run_dir).unwrap();
+    for folder in [dir.path(), &run_dir] {
+        std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o777)).unwrap();
+    }
+    assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_causeway-runner")).arg(&copy).status().await.unwrap().success());
+
+    let script = r#"[ "$(getent passwd "$(id -u)" | cut -d: -f6)" = "$HOME" ] && id -un || echo differs"#;
+    let cases = [
+        ("setpriv --reuid 54322 --regid 54322 --clear-groups", "ann\n"),
+        ("env", "root\n"),
+        ("env CAUSEWAY_PASSWD=site", "differs\n"),
+        ("setpriv --bounding-set -sys_admin --inh-caps -sys_admin", "differs\n"),
+    ];
+    for (wrapper, expected) in cases {
+        let run = request(&["sh", "-c", script]);
+        gateway.accept_job(OWNER, &run, &RunOptions::default()).unwrap();
+
+        let mut runner = Command::new("/usr/bin/env");
+        runner.args(wrapper.split(' ')).arg(&copy).env_clear();
+        runner.envs(gateway.ticket(&run.key).variables()).env("CAUSEWAY_RUN_DIR", &run_dir);
+        runner.envs([("SLURM_JOB_ID", "7"), ("SLURM_JOB_USER", "ann")]);
+
+        assert!(runner.status().await.unwrap().success(), "{wrapper}");
+        assert_eq!(log(&gateway, &run.key, LogStream::Stdout), expected, "{wrapper}");
+        assert_eq!(run_dir.read_dir().unwrap().count(), 0, "{wrapper}");
+    }
 }

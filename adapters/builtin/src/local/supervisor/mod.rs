@@ -15,6 +15,7 @@ mod layers;
 mod loader;
 mod logs;
 mod namespaces;
+pub(crate) mod own_mounts;
 mod pressure;
 mod root;
 mod run;

@@ -3,7 +3,7 @@
 use crate::program::platform::describes_wrapper;
 use crate::program::spool::Spool;
 use crate::program::transfers::Progress;
-use crate::program::{Setting, own_network};
+use crate::program::{Setting, own_network, passwd};
 use crate::proto;
 use adapter_builtin::command::devices::{drop_redundant, is_among, selects_devices};
 use adapter_builtin::command::fabric;
@@ -73,6 +73,8 @@ pub(super) fn launch(
     let (mut variables, ignored) = environment(setting, order, options, &port)?;
     let ranks = Ranks::prepare(&mut variables);
     raise_soft_limits();
+    // A replica's namespaces copy the runner's mounts, so this comes first.
+    let passwd_outcome = setting.mounts.as_ref().map(|mounts| passwd::set_home(mounts, &variables, setting.folder()));
     own_network::provide(command.as_std_mut(), &mut variables, &setting.folder().join("work"), is_gang);
     command.env_clear().envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
     let warnings = fabric::warnings(&variables);
@@ -93,6 +95,9 @@ pub(super) fn launch(
         Ok(Some(ranks)) => drop(tokio::spawn(ranks.serve(Arc::clone(entry)))),
         Ok(None) => {}
         Err(error) => logs.note(&format!("causeway-ssh and causeway-mpirun are not available: {error}")),
+    }
+    if let Some(Err(error)) = passwd_outcome {
+        logs.note(&format!("the passwd entry may not name HOME, so ssh may need -i and -F: {error}"));
     }
     if let Some(first) = warnings.first() {
         tokio::spawn(show_warning(Arc::clone(&setting.progress), first.clone()));
