@@ -5,6 +5,7 @@ use crate::lasting;
 use crate::overlay::push;
 use crate::pod::NOBODY;
 use adapter_contract::contract::RunRequest;
+use adapter_contract::ticket::DIR_VARIABLE;
 use adapter_contract::volume::{HOME_VARIABLE, volume_ids};
 use serde_json::{Value, json};
 
@@ -39,14 +40,28 @@ pub(super) fn join_image_groups(spec: &mut Value) {
     }
 }
 
-/// Gives a run whose home is a volume a passwd entry that names it. ssh finds `~/.ssh` by that entry, and not by `HOME`.
-pub(super) fn add_passwd(pod: &mut Value, request: &RunRequest) {
-    let home = volume_ids(&request.env).into_iter().next().filter(|_| request.env.contains_key(HOME_VARIABLE));
-    let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array();
-    let has_own = mounts.into_iter().flatten().any(|mount| mount["mountPath"] == "/etc/passwd");
-    let Some(home) = home.filter(|_| is_nobody(&pod["spec"]) && !has_own) else { return };
+/// The `HOME` that the runner chooses in `container`, unless that depends on values that only the kubelet knows.
+fn home_of(container: &Value, request: &RunRequest) -> Option<String> {
+    let volume = volume_ids(&request.env).into_iter().next().filter(|_| request.env.contains_key(HOME_VARIABLE));
+    if let Some(volume) = volume {
+        return Some(lasting::folder(volume));
+    }
 
-    let home = lasting::folder(home);
+    let variables = container["env"].as_array()?;
+    let stated = [DIR_VARIABLE, "TMPDIR"].into_iter().find_map(|name| variables.iter().rfind(|it| it["name"] == name));
+    let parent = stated.map_or(Some("/tmp"), |variable| variable["value"].as_str())?;
+
+    let is_literal = parent.starts_with('/') && !parent.contains(['$', ':']);
+    is_literal.then(|| format!("{}/causeway-{}/work", parent.trim_end_matches('/'), request.key.task))
+}
+
+/// Gives a run a passwd entry that names its home. ssh finds `~/.ssh` by that entry, and not by `HOME`.
+pub(super) fn add_passwd(pod: &mut Value, request: &RunRequest) {
+    let container = &pod["spec"]["containers"][0];
+    let mounts = container["volumeMounts"].as_array();
+    let has_own = mounts.into_iter().flatten().any(|mount| mount["mountPath"] == "/etc/passwd");
+    let Some(home) = home_of(container, request).filter(|_| is_nobody(&pod["spec"]) && !has_own) else { return };
+
     let text = format!("root:x:0:0::/root:/bin/sh\nnobody:x:{NOBODY}:{NOBODY}::{home}:/bin/sh\n");
     pod["metadata"]["annotations"][PASSWD_ANNOTATION] = json!(text);
 

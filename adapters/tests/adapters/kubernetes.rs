@@ -309,7 +309,8 @@ async fn volumes_use_the_pods_own_storage_by_default() {
     let done = server.done();
     assert_eq!(done.len(), 1, "a Job and no claims: {done:#?}");
     let pod = pod(&done[0].2);
-    assert!(pod.volumes.unwrap().iter().all(|volume| volume.name == "causeway-shm"));
+    let volumes: Vec<&str> = pod.volumes.iter().flatten().map(|volume| volume.name.as_str()).collect();
+    assert_eq!(volumes, ["causeway-shm", "causeway-passwd"]);
     let variables = pod.containers[0].env.clone().unwrap_or_default();
     assert!(variables.iter().all(|variable| variable.name != "CAUSEWAY_VOLUMES"), "its runner makes them");
 }

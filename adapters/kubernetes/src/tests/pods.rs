@@ -130,6 +130,25 @@ fn a_run_with_a_home_volume_has_it_in_its_passwd_entry() {
 }
 
 #[test]
+fn a_plain_run_has_the_runners_folder_in_its_passwd_entry() {
+    let cache = with_node(json!({}), json!({}));
+    let run = request(0);
+    let home = |name: &str, value: &str| {
+        let container = json!({ "name": "run", "env": [{ "name": name, "value": value }] });
+        let config = json!({ "runner": "download", "pod_template": { "spec": { "containers": [container] } } });
+        let job = build_in(&cache, Vec::new(), config, "n", run.clone()).unwrap();
+
+        let passwd = job["spec"]["template"]["metadata"]["annotations"]["causeway.network/passwd"].as_str()?;
+        passwd.rsplit(':').nth(1).map(str::to_owned)
+    };
+
+    let task = run.key.task;
+    assert_eq!(home("OTHER", "/other"), Some(format!("/tmp/causeway-{task}/work")));
+    assert_eq!(home("CAUSEWAY_RUN_DIR", "/scratch/"), Some(format!("/scratch/causeway-{task}/work")));
+    assert_eq!(home("TMPDIR", "/scratch/$(POD)"), None);
+}
+
+#[test]
 fn time_sliced_shares_do_not_add_up_to_a_chip() {
     let labels = json!({ "nvidia.com/gpu.product": "Tesla-T4", "nvidia.com/gpu.replicas": "4" });
     let cache = with_node(labels, json!({ "nvidia.com/gpu.shared": "8" }));

@@ -47,6 +47,7 @@ pub(super) fn create(setting: &Setting, order: &proto::Order) -> Result<PathBuf,
 }
 
 /// The names to try. Each start of a workspace is a new task, but has the same home, which is its first volume.
+/// The Kubernetes plugin writes a task's first name into its pod's passwd entry.
 fn stable_names(setting: &Setting, order: &proto::Order) -> Vec<String> {
     let volumes = order.env.get(VOLUME_IDS_VARIABLE).filter(|_| order.env.contains_key(HOME_VARIABLE));
     let home = volumes.and_then(|ids| ids.split(',').next()?.parse::<TaskId>().ok());
