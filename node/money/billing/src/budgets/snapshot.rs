@@ -15,6 +15,7 @@ use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::task::Budget;
 use node_api::problem::ApiError;
+use node_tasks::spending::build_paid_by;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -37,9 +38,11 @@ pub(super) struct Snapshot {
 pub(super) struct TaskTerms {
     pub time: RunTime,
     pub budget: Option<Budget>,
+    /// The build of its environment, if that shares the budget.
+    build: Option<TaskId>,
     /// When it was cancelled.
     cancelled_at: Option<Timestamp>,
-    /// With a budget: the checked cost of its runs.
+    /// With a budget: the checked cost of its runs, and the cost of `build`.
     pub spent_micro: u64,
     /// The size of its declared outputs. It is read only if a run's egress has a price.
     result_bytes: Option<u64>,
@@ -84,11 +87,17 @@ impl Accounts {
     /// Brings the terms of `task` up to date. `open` are its runs without a final receipt. Blocks.
     fn task_terms(&self, task: TaskId, known: Option<TaskTerms>, open: &[&RunCost]) -> Result<TaskTerms, ApiError> {
         let Some(entry) = self.store.tasks.task(task).map_err(internal)? else { return Ok(TaskTerms::default()) };
+        let is_new = known.is_none();
         let mut terms = known.unwrap_or_else(|| TaskTerms {
             time: RunTime::read(&entry.record.need, &entry.record.document),
             budget: entry.record.read().ok().and_then(|(spec, _)| spec.budget),
             ..TaskTerms::default()
         });
+        if is_new && terms.budget.is_some() {
+            let records = self.store.tasks.records();
+            terms.build = build_paid_by(records, task, &entry.record.principal, &entry.record.document);
+        }
+
         terms.cancelled_at = entry.custody.cancel.as_ref().map(|cancel| cancel.at);
         if terms.result_bytes.is_none() && open.iter().any(|run| run.egress_micro > 0) {
             terms.result_bytes = read_document(&entry.record.document).ok().map(|task| declared_result_bytes(&task));
@@ -98,6 +107,10 @@ impl Accounts {
             if entry.custody.runs as usize > open.len() {
                 let others = self.cost_without(task, &budget.currency, |run| open.iter().any(|it| it.run == run))?;
                 terms.spent_micro = terms.spent_micro.saturating_add(others);
+            }
+            if let Some(build) = terms.build {
+                let build_micro = self.cost_without(build, &budget.currency, |_| false)?;
+                terms.spent_micro = terms.spent_micro.saturating_add(build_micro);
             }
         }
         Ok(terms)

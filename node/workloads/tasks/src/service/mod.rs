@@ -335,7 +335,8 @@ impl TaskService {
         let unpinned = if may_wait { document_of(&spec)? } else { Bytes::new() };
         self.pin_datasets(project, &mut spec).await?;
         let _waiter = if spec.job.environment.is_some() { Some(self.build_waiters_lock.read().await) } else { None };
-        self.provide_environment(principal, idempotency_key.as_deref(), &mut spec, plan.is_some()).await?;
+        let new_build =
+            self.provide_environment(principal, idempotency_key.as_deref(), &mut spec, plan.is_some()).await?;
         let (document, mut need, mut wishes) = self.read(&spec, true, &[])?;
         self.check_secrets(project, &spec).map_err(TaskError::Refused)?;
         // Only users' own submissions have a slot. A controller's tasks are approved with their service or workspace.
@@ -347,6 +348,11 @@ impl TaskService {
             let key = idempotency_key.as_deref().map(|key| (key, ContentDigest::of(&unpinned)));
             let task = self.defer(principal, key, spec, need, wishes, plan.is_some()).await?;
             reservation.confirm();
+            if let Some(name) = new_build
+                && let Err(error) = self.note_starter(project, name, task).await
+            {
+                tracing::warn!(task_id = %task, %error, "failed to count a build towards its task's budget");
+            }
             return Ok(AcceptedTask { task, created: true, _guards: guards });
         }
         // A plan's id becomes the task's, so refuse it before anything reveals whether such a task exists.

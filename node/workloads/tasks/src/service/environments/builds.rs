@@ -2,13 +2,14 @@
 
 use super::bases::Base;
 use super::recipe::{FACTS_FILE, key_in};
-use crate::records::TaskRecordsError;
-use crate::service::{TaskError, TaskService, now_ms};
-use consensus_core::negotiation::TaskState;
+use crate::records::{TaskRecords, TaskRecordsError};
+use crate::service::{TaskError, TaskService, now_ms, time_of_id};
+use consensus_core::negotiation::{TaskState, read_document};
 use consensus_store::Records;
 use cpi::ids::{ContentDigest, RegionName, TaskId};
-use cpi::task::job::{DATASET_SCHEME, DatasetInput, DatasetRef, Environment};
+use cpi::task::job::{ARRAY_INDEX_VARIABLE, DATASET_SCHEME, DatasetInput, DatasetRef, Environment};
 use cpi::task::{TaskDocument, is_variable_name};
+use node_api::access::Owner;
 use node_storage::{Table, tables};
 use node_telemetry::internal::spawn_blocking;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,9 @@ pub(super) struct Build {
     /// The name of the dataset that it writes.
     pub dataset: String,
     pub task: TaskId,
+    /// The task or array whose submission started it, and whose budget it shares.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub starter: Option<TaskId>,
     /// For a build without an image, the regions in which it may run. Its result may work only there.
     pub regions: Vec<RegionName>,
     /// Set once the task has succeeded, so that the task may be forgotten.
@@ -84,6 +88,11 @@ impl Build {
         }
     }
 
+    /// Whether its cost counts towards the budget of `task`. An element's id has the time of its array's.
+    pub fn is_paid_by(&self, task: TaskId, is_element: bool) -> bool {
+        self.starter.is_some_and(|starter| starter == task || (is_element && time_of_id(starter) == time_of_id(task)))
+    }
+
     fn reference(&self) -> Result<DatasetRef, TaskError> {
         self.dataset.parse().map_err(|why: String| io::Error::other(why).into())
     }
@@ -91,6 +100,15 @@ impl Build {
 
 fn unreadable(error: consensus_store::StoreError) -> TaskError {
     TaskRecordsError::from(error).into()
+}
+
+/// The build whose cost counts towards the budget of a stored task. Blocking.
+pub fn build_paid_by(records: &TaskRecords, task: TaskId, principal: &str, document: &[u8]) -> Option<TaskId> {
+    let spec = read_document(document).ok()?;
+    let key = (Owner::parse(principal).project.to_owned(), super::resolved(&spec)?.dataset.clone());
+    let build = BUILDS.get(records.records(), &key).ok()??;
+
+    build.is_paid_by(task, spec.env.contains_key(ARRAY_INDEX_VARIABLE)).then_some(build.task)
 }
 
 impl TaskService {
@@ -139,6 +157,14 @@ impl TaskService {
     pub(super) async fn store_build(&self, project: &str, build: &Build) -> Result<(), TaskError> {
         let key = (project.to_owned(), build.dataset.clone());
         BUILDS.store(self.build_records(), &key, build).await.map_err(unreadable)
+    }
+
+    /// Records that the submission of `task` has started the build `name`.
+    pub(crate) async fn note_starter(&self, project: &str, name: String, task: TaskId) -> Result<(), TaskError> {
+        let build = BUILDS.get(self.build_records(), &(project.to_owned(), name)).map_err(unreadable)?;
+        let Some(build) = build else { return Ok(()) };
+
+        self.store_build(project, &Build { starter: Some(task), ..build }).await
     }
 
     pub(super) async fn note_use(&self, project: &str, build: Build) -> Result<(), TaskError> {

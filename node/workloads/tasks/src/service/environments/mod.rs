@@ -72,16 +72,17 @@ pub(super) fn submission_time(task: TaskId, spec: &TaskDocument) -> Option<Times
 }
 
 impl TaskService {
-    /// Gives a new task its environment, or makes it wait for the build, which this starts if necessary.
+    /// Gives a new task its environment, or makes it wait for the build, which this starts if necessary. If it
+    /// does, it returns the name for [`Self::note_starter`].
     pub(super) async fn provide_environment(
         &self,
         principal: &str,
         idempotency_key: Option<&str>,
         spec: &mut TaskDocument,
         has_plan: bool,
-    ) -> Result<(), TaskError> {
+    ) -> Result<Option<String>, TaskError> {
         if !is_unresolved(spec) {
-            return Ok(());
+            return Ok(None);
         }
 
         // Start no build for a task that is refused anyway.
@@ -99,13 +100,16 @@ impl TaskService {
             return Err(invalid("environment", why));
         }
 
+        let mut started = None;
         if found.is_none() {
             // Submissions that arrive together share one build.
             let _one = self.environment_lock.lock().await;
-            found = match self.find_build(project, &recipe, &bases).await? {
-                None => Some(self.start_build(principal, &recipe, &bases).await?),
-                found => found,
-            };
+            found = self.find_build(project, &recipe, &bases).await?;
+            if found.is_none() {
+                let (base, build, state) = self.start_build(principal, &recipe, &bases).await?;
+                started = Some(build.dataset.clone());
+                found = Some((base, build, state));
+            }
         }
 
         if let Some((base, build, state)) = found {
@@ -117,7 +121,7 @@ impl TaskService {
                 replace_key(spec, idempotency_key.map(str::to_owned));
             }
         }
-        Ok(())
+        Ok(started)
     }
 
     /// Narrows a task that is only planned as its submission would. It starts no build.
@@ -327,10 +331,7 @@ impl TaskService {
     ) -> Result<(&'a Base, Build, BuildState), TaskError> {
         let project = Owner::parse(principal).project;
         let (base, mut task) = self.choose_builder(project, recipe, bases).await?;
-        if let Some(budget) = recipe.budget() {
-            let prices = self.list_prices(project, &task).await?;
-            spending::limit_to(&mut task, budget, &prices).map_err(TaskError::Refused)?;
-        }
+        self.share_budget(project, recipe.task(), &mut task).await?;
 
         let dataset = resolved(&task).map(|resolved| resolved.dataset.clone()).unwrap_or_default();
         let regions = if base.image.is_none() { task.placement.regions.clone() } else { Vec::new() };
@@ -339,7 +340,7 @@ impl TaskService {
         let accepted = self.submit_build(principal, task).await?;
         reservation.confirm();
 
-        let build = Build { dataset, task: accepted.task, regions, result: None, used_ms: now_ms() };
+        let build = Build { dataset, task: accepted.task, starter: None, regions, result: None, used_ms: now_ms() };
         self.store_build(project, &build).await?;
         self.build_started.notify_one();
         tracing::info!(task_id = %build.task, project, environment = build.dataset, "building an environment");

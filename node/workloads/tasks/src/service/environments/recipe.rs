@@ -8,7 +8,7 @@ use consensus_core::internal::SuitableClass;
 use cpi::ids::ContentDigest;
 use cpi::resource::GIB;
 use cpi::task::job::{DATASET_SCHEME, Environment, EnvironmentStage, FolderInput, ResolvedEnvironment};
-use cpi::task::{Budget, InputFile, TaskDocument};
+use cpi::task::{InputFile, TaskDocument};
 use cpi::units::{ByteSize, CpuAmount, DurationText};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -92,9 +92,9 @@ impl Recipe {
         Ok(Self { task: task.clone(), environment, files, folders })
     }
 
-    /// The budget of the task that needs the environment.
-    pub fn budget(&self) -> Option<&Budget> {
-        self.task.budget.as_ref()
+    /// The task that needs the environment.
+    pub fn task(&self) -> &TaskDocument {
+        &self.task
     }
 
     /// Builds with the same key have the same result, apart from versions that nothing fixes.

@@ -1,7 +1,7 @@
-//! Limits what builds cost: a build has the budget of the task that starts it, and ends once nothing waits for it.
+//! Limits what builds cost: a build shares the budget of the task that starts it, and ends once nothing waits for it.
 
 use crate::service::{TaskError, TaskService};
-use consensus_core::negotiation::{ListPrice, RunTime, TaskState};
+use consensus_core::negotiation::{ListPrice, RunTime, TaskState, price_of};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::{Budget, TaskDocument};
@@ -17,6 +17,20 @@ const RUNTIME_MS_MIN: u64 = 60_000;
 /// A build is cancelled at the second check that finds no waiter, so it outlasts the replacement of a task.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// What a build may use of `budget`. The task, whose runs have `time` and one of `prices`, keeps enough for a whole run
+/// at the best price, and to start and stop at any price that the budget admits.
+pub(super) fn share_of(budget: &Budget, time: RunTime, prices: &[ListPrice]) -> Budget {
+    let cost =
+        |price: &ListPrice, ms: u64| price_of(price.hour_micro, ms).saturating_add(price.egress_micro).div_ceil(10_000);
+    let prices = prices.iter().filter(|price| price.currency == budget.currency);
+
+    let run_minor = prices.clone().map(|price| cost(price, time.total_ms())).min().unwrap_or(0);
+    let admitted = prices.filter(|price| cost(price, time.total_ms()) <= budget.amount_minor);
+    let kept_minor = admitted.map(|price| cost(price, time.start_ms())).fold(run_minor, u64::max);
+
+    Budget { amount_minor: budget.amount_minor.saturating_sub(kept_minor), currency: budget.currency.clone() }
+}
+
 /// Gives a build `budget`, and shortens its time limit to what that pays for at the best of `prices`.
 pub(super) fn limit_to(build: &mut TaskDocument, budget: &Budget, prices: &[ListPrice]) -> Result<(), Reason> {
     let time = RunTime::of(build);
@@ -31,8 +45,8 @@ pub(super) fn limit_to(build: &mut TaskDocument, budget: &Budget, prices: &[List
         let seconds = ms / 1000;
         if ms < RUNTIME_MS_MIN {
             let why = format!(
-                "the task's environment is not built yet, and its budget pays for only {seconds} s of the build; \
-                 a build needs at least a minute"
+                "the task's environment is not built yet, and after one run its budget pays for only {seconds} s of \
+                 the build, which needs at least a minute; raise `budget` or lower `max_runtime`"
             );
             return Err(Reason::new(ReasonCode::BudgetExceeded, why));
         }
@@ -60,6 +74,21 @@ pub(crate) async fn watch_builds(service: Arc<TaskService>, stop: CancellationTo
 }
 
 impl TaskService {
+    /// Limits `build` to its share of the budget of `task`, if that has one.
+    pub(super) async fn share_budget(
+        &self,
+        project: &str,
+        task: &TaskDocument,
+        build: &mut TaskDocument,
+    ) -> Result<(), TaskError> {
+        let Some(budget) = &task.budget else { return Ok(()) };
+        let task_prices = self.list_prices(project, task).await?;
+        let build_prices = self.list_prices(project, build).await?;
+
+        let share = share_of(budget, RunTime::of(task), &task_prices);
+        limit_to(build, &share, &build_prices).map_err(TaskError::Refused)
+    }
+
     /// Returns those of `builds` that no task waits for, and cancels the ones that the `earlier` check returned too.
     async fn cancel_unwanted(&self, mut builds: BTreeSet<TaskId>, earlier: &BTreeSet<TaskId>) -> BTreeSet<TaskId> {
         // A submission may have chosen a build, and not be stored yet. Never wait here: it reads the lock twice.

@@ -5,7 +5,7 @@ use super::builds::{Build, BuildResult};
 use super::recipe::{Recipe, key_in};
 use super::{attachment, awaited_build, spending, submission_time};
 use consensus_core::internal::SuitableClass;
-use consensus_core::negotiation::ListPrice;
+use consensus_core::negotiation::{ListPrice, RunTime};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::resource::{ChipKind, ChipModel, GIB, Quantity};
@@ -32,6 +32,11 @@ fn class(region: &str, chip: &str, default_image: Option<&str>) -> SuitableClass
         per_server: Quantity { cpu_milli: 64_000, memory_bytes: 4 * GIB, storage_bytes: 500 * GIB, chip_milli: 8000 },
         rank: Some(0),
     }
+}
+
+fn running_build() -> Build {
+    let dataset = "env-1".to_owned();
+    Build { dataset, task: TaskId([1; 16]), starter: None, regions: Vec::new(), result: None, used_ms: 0 }
 }
 
 fn key(task: &TaskDocument, base: &Base) -> String {
@@ -102,8 +107,7 @@ fn a_task_gets_the_builds_image_and_can_be_detached_again() {
     let written = task("six", "resources: { gpus: 8 }\nafter: prepare");
     let classes = vec![class("a", "NVH800S80", Some("cuda")), class("b", "AMD", Some("rocm"))];
     let base = bases::of(&written, classes).unwrap().remove(0);
-    let build =
-        Build { dataset: "env-1".to_owned(), task: TaskId([1; 16]), regions: Vec::new(), result: None, used_ms: 0 };
+    let build = running_build();
 
     let mut spec = written.clone();
     attachment::await_build(&mut spec, &base, &build);
@@ -123,8 +127,7 @@ fn a_task_gets_the_builds_image_and_can_be_detached_again() {
 #[test]
 fn a_task_that_waited_for_its_build_keeps_its_submission_time() {
     let id = TaskId((1234_u128 << 80).to_be_bytes());
-    let build =
-        Build { dataset: "env-1".to_owned(), task: TaskId([1; 16]), regions: Vec::new(), result: None, used_ms: 0 };
+    let build = running_build();
 
     let mut spec = task("six", "");
     attachment::await_build(&mut spec, &Base::default(), &build);
@@ -159,7 +162,7 @@ fn a_task_of_one_region_shares_a_build_that_runs_there() {
     let user = task("six", "placement: { regions: dalian }");
     let base = bases::of(&user, vec![class("dalian", "A", None)]).unwrap().remove(0);
     let regions = vec!["beijing".parse().unwrap(), "dalian".parse().unwrap()];
-    let build = Build { dataset: "env-1".to_owned(), task: TaskId([1; 16]), regions, result: None, used_ms: 0 };
+    let build = Build { regions, ..running_build() };
 
     assert!(!build.suits(&base, None));
     for (region, expected) in build.regions.iter().zip([false, true]) {
@@ -167,4 +170,31 @@ fn a_task_of_one_region_shares_a_build_that_runs_there() {
         assert_eq!(build.suits(&base, Some(region)), expected);
         assert_eq!(result.suits(&user), expected);
     }
+}
+
+#[test]
+fn a_build_leaves_the_task_enough_of_the_budget_for_a_run() {
+    // A run takes 100 s with its stop, and needs the money for 16 s to start.
+    let time = RunTime::of(&task("six", "max_runtime: 92s"));
+    let share = |amount_minor: u64, fen_a_second: [u64; 2]| {
+        let prices =
+            fen_a_second.map(|fen| ListPrice { currency: "CNY".into(), hour_micro: fen * 36_000_000, egress_micro: 0 });
+        spending::share_of(&Budget { amount_minor, currency: "CNY".to_owned() }, time, &prices).amount_minor
+    };
+
+    assert_eq!(share(300, [1, 2]), 200);
+    assert_eq!(share(300, [0, 2]), 268);
+    assert_eq!(share(300, [1, 50]), 200);
+    assert_eq!(share(90, [1, 2]), 0);
+}
+
+#[test]
+fn a_build_counts_only_towards_the_budget_of_its_starter() {
+    let id = |ms: u128, rest: u128| TaskId(((ms << 80) + rest).to_be_bytes());
+    let build = Build { starter: Some(id(5, 0)), ..running_build() };
+
+    assert!(build.is_paid_by(id(5, 0), false));
+    assert!(build.is_paid_by(id(5, 3), true));
+    assert!(!build.is_paid_by(id(5, 3), false));
+    assert!(!build.is_paid_by(id(6, 3), true));
 }
