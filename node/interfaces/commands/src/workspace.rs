@@ -230,7 +230,8 @@ async fn create(context: &Context, client: &Client, arguments: CreateArgs) -> Re
     let draft = Draft::new(context, file.as_deref(), Default::default())?;
     new.document = draft.finish(context, (!dry_run).then_some(client), &work, fields).await?;
     if dry_run {
-        crate::spending::show_all(&context.output, &crate::spending::fetch(client, "workspaces", &new).await?);
+        let estimate = crate::spending::fetch(client, "workspaces", &new).await?;
+        crate::spending::show_quote(&context.output, &estimate, &new);
         context.output.say("nothing was created");
         return Ok(());
     }

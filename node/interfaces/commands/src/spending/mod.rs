@@ -21,10 +21,7 @@ pub(crate) async fn announce(client: &Client, output: &Output, noun: &str, reque
 /// Like [`announce`], for a dry run. It also says if there is no charge, and what would refuse the request.
 pub(crate) async fn preview(client: &Client, output: &Output, noun: &str, request: &impl Serialize) {
     match fetch(client, noun, request).await {
-        Ok(estimate) => {
-            output.say(quote(&estimate, request));
-            show_obstacle(output, &estimate);
-        }
+        Ok(estimate) => show_quote(output, &estimate, request),
         Err(error) => output.say(format!("the cost is not available: {error}")),
     }
 }
@@ -77,6 +74,12 @@ pub(crate) fn show_all(output: &Output, estimate: &EstimateView) {
     show_obstacle(output, estimate);
 }
 
+/// Like [`show_all`], for a request that may have an environment.
+pub(crate) fn show_quote(output: &Output, estimate: &EstimateView, request: &impl Serialize) {
+    output.say(quote(estimate, request));
+    show_obstacle(output, estimate);
+}
+
 fn show_obstacle(output: &Output, estimate: &EstimateView) {
     if let Some(refusal) = &estimate.refusal {
         output.say(format!("warning: it would be refused: {refusal}"));
@@ -85,7 +88,7 @@ fn show_obstacle(output: &Output, estimate: &EstimateView) {
     }
 }
 
-/// The cost of a request. No estimate includes the build of an environment.
+/// The cost of a request. Only the estimate of a task or an array includes the build of an environment.
 fn quote(estimate: &EstimateView, request: &impl Serialize) -> String {
     let request = serde_json::to_value(request).unwrap_or_default();
     // A workspace has its task in `document`.
@@ -95,7 +98,9 @@ fn quote(estimate: &EstimateView, request: &impl Serialize) -> String {
     if task["environment"].is_null() || estimate.costs.is_empty() {
         return text;
     }
-    format!("{text}, plus the build of its environment if that is not built yet")
+
+    let relation = if matches!(estimate.kind, SpendKind::Task | SpendKind::Array) { "including" } else { "plus" };
+    format!("{text}, {relation} the build of its environment if that is not built yet")
 }
 
 fn cost_text(estimate: &EstimateView) -> String {
@@ -122,14 +127,15 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_quote_names_the_build_that_it_leaves_out() {
+    fn a_quote_says_whether_it_includes_the_build() {
         let costs = vec![CostEstimate::total("CNY", 1_000_000)];
         let estimate =
             EstimateView { kind: SpendKind::Task, costs, priced: true, count: 1, needs_approval: false, refusal: None };
         let task = json!({ "environment": "requirements.txt" });
 
-        assert!(quote(&estimate, &task).contains("plus the build"));
-        assert!(quote(&estimate, &json!({ "document": task })).contains("plus the build"));
+        assert!(quote(&estimate, &task).contains("including the build"));
+        let of_workspace = EstimateView { kind: SpendKind::Workspace, ..estimate.clone() };
+        assert!(quote(&of_workspace, &json!({ "document": task })).contains("plus the build"));
         assert_eq!(quote(&estimate, &json!({})), "cost: up to 1.00 CNY in total");
     }
 

@@ -26,6 +26,5 @@ pub async fn task(
     let spec = body.parse(&state)?;
     let Service(service) = service?;
 
-    let spend = service.price_submission(&owner, &spec).await?;
-    Ok(Json(service.spending().estimate(&spend).await))
+    Ok(Json(service.estimate_submission(&owner, &spec).await?))
 }

@@ -7,15 +7,18 @@ use consensus_core::negotiation::{ListPrice, PlanRequest, RunTime, price_of};
 use cpi::ids::ContentDigest;
 use cpi::task::TaskDocument;
 use node_api::access::Owner;
-use node_api::spending::{CostEstimate, SpendKind};
+use node_api::spending::{CostEstimate, EstimateView, SpendKind};
 use std::collections::BTreeMap;
 
 /// The most for one task at `price`. A task that asks to be run again counts with all its attempts.
 fn task_cost(spec: &TaskDocument, price: &ListPrice) -> CostEstimate {
     let run_micro = price_of(price.hour_micro, RunTime::of(spec).total_ms()).saturating_add(price.egress_micro);
     let runs = if spec.retry.on_exit.is_empty() { 1 } else { spec.retry.max_attempts.max(1) };
-    let budget_micro = spec.budget.as_ref().map_or(u64::MAX, |budget| budget.amount_minor.saturating_mul(10_000));
-    CostEstimate::total(&price.currency, run_micro.saturating_mul(runs.into()).min(budget_micro))
+    CostEstimate::total(&price.currency, run_micro.saturating_mul(runs.into()).min(budget_micro(spec)))
+}
+
+fn budget_micro(spec: &TaskDocument) -> u64 {
+    spec.budget.as_ref().map_or(u64::MAX, |budget| budget.amount_minor.saturating_mul(10_000))
 }
 
 /// The highest of `costs` in each currency, `count` times.
@@ -99,6 +102,29 @@ impl TaskService {
             Some(count) => self.price(owner, SpendKind::Array, spec, count).await,
             None => self.price(owner, SpendKind::Task, spec, 1).await,
         }
+    }
+
+    /// The estimate of a task or an array, with the build of its environment if it would start one.
+    pub(crate) async fn estimate_submission(
+        &self,
+        owner: &Owner<'_>,
+        spec: &TaskDocument,
+    ) -> Result<EstimateView, TaskError> {
+        let spend = self.price_submission(owner, spec).await?;
+        let mut estimate = self.spending().estimate(&spend).await;
+
+        let Some(build) = self.planned_build(owner.project, spec).await else { return Ok(estimate) };
+        let Ok(of_build) = self.price_submission(owner, &build).await else { return Ok(estimate) };
+
+        // A build is approved on its own.
+        estimate.needs_approval |= self.spending().estimate(&of_build).await.needs_approval;
+
+        let most_micro = budget_micro(spec).saturating_mul(spend.count);
+        estimate.costs = CostEstimate::sum(spend.costs.into_iter().chain(of_build.costs));
+        for cost in &mut estimate.costs {
+            cost.total_micro = cost.total_micro.min(most_micro);
+        }
+        Ok(estimate)
     }
 
     /// Refuses `count` tasks with the document `spec` if they need an approval that they lack.

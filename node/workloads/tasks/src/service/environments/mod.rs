@@ -158,6 +158,28 @@ impl TaskService {
         }
     }
 
+    /// The build that the submission of `spec` would start, if any. What is wrong with it, the submission reports.
+    pub(super) async fn planned_build(&self, project: &str, spec: &TaskDocument) -> Option<TaskDocument> {
+        if !is_unresolved(spec) {
+            return None;
+        }
+
+        let mut spec = spec.clone();
+        let hidden: Vec<ContentDigest> = named_inputs(&spec).iter().map(|input| input.digest).collect();
+        let _ = self.pin_datasets(project, &mut spec).await;
+
+        let recipe = Recipe::of(&spec).ok()?;
+        let classes = self.suitable_classes(project, &spec, &hidden).await.ok()?;
+        let bases = bases::of(&spec, classes).ok()?;
+        if self.find_build(project, &recipe, &bases).await.ok()?.is_some() {
+            return None;
+        }
+
+        let (_, mut build) = self.choose_builder(project, &recipe, &bases).await.ok()?;
+        self.share_budget(project, &spec, &mut build).await.ok()?;
+        Some(build)
+    }
+
     /// Checks that a template has the files of its environment.
     pub(super) fn check_environment(&self, spec: &TaskDocument) -> Result<(), TaskError> {
         if is_unresolved(spec) { Recipe::of(spec).map(drop) } else { Ok(()) }
