@@ -10,6 +10,8 @@ const PARAMETERS_MAX: usize = 100;
 const TEXT_CHARS_MAX: usize = 200;
 /// A table is shown to colleagues and in screenshots, so a name with one of these words is left out.
 const CREDENTIALS: [&str; 6] = ["token", "secret", "password", "passwd", "key", "apikey"];
+/// In a script that `task import` wrote, this comment follows the job's own commands.
+const IMPORT_WRAPPER: &str = "# The rest stands in for ";
 
 type Parameters = BTreeMap<String, String>;
 
@@ -42,7 +44,8 @@ fn words_of(command: &[String]) -> Vec<&str> {
 
     match script {
         Some(script) => {
-            let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
+            let own = script.lines().take_while(|line| !line.starts_with(IMPORT_WRAPPER));
+            let lines = own.filter(|line| !line.trim_start().starts_with('#'));
             lines.flat_map(str::split_whitespace).map(|word| word.trim_matches(['"', '\'', ';'])).collect()
         }
         None => command.iter().map(String::as_str).collect(),
@@ -89,6 +92,12 @@ mod tests {
         let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
         let found = collect(options(&words_of(&command)).into_iter());
         found.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn the_wrapper_of_an_imported_job_has_no_parameters() {
+        let script = "_slurm=$(mktemp -d)\ntrain --lr 1\n\n# The rest stands in for Slurm.\nexport SLURM_NNODES=1";
+        assert_eq!(of_command(&["sh", "-c", script]), "lr=1");
     }
 
     #[test]

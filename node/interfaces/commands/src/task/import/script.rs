@@ -86,6 +86,7 @@ pub(super) fn convert(
     let mut script = vec![
         "_slurm=$(mktemp -d)".to_owned(),
         format!(r#"cat >"$_slurm/slurm_script" {}"#, here_document(body.join("\n").trim_end(), "END_OF_JOB")),
+        // The table of runs reads parameters only up to this comment.
         "\n# The rest stands in for Slurm, and starts the script above.".to_owned(),
         RESET.to_owned(),
     ];

@@ -98,6 +98,7 @@ pub(super) fn write(job: &Job, needs: &Needs, steps: Vec<String>, has_own_image:
     script.extend(job.scripts.iter().enumerate().map(|(at, run)| file(&format!("run{at}"), &run.text, "END_OF_RUN")));
 
     let tool = if job.tool == Tool::Dstack { "dstack" } else { "SkyPilot" };
+    // The table of runs reads parameters only up to this comment.
     script.push(format!("\n# The rest stands in for {tool}, and starts the commands above."));
     script.push(file("profile", &wrapper.profile.join("\n"), "END"));
     script.push(file("startup", &wrapper.startup.join("\n"), "END"));
