@@ -4,7 +4,7 @@ use super::machine::{Machine, User, log, on_machine, shell};
 use crate::common::{end, eventually};
 use adapter_contract::job::{RunArchive, RunCheckpoint, RunOptions};
 use adapter_contract::vault::Secret;
-use adapters::contract::{Adapter as _, LogStream, RunEnd, RunInput, RunKey, RunRequest, RunState};
+use adapters::contract::{Adapter as _, LogStream, RunEnd, RunInput, RunKey, RunOutput, RunRequest, RunState};
 use adapters::local::{LocalAdapter, Network};
 use cpi::reason::ReasonCode;
 use cpi::task::job::{Download, Upload};
@@ -128,4 +128,14 @@ async fn checkpoints_are_whole_and_can_be_restored(machine: Machine) {
     by_default.grace_ms = None;
     assert_eq!(run(&adapter, wanted, by_default).await.reason.unwrap().code, ReasonCode::TimeLimit);
     assert_eq!(restored(&adapter, key).await, "last\n");
+
+    let mut wanted = shell("mkdir ckpt out; head -c 4000000 /dev/zero > ckpt/state; echo 1 > out/result");
+    wanted.outputs = vec![RunOutput { path: "out".to_owned(), optional: false }];
+    let key = wanted.key;
+    let ended = run(&adapter, wanted, options(3_600_000)).await;
+    let saved = adapter.checkpoint(key, 0).await.unwrap().unwrap();
+
+    let saved_at = saved.source.metadata().unwrap().modified().unwrap();
+    let packed_at = ended.outputs[0].source.metadata().unwrap().modified().unwrap();
+    assert!(saved_at <= packed_at, "the last checkpoint precedes the outputs");
 }

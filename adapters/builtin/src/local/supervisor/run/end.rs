@@ -1,4 +1,4 @@
-//! Finishes a run: collects outputs, saves the last checkpoint and writes the result.
+//! Finishes a run: saves the last checkpoint, collects outputs and writes the result.
 
 use super::{Supervision, notify_node};
 use crate::local::folder::NoticeState;
@@ -30,7 +30,6 @@ impl Supervision<'_> {
             sys::drop_capabilities()?;
         }
         let end = self.end(upload_failure);
-        self.save_final_checkpoint();
         self.logs.drain();
         let written = self.folder.write_end(&end);
         // Delete the cgroup before notifying the node, since a new run may then reuse the name.
@@ -55,7 +54,7 @@ impl Supervision<'_> {
     }
 
     fn end(&mut self, upload_failure: Option<Reason>) -> RunEnd {
-        // Packing the outputs is not charged. Zero would mean that the time is unknown.
+        // Packing the checkpoint and the outputs is not charged. Zero would mean that the time is unknown.
         let wall_ms = if self.status.is_some() { clock::boot_ms().saturating_sub(self.started_ms).max(1) } else { 0 };
 
         let (exit_code, signal) = match self.status {
@@ -64,6 +63,9 @@ impl Supervision<'_> {
             _ => (None, None),
         };
         let failure = self.cause.clone().or_else(|| self.command_failure());
+
+        // The checkpoint goes first, because a machine that shuts down may not have time for both.
+        self.save_final_checkpoint();
         let collected = if self.status.is_some() {
             let mut ending = self.ending();
             (ending.failure, ending.limits) = (failure, self.limits.hits());
