@@ -80,6 +80,10 @@ impl Gang {
         self.ranks.len() == 1
     }
 
+    pub fn has_lost_machine(&self) -> bool {
+        self.coordinator.verdict().is_some_and(|verdict| verdict.cause == EndCause::MachineLost)
+    }
+
     pub fn report(&mut self, rank: u32, report: RankReport) {
         self.coordinator.handle_rank(steady_ms(), rank, report);
     }

@@ -83,6 +83,8 @@ impl Run {
     pub fn follow_stage(&mut self) -> bool {
         let state = match self.gang.coordinator.stage() {
             Stage::Starting => RunState::Starting,
+            // The other ranks thaw only to be stopped.
+            Stage::Running if self.state == RunState::Frozen && self.gang.has_lost_machine() => return false,
             Stage::Running => RunState::Running,
             Stage::Frozen => RunState::Frozen,
             Stage::Over => return false,
@@ -108,5 +110,30 @@ impl Run {
 
     pub fn has_ended(&self) -> bool {
         matches!(self.state, RunState::Ended(_))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use consensus_gang::internal::{Journal, Policy};
+
+    #[test]
+    fn a_frozen_gang_does_not_resume_by_losing_a_rank() {
+        let loss = RankReport::Vanished("its server is down".to_owned());
+        for (report, expected) in [(RankReport::Running, RunState::Running), (loss, RunState::Frozen)] {
+            let policy = Policy { delivery_ms: 3_600_000, ..Policy::default() };
+            let journal = Journal::new(policy, vec![None; 2]).gathered();
+            let mut run = Run::new("slurm".to_owned(), Gang::new(journal));
+            for (rank, state) in [(0, RankReport::Running), (1, RankReport::Frozen)] {
+                run.gang.report(rank, RankReport::Connected);
+                run.gang.report(rank, state);
+            }
+            run.follow_stage();
+
+            run.gang.report(1, report);
+            run.follow_stage();
+            assert_eq!(run.state, expected);
+        }
     }
 }

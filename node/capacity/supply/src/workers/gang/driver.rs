@@ -102,6 +102,22 @@ impl Gang {
         }
     }
 
+    /// The state to report. A frozen run that has lost a machine stays so: its other ranks thaw only to be stopped.
+    fn state_to_report(&mut self, state: RunState) -> RunState {
+        match state {
+            RunState::Running if self.is_frozen && self.has_lost_machine() => return RunState::Frozen,
+            RunState::Running => self.is_frozen = false,
+            RunState::Frozen => self.is_frozen = true,
+            RunState::Starting | RunState::Ended(_) => {}
+        }
+        state
+    }
+
+    fn has_lost_machine(&self) -> bool {
+        let verdict = self.coordinator.as_ref().and_then(Coordinator::verdict);
+        verdict.is_some_and(|verdict| verdict.cause == EndCause::MachineLost)
+    }
+
     fn report(&mut self, rank: u32, report: RankReport) {
         if let Some(coordinator) = &mut self.coordinator {
             coordinator.handle_rank(steady_ms(), rank, report);
@@ -185,14 +201,15 @@ impl Workers {
             join_all(releases).await;
         }
 
-        match coordinator.stage() {
-            Stage::Starting => Some(RunState::Starting),
+        let state = match coordinator.stage() {
+            Stage::Starting => RunState::Starting,
             // The executor ignores this state. It must not take a run for running whose ranks may have frozen.
-            Stage::Running if coordinator.has_silent_rank() => Some(RunState::Starting),
-            Stage::Running => Some(RunState::Running),
-            Stage::Frozen => Some(RunState::Frozen),
-            Stage::Over => self.conclude(key, names, &coordinator),
-        }
+            Stage::Running if coordinator.has_silent_rank() => RunState::Starting,
+            Stage::Running => RunState::Running,
+            Stage::Frozen => RunState::Frozen,
+            Stage::Over => self.conclude(key, names, &coordinator)?,
+        };
+        Some(lock(&self.gangs).get_mut(&key)?.state_to_report(state))
     }
 
     async fn poll_rank(&self, key: RunKey, name: &str, is_gang: bool) -> RankPoll {
@@ -288,6 +305,18 @@ mod tests {
         let mut end = without_program(ReasonCode::ExitNonzero.into());
         end.usage.wall_ms = wall_ms;
         RunState::Ended(end)
+    }
+
+    #[test]
+    fn a_frozen_gang_does_not_resume_by_losing_a_rank() {
+        let journal = Journal::new(Policy::default(), vec![None; 2]).gathered();
+        let mut gang = Gang { coordinator: Some(Coordinator::new(steady_ms(), journal)), ..Gang::default() };
+        for state in [RunState::Frozen, RunState::Running, RunState::Frozen] {
+            assert_eq!(gang.state_to_report(state.clone()), state);
+        }
+
+        gang.note_poll(1, RankPoll::Unknown);
+        assert_eq!(gang.state_to_report(RunState::Running), RunState::Frozen);
     }
 
     #[test]

@@ -49,6 +49,8 @@ pub(super) struct Gang {
     is_submitting: bool,
     /// A task is polling it until it has started.
     is_followed: bool,
+    /// It was reported as frozen, and not as running since.
+    is_frozen: bool,
     /// The secret with which its ranks log in to each other. Each attempt to submit them has the same.
     ssh_key: Option<u128>,
     /// Its result once the outputs are combined, which goes on in the background.
