@@ -55,6 +55,8 @@ struct RunParts {
     pages: BTreeMap<ContentDigest, Label>,
     /// The chunks of the parts that are being sent.
     offered: BTreeMap<Part, Vec<Chunk>>,
+    /// The manifest that ranks are reading in pieces. Its chunks are already shared with the run.
+    open_manifest: Option<(ContentDigest, Arc<FolderManifest>)>,
 }
 
 /// The parts of the runs that have called the store.
@@ -160,7 +162,7 @@ impl RankService {
                 let written_ms = ms_of(SystemTime::now()).saturating_sub(age_ms);
                 self.keep(&parts, Label { part, page, pages, written_ms }, &decode_chunks(body)?)?;
             }
-            Request::Manifest { digest, offset } => response.body = self.manifest_piece(&digest, offset)?,
+            Request::Manifest { digest, offset } => response.body = self.manifest_piece(&parts, &digest, offset)?,
             Request::DownloadAddresses => {
                 response.addresses = addresses(run.download_addresses(&decode_chunks(body)?)?)
             }
@@ -240,19 +242,23 @@ impl RankService {
         Ok(())
     }
 
-    fn manifest_piece(&self, digest: &ContentDigest, offset: usize) -> io::Result<Vec<u8>> {
+    fn manifest_piece(&self, parts: &Mutex<RunParts>, digest: &ContentDigest, offset: usize) -> io::Result<Vec<u8>> {
         let missing = || io::Error::new(io::ErrorKind::NotFound, format!("the run has no folder {digest}"));
         if !self.store.is_pinned_by(PinOwner::Run(self.key), digest) {
             return Err(missing());
         }
 
-        // Sharing visits every chunk, so doing it for each piece would be quadratic.
-        let manifest = match offset {
-            0 => self.store.share_with_run(self.key, digest)?,
-            _ => self.store.view(digest)?.and_then(|view| view.layout.manifest.clone()),
+        // Sharing loads the whole layout, so doing it for each piece would be quadratic.
+        let open = lock(parts).open_manifest.clone();
+        let manifest = match open {
+            Some((known, manifest)) if offset > 0 && known == *digest => manifest,
+            _ => self.store.share_with_run(self.key, digest)?.ok_or_else(missing)?,
         };
-        let manifest = manifest.ok_or_else(missing)?;
+
         let rest = manifest.as_bytes().get(offset..).unwrap_or_default();
-        Ok(rest[..rest.len().min(MANIFEST_PIECE_BYTES)].to_vec())
+        let piece = rest[..rest.len().min(MANIFEST_PIECE_BYTES)].to_vec();
+        let has_more = piece.len() == MANIFEST_PIECE_BYTES;
+        lock(parts).open_manifest = has_more.then_some((*digest, manifest));
+        Ok(piece)
     }
 }
