@@ -38,7 +38,7 @@ def check(federation: Federation, task: Task, journal: dict[str, Any], slack_s: 
         print(f"{fence:12} {kept['steps']:6} {times} {amount / 1e6:9.4f}")
 
         # A provider does not charge the time in which it could not know that the run worked.
-        unknown_s = sum(free["ms"] for free in receipt["free"] if free["reason"] == "unmetered") / 1000
+        unknown_s = sum(free["duration_ms"] for free in receipt["free"] if free["reason"] == "unmetered") / 1000
         most_s = kept["seconds"] + exit_s + slack_s if fence in journal else 0
         if not kept["seconds"] - unknown_s - slack_s <= billed_s <= most_s:
             problems.append(f"run {fence} kept {kept['seconds']:.1f} s of work, but is billed {billed_s:.1f} s")
