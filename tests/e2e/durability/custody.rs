@@ -10,7 +10,12 @@ use std::time::Duration;
 
 fn options() -> RingOptions {
     let extra = "[negotiation]\ndurability = \"quorum\"\n".to_owned();
-    RingOptions { nodes: 4, extra, timers: &[timers::ADOPTION, timers::REPLACEMENT], ..RingOptions::default() }
+    RingOptions { nodes: 4, extra, timers: &[timers::ADOPTION], ..RingOptions::default() }
+}
+
+/// Replaces a lost custodian within seconds. A slow restart can take as long, and a replaced origin never reclaims its task.
+fn replacing_options() -> RingOptions {
+    RingOptions { timers: &[timers::ADOPTION, timers::REPLACEMENT], ..options() }
 }
 
 /// Submits a task that runs on node 1 until a file `go` appears in its directory. Returns its ID and custodians.
@@ -150,7 +155,7 @@ async fn a_partitioned_origin_does_not_produce_a_second_result() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_custodian_is_replaced_and_the_replacement_adopts_the_task() {
-    let mut options = options();
+    let mut options = replacing_options();
     options.nodes = 5;
     let mut ring = Ring::start(options).await.expect("starts");
     let (id, custodians) = kept_task(&ring).await;
@@ -293,7 +298,7 @@ async fn a_waiting_task_runs_from_the_copy_of_its_input_when_its_origin_is_lost(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_origin_receives_the_outcome_and_the_result() {
-    let mut ring = Ring::start(options()).await.expect("starts");
+    let mut ring = Ring::start(replacing_options()).await.expect("starts");
     let (id, custodians) = kept_task(&ring).await;
     let path = format!("/v1/tasks/{id}");
     let without = |task: Value| task["custodians"].as_array().is_some_and(|set| !set.contains(&json!("r0")));
@@ -320,7 +325,7 @@ async fn a_replaced_origin_receives_the_outcome_and_the_result() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_origin_that_missed_the_end_serves_all_results() {
-    let mut ring = Ring::start(options()).await.expect("starts");
+    let mut ring = Ring::start(replacing_options()).await.expect("starts");
     // Larger than the limit for copies to custodians.
     // One byte more than custodians copy.
     let size_bytes: u64 = (64 << 20) + 1;
