@@ -21,16 +21,24 @@ async fn first_receipt(ring: &Ring, at: usize, task: &str, wanted: impl Fn(&Valu
     read().await
 }
 
-/// Starts a task of r0 in r1 that saves one checkpoint, and waits until both have signed for two more seconds.
+/// Starts a task of r0 in r1 that saves one checkpoint after a metered second, and waits until both have signed for two
+/// more seconds.
 async fn start(ring: &Ring, name: &str) -> (String, u64) {
-    let mut document = shell_task(name, "sleep 1; mkdir -p state; echo 1 > state/step; sleep 600", &["r1"]);
+    let script = "until [ -e go ]; do sleep 0.05; done; mkdir -p state; echo 1 > state/step; sleep 600";
+    let mut document = shell_task(name, script, &["r1"]);
     (document["max_runtime"], document["durability"]) = (json!("1h"), json!("local"));
     document["checkpoint"] = json!({ "path": "state", "every": "1s" });
     let client = ring.client(0).unwrap();
     let task = submit(&client, &document, name).await.unwrap()["id"].as_str().unwrap().to_owned();
+
+    // The meter starts when the node hears of the run, which is a little after the program has started.
+    let billed_ms = |receipt: &Value| receipt["billed_ms"].as_u64().unwrap_or(0);
+    let interim = first_receipt(ring, 1, &task, |receipt| billed_ms(receipt) > 1_000).await;
+    let run_folder = ring.nodes[1].data_dir.join("runs").join(interim["id"].as_str().unwrap());
+    std::fs::write(run_folder.join("work/go"), "").unwrap();
+
     let is_saved = || async { format!("{:?}", history(&client, &task).await).contains("saved checkpoint 1") };
     until(WAIT_TIMEOUT, is_saved).await.unwrap();
-    let billed_ms = |receipt: &Value| receipt["billed_ms"].as_u64().unwrap_or(0);
     let saved_ms = billed_ms(&first_receipt(ring, 1, &task, |receipt| receipt["state"] == "interim").await);
     let later = first_receipt(ring, 0, &task, |receipt| billed_ms(receipt) > saved_ms + 2_000).await;
     (task, billed_ms(&later))
