@@ -1,7 +1,7 @@
 //! The options of a job: secrets, transfers, checkpoints and the grace period.
 
 use super::machine::{Machine, User, log, on_machine, shell};
-use crate::common::{end, eventually};
+use crate::common::{TIMEOUT, end, eventually};
 use adapter_contract::job::{RunArchive, RunCheckpoint, RunOptions};
 use adapter_contract::vault::Secret;
 use adapters::contract::{Adapter as _, LogStream, RunEnd, RunInput, RunKey, RunOutput, RunRequest, RunState};
@@ -12,8 +12,13 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::process::Command;
 use std::sync::mpsc;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-for_both_users!(secrets_and_transfers_stay_in_the_sandbox, checkpoints_are_whole_and_can_be_restored);
+for_both_users!(
+    secrets_and_transfers_stay_in_the_sandbox,
+    checkpoints_are_whole_and_can_be_restored,
+    the_last_checkpoint_precedes_the_uploads
+);
 
 async fn run(adapter: &LocalAdapter, request: RunRequest, options: RunOptions) -> RunEnd {
     let key = request.key;
@@ -138,4 +143,35 @@ async fn checkpoints_are_whole_and_can_be_restored(machine: Machine) {
     let saved_at = saved.source.metadata().unwrap().modified().unwrap();
     let packed_at = ended.outputs[0].source.metadata().unwrap().modified().unwrap();
     assert!(saved_at <= packed_at, "the last checkpoint precedes the outputs");
+}
+
+async fn the_last_checkpoint_precedes_the_uploads(machine: Machine) {
+    let store = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut wanted = shell("mkdir ckpt; echo last > ckpt/state; touch model");
+    wanted.env.insert("AWS_ENDPOINT_URL".to_owned(), format!("http://{}", store.local_addr().unwrap()));
+    for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] {
+        wanted.env.insert(name.to_owned(), "test".to_owned());
+    }
+    let key = wanted.key;
+
+    let mut options = RunOptions::default();
+    options.checkpoint = Some(RunCheckpoint { path: "ckpt".to_owned(), every_ms: 3_600_000 });
+    options.uploads = vec![Upload { path: "model".to_owned(), to: "s3://b/".to_owned(), optional: false }];
+    let adapter = machine.open(Network::Host, |_| {}).await;
+    adapter.submit_job(wanted, options).await.unwrap();
+
+    // The check of the destination, then the upload.
+    for (status, is_saved) in [(200, false), (400, true)] {
+        let (mut stream, _) = tokio::time::timeout(TIMEOUT, store.accept()).await.unwrap().unwrap();
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(stream.read_u8().await.unwrap());
+        }
+
+        assert_eq!(adapter.checkpoint(key, 0).await.unwrap().is_some(), is_saved);
+        stream.write_all(format!("HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n").as_bytes()).await.unwrap();
+    }
+
+    assert!(end(&adapter, key).await.reason.is_some());
+    assert_eq!(restored(&adapter, key).await, "last\n");
 }

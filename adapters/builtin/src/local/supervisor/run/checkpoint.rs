@@ -144,8 +144,11 @@ impl Supervision<'_> {
             Some(WaitStatus::Signaled(_, signal, _)) => Ending::of(None, Some(signal as i32), ""),
             _ => return,
         };
+
+        let began_ms = clock::boot_ms();
         if let Some(note) = self.saver.as_mut().and_then(|saver| saver.monitor.finish(ending)) {
             self.logs.note(&note);
         }
+        self.final_save_ms = clock::boot_ms() - began_ms;
     }
 }

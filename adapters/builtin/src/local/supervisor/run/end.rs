@@ -1,4 +1,4 @@
-//! Finishes a run: saves the last checkpoint, collects outputs and writes the result.
+//! Finishes a run: collects outputs and writes the result.
 
 use super::{Supervision, notify_node};
 use crate::local::folder::NoticeState;
@@ -55,7 +55,8 @@ impl Supervision<'_> {
 
     fn end(&mut self, upload_failure: Option<Reason>) -> RunEnd {
         // Packing the checkpoint and the outputs is not charged. Zero would mean that the time is unknown.
-        let wall_ms = if self.status.is_some() { clock::boot_ms().saturating_sub(self.started_ms).max(1) } else { 0 };
+        let charged_ms = clock::boot_ms().saturating_sub(self.started_ms + self.final_save_ms);
+        let wall_ms = if self.status.is_some() { charged_ms.max(1) } else { 0 };
 
         let (exit_code, signal) = match self.status {
             Some(WaitStatus::Exited(_, code)) => (Some(code), None),
@@ -64,8 +65,6 @@ impl Supervision<'_> {
         };
         let failure = self.cause.clone().or_else(|| self.command_failure());
 
-        // The checkpoint goes first, because a machine that shuts down may not have time for both.
-        self.save_final_checkpoint();
         let collected = if self.status.is_some() {
             let mut ending = self.ending();
             (ending.failure, ending.limits) = (failure, self.limits.hits());

@@ -82,6 +82,9 @@ fn supervise(launch: &Launch, name: &str) -> io::Result<()> {
         supervision.ending().record_inputs();
         supervision.run_command()?;
     }
+
+    // The checkpoint goes first, because a machine that shuts down may not have time for the outputs too.
+    supervision.save_final_checkpoint();
     let upload_failure = supervision.upload()?;
     supervision.finish(upload_failure)
 }
@@ -155,6 +158,8 @@ struct Supervision<'a> {
     /// A cancellation has arrived, perhaps after another cause.
     cancelled: bool,
     started_ms: u64,
+    /// How long the last checkpoint took to save.
+    final_save_ms: u64,
     time_limit_ms: u64,
     lease_until_ms: u64,
     /// While the lease has lapsed: until when the time limit is suspended.
@@ -280,6 +285,7 @@ impl<'a> Supervision<'a> {
             cause: None,
             cancelled: false,
             started_ms,
+            final_save_ms: 0,
             time_limit_ms: started_ms.saturating_add(request.max_runtime_ms),
             lease_until_ms,
             kill_at_ms: None,

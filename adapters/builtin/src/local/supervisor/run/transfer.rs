@@ -43,7 +43,12 @@ impl Supervision<'_> {
         if self.record.options.uploads.is_empty() || self.status.is_none() {
             return Ok(None);
         }
+
+        // Renewals may have filled the socket during the last save, so that a cancellation is only in its file.
         self.handle_control();
+        if let Ok(cancel) = folder::read_json(&self.folder.path(folder::CANCEL)) {
+            self.apply(cancel);
+        }
         if self.cancelled {
             return Ok(None);
         }
