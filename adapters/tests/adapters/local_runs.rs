@@ -413,3 +413,25 @@ async fn a_fork_bomb_is_contained() {
     assert!(ended.exit_code.is_some() || ended.signal.is_some(), "{ended:?}");
     assert_eq!(run(&adapter, shell("exit 0")).await.exit_code, Some(0));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn packing_is_not_charged() {
+    let dir = tempfile::tempdir().unwrap();
+    let adapter = open(&dir.path().join("runs")).await;
+    let wanted = shell("touch begun; until test -e go; do sleep 0.02; done");
+    let key = wanted.key;
+    let folder = adapter.folder(key);
+
+    let submitted = std::time::Instant::now();
+    adapter.submit(wanted).await.unwrap();
+    eventually("the command runs", || folder.join("work/begun").exists()).await;
+
+    let fifo = folder.join("outputs/inputs");
+    std::fs::create_dir_all(folder.join("outputs")).unwrap();
+    nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    std::fs::write(folder.join("work/go"), "").unwrap();
+
+    let before_ms = common::delay_packing(&fifo, submitted).await;
+    let usage = end(&adapter, key).await.usage;
+    assert!(usage.wall_ms <= before_ms, "{usage:?}, but the packing began after {before_ms} ms");
+}

@@ -143,3 +143,20 @@ pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
+
+/// Delays the packing of a run's outputs, which begins by reading `outputs/inputs`. That file must be the FIFO `fifo`.
+/// Returns the time from `submitted` to the packing in ms, rounded up. The delay is longer than that.
+pub async fn delay_packing(fifo: &Path, submitted: std::time::Instant) -> u64 {
+    let writer = std::cell::Cell::new(None);
+    eventually("the packing begins", || {
+        let opened = tokio::net::unix::pipe::OpenOptions::new().open_sender(fifo).ok();
+        let has_reader = opened.is_some();
+        writer.set(opened);
+        has_reader
+    })
+    .await;
+
+    let before_ms = submitted.elapsed().as_millis() as u64 + 1;
+    tokio::time::sleep(Duration::from_millis(before_ms + 1)).await;
+    before_ms
+}

@@ -1,7 +1,7 @@
 //! Job options through the runner and its gateway.
 
 use super::{OWNER, code, end, is, log, open_gateway, request, start};
-use crate::common::eventually;
+use crate::common::{delay_packing, eventually};
 use adapter_contract::job::{RunCheckpoint, RunOptions};
 use adapters::contract::{LogStream, RunOutput, RunState};
 use adapters::runner::proto::{self, desk_says, runner_says};
@@ -235,4 +235,19 @@ async fn memory_that_forked_workers_share_counts_once() {
     gateway.accept(OWNER, &asked).unwrap();
     let _runner = start(&gateway, &asked.key, dir.path());
     assert_eq!(end(&gateway, &asked.key).await.reason, None);
+}
+
+#[tokio::test]
+async fn packing_is_not_charged() {
+    let dir = tempfile::tempdir().unwrap();
+    let asked = request(&["sh", "-c", "mkdir -p ../outputs; mkfifo ../../fifo; ln ../../fifo ../outputs/inputs"]);
+    let gateway = open_gateway(dir.path()).await;
+    gateway.accept_job(OWNER, &asked, &RunOptions::default()).unwrap();
+
+    let submitted = std::time::Instant::now();
+    let _runner = start(&gateway, &asked.key, dir.path());
+
+    let before_ms = delay_packing(&dir.path().join("fifo"), submitted).await;
+    let usage = end(&gateway, &asked.key).await.usage;
+    assert!(usage.wall_ms <= before_ms, "{usage:?}, but the packing began after {before_ms} ms");
 }
