@@ -57,8 +57,11 @@ impl Services {
         }
         drop(all);
 
-        if acknowledges {
-            self.tasks.acknowledge_work(task).await;
+        if !acknowledges || self.tasks.try_acknowledge_work(task).await {
+            return;
+        }
+        if let Some(entry) = self.all.lock().await.get_mut(&key) {
+            entry.controller.acknowledgement_failed(number);
         }
     }
 

@@ -274,7 +274,8 @@ impl Controller {
         }
     }
 
-    /// Whether the work of a replica that was just probed is to be acknowledged now.
+    /// Whether the work of a replica that was just probed is to be acknowledged now. The call counts from its start, so
+    /// that probes do not repeat a slow one. If it fails, call [`Self::acknowledgement_failed`].
     pub fn acknowledges(&mut self, now: u64, number: u32) -> bool {
         let Some(health) = self.health.get_mut(&number) else { return false };
         let is_due =
@@ -283,6 +284,13 @@ impl Controller {
             health.acknowledged_at = Some(now);
         }
         is_due
+    }
+
+    /// Makes the acknowledgement due again at the next probe that passes.
+    pub fn acknowledgement_failed(&mut self, number: u32) {
+        if let Some(health) = self.health.get_mut(&number) {
+            health.acknowledged_at = None;
+        }
     }
 
     /// Counts a failure against the current version, unless the replica was being removed anyway.

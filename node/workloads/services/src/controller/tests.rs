@@ -534,3 +534,16 @@ fn a_service_has_no_replicas_while_its_volume_moves_and_gets_them_back() {
     world.run(MINUTE);
     assert_eq!((world.state(), world.ready()), (ServiceState::Ready, vec![3, 4]));
 }
+
+#[test]
+fn only_a_failed_acknowledgement_is_repeated_at_once() {
+    let mut world = World::serving(spec(1, 1));
+    let number = world.ready()[0];
+    assert!(world.controller.acknowledges(world.now, number));
+    assert!(!world.controller.acknowledges(world.now, number));
+
+    world.controller.acknowledgement_failed(number);
+    assert!(world.controller.acknowledges(world.now, number));
+    assert!(!world.controller.acknowledges(world.now + ACKNOWLEDGE_EVERY_MS - 1, number));
+    assert!(world.controller.acknowledges(world.now + ACKNOWLEDGE_EVERY_MS, number));
+}

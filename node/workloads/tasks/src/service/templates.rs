@@ -144,10 +144,18 @@ impl TaskService {
 
     /// Agrees to pay for the current run of a task without checkpoints up to now, even if it is interrupted later.
     pub async fn acknowledge_work(&self, id: TaskId) {
-        let Ok(checkpoints) = self.checkpoints() else { return };
+        self.try_acknowledge_work(id).await;
+    }
+
+    /// Like [`Self::acknowledge_work`], and returns whether that succeeded.
+    #[doc(hidden)]
+    pub async fn try_acknowledge_work(&self, id: TaskId) -> bool {
+        let Ok(checkpoints) = self.checkpoints() else { return false };
         if let Err(error) = checkpoints.acknowledge_work(id).await {
             tracing::debug!(task_id = %id, error, "failed to acknowledge a run's work");
+            return false;
         }
+        true
     }
 
     /// Each image that a run of the task has pinned, as `NAME@DIGEST` by its name in the document.
