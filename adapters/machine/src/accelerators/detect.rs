@@ -4,7 +4,7 @@ use super::cuda::CudaDriver;
 use super::grant::{Node, Passthrough};
 use super::listing::{self, Listed};
 use super::vendor::{Tool, Vendor, nodes_in};
-use super::{AcceleratorOptions, described, tool};
+use super::{AcceleratorOptions, ascend_ports, described, tool};
 use crate::warning::Warning;
 use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames, devices_per_chip, name_from_driver};
 use adapter_contract::host::{Problem, Severity};
@@ -66,8 +66,10 @@ pub(super) async fn detect(vendor: Vendor, tools: &[Tool], options: &Accelerator
                     listing::renumber_ascend(&mut listed, &ascend_nodes(options.dev()));
                 }
                 futures::future::join_all(listed.iter_mut().map(|chip| check_card(path, chip))).await;
-                if vendor == Vendor::Nvidia {
-                    load_uvm(options).await;
+                match vendor {
+                    Vendor::Nvidia => load_uvm(options).await,
+                    Vendor::Ascend => ascend_ports::check(&mut listed, &options.tools_dir).await,
+                    Vendor::Amd => {}
                 }
                 let mut found = examine(vendor, &listed, options)?;
                 (found.shared.driver_files, found.shared.readable) =
@@ -193,7 +195,8 @@ fn device(vendor: Vendor, dies: &[Listed], dev: &Path, chip: ChipModel) -> Resul
         })?;
         own.nodes.push(node(dev, &path)?);
     }
-    let (bus, problem) = (listed.bus.clone(), dies.iter().find_map(|die| die.problem.clone()));
+    let bus = listed.bus.clone();
+    let problem = dies.iter().rev().filter_map(|die| die.problem.clone()).max_by_key(|problem| problem.severity);
     Ok(Device {
         id: id.clone(),
         runtime_ids: dies.iter().map(|die| die.id.clone()).collect(),

@@ -4,6 +4,7 @@
 //! pool declares and the machine lacks are not offered if [`DeviceOptions::required`] is set. Otherwise they are only
 //! counted, and their runs get no device.
 
+mod ascend_ports;
 mod cdi;
 pub mod cgroup;
 mod cuda;
