@@ -86,7 +86,7 @@ async fn prefix(session: &Session<'_>, download: &Download) -> Result<(), Reason
         if cursor.is_none() {
             // The address is right, so a later failure is an outage.
             session.http.retry_for.set(OUTAGE_MAX);
-            check_size(session, store, prefix, &page).await.map_err(failed)?;
+            reserve_listed(session, store, prefix, &page).await.map_err(failed)?;
         }
         is_empty &= page.listing.contents.is_empty();
         let each = |key: String| async move {
@@ -111,8 +111,8 @@ async fn prefix(session: &Session<'_>, download: &Download) -> Result<(), Reason
     }
 }
 
-/// Fails if the objects of a listing that begins with `first` exceed the run's storage.
-async fn check_size(session: &Session<'_>, store: &Store<'_>, prefix: &str, first: &Page) -> Result<(), Reason> {
+/// Claims space for the objects of a listing that begins with `first`. Fails if they exceed the run's storage.
+async fn reserve_listed(session: &Session<'_>, store: &Store<'_>, prefix: &str, first: &Page) -> Result<(), Reason> {
     if session.settings.bytes_max.is_none() {
         return Ok(());
     }
@@ -126,7 +126,8 @@ async fn check_size(session: &Session<'_>, store: &Store<'_>, prefix: &str, firs
         total = add(total, &page);
         cursor = page.next.filter(|next| *next != current);
     }
-    session.check_space(total)
+    session.check_space(total)?;
+    session.space.reserve(total)
 }
 
 /// Fetches one object of a prefix. A key that ends with `/` stands for a folder.

@@ -11,6 +11,7 @@ pub(crate) mod http;
 mod retry;
 pub(crate) mod s3;
 mod source;
+mod space;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -26,6 +27,7 @@ pub mod internal {
     pub use super::source::is_expired_redirect;
 }
 
+use crate::space::Claim;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{Download, Upload};
 use cpi::units::ByteSize;
@@ -101,10 +103,23 @@ pub fn download_except(
     settings: &Settings,
     progress: &mut dyn FnMut(&str),
 ) -> Result<(), Reason> {
+    download_with_claim(root, downloads, except, None, settings, progress)
+}
+
+/// Like [`download_except`], and grows `claim` before it writes: by the announced lengths, or else as the bytes arrive.
+#[doc(hidden)]
+pub fn download_with_claim(
+    root: &Path,
+    downloads: &[Download],
+    except: Option<&Path>,
+    claim: Option<Claim>,
+    settings: &Settings,
+    progress: &mut dyn FnMut(&str),
+) -> Result<(), Reason> {
     if downloads.is_empty() {
         return Ok(());
     }
-    let session = Session { except, ..Session::new(root, settings)? };
+    let session = Session { except, space: space::SharedSpace::new(claim), ..Session::new(root, settings)? };
     block_on(session.watch(download::all(&session, downloads), progress))
 }
 
@@ -213,6 +228,7 @@ struct Session<'a> {
     except: Option<&'a Path>,
     settings: &'a Settings,
     http: http::Http,
+    space: space::SharedSpace,
     /// What is being done, as in "downloading data".
     activity: RefCell<String>,
     files: Cell<u64>,
@@ -227,6 +243,7 @@ impl<'a> Session<'a> {
             except: None,
             settings,
             http,
+            space: space::SharedSpace::default(),
             activity: RefCell::default(),
             files: Cell::new(0),
             bytes: Cell::new(0),

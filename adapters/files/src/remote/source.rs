@@ -6,6 +6,7 @@ use super::fetch::{self, Expected, Headers, Source};
 use super::http::Failure;
 use super::retry::RetryPolicy;
 use super::s3::{SIGNED_FOR, Store};
+use super::space::FileSpace;
 use cpi::ids::ContentDigest;
 use cpi::reason::Reason;
 use reqwest::{Response, Url};
@@ -27,7 +28,8 @@ pub(super) async fn fetch(
     file: File,
 ) -> Result<u64, Reason> {
     let expected = Expected { length: None, checksum: digest.map(Checksum::of_task) };
-    let length = fetch::fetch(&Input { session, location }, expected, file).await?;
+    let input = Input { session, location, space: session.space.for_file() };
+    let length = fetch::fetch(&input, expected, file).await?;
 
     session.files.update(|files| files + 1);
     Ok(length)
@@ -45,6 +47,7 @@ pub fn is_expired_redirect(requested: &Url, response: &Response) -> bool {
 struct Input<'a> {
     session: &'a Session<'a>,
     location: Location<'a>,
+    space: FileSpace<'a>,
 }
 
 impl Source for Input<'_> {
@@ -90,10 +93,12 @@ impl Source for Input<'_> {
     }
 
     fn check_space(&self, bytes: u64) -> Result<(), Reason> {
-        self.session.check_space(bytes)
+        self.session.check_space(bytes)?;
+        self.space.reserve(bytes)
     }
 
     fn resized(&self, before: u64, after: u64) {
         self.session.bytes.update(|total| total - before + after);
+        self.space.written(after.saturating_sub(before));
     }
 }

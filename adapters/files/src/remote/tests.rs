@@ -202,6 +202,30 @@ fn the_runs_proxy_is_used_unless_the_host_is_excepted() {
 }
 
 #[test]
+fn a_download_that_the_ledger_refuses_writes_nothing() {
+    let server = Server::start(|number, _| match number {
+        0 => "HTTP/1.1 200 OK\r\ncontent-length: 1000000000000\r\n\r\nx".to_owned(),
+        1 => "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\nno length is stated".to_owned(),
+        _ => {
+            let object = "<Contents><Key>p/a</Key><Size>1000000000000</Size></Contents>";
+            response(200, "", &format!("<ListBucketResult>{object}</ListBucketResult>"))
+        }
+    });
+    let settings = Settings { bytes_max: Some(u64::MAX), ..server.settings() };
+
+    for (from, free_bytes) in [(server.url.as_str(), 1 << 30), (server.url.as_str(), 0), ("s3://b/p/", 1 << 30)] {
+        let root = tempfile::tempdir().unwrap();
+        let claim = crate::space::Ledger::simulated(free_bytes).empty_claim();
+        let input = Download { path: "in".into(), from: from.into(), digest: None, executable: false };
+
+        let reason = download_with_claim(root.path(), &[input], None, Some(claim), &settings, &mut |_| ()).unwrap_err();
+        assert_eq!(reason.code, ReasonCode::DiskFull, "{reason}");
+        assert!(fs::read(root.path().join("in")).unwrap_or_default().is_empty());
+    }
+    assert_eq!(server.requests().len(), 3);
+}
+
+#[test]
 fn downloads_stay_in_the_folder_and_within_the_storage_limit() {
     for key in ["p/../../x", "p//x", "p/a/../../../x", "other/x"] {
         let server = Server::start(move |_, _| listing(&[key]));

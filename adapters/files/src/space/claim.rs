@@ -82,6 +82,12 @@ impl Claim {
         Self { ledger, balance, manager: Mutex::new(manager) }
     }
 
+    /// The same claim, after this process has entered a sandbox in which the disk is at `path`.
+    pub fn relocated(mut self, path: &Path) -> Self {
+        self.ledger.path = path.to_owned();
+        self
+    }
+
     /// Claims `bytes` more. Blocking.
     pub fn grow(&self, bytes: u64) -> Result<(), NoSpace> {
         let mut manager = lock(&self.manager);

@@ -167,6 +167,13 @@ impl Ledger {
         ledger
     }
 
+    /// The ledger of an empty disk of this size, whose free space never changes.
+    #[cfg(test)]
+    pub(crate) fn simulated(bytes: u64) -> Self {
+        let disk = Disk { simulated: Mutex::new(Some((bytes, bytes))), ..Disk::default() };
+        Self { path: PathBuf::new(), floor: 0, disk: Arc::new(disk), manager: None }
+    }
+
     /// The same ledger, for a writer that must leave `floor` bytes free.
     pub fn keeping(&self, floor: u64) -> Self {
         Self { floor, ..self.clone() }
@@ -219,7 +226,7 @@ impl Ledger {
     }
 
     /// A claim that grows later. Unlike `reserve(0)`, this succeeds on a disk that is below its floor.
-    pub(crate) fn empty_claim(&self) -> Claim {
+    pub fn empty_claim(&self) -> Claim {
         Claim::empty(self.clone())
     }
 

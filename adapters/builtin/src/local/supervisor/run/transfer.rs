@@ -8,6 +8,7 @@ use crate::local::supervisor::scratch::allowance;
 use crate::local::supervisor::sys;
 use crate::local::{clock, folder};
 use adapter_files::remote::{self, Settings, UploadEvent};
+use adapter_files::space::Ledger;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::WaitStatus;
@@ -105,6 +106,9 @@ impl Supervision<'_> {
         };
         let enter = || -> io::Result<_> {
             sys::close_all_but(reports.as_raw_fd())?;
+            // The sandbox hides the ledger's socket, so connect first.
+            let has_downloads = self.step == Step::Download && !options.downloads.is_empty();
+            let claim = has_downloads.then(|| Ledger::of(&self.folder.path(folder::WORK)).empty_claim());
             let inside = sandbox.enter(None)?;
             // An exec would do this.
             sys::drop_capabilities()?;
@@ -113,15 +117,16 @@ impl Supervision<'_> {
             let (terminate, cancel) = (SigSet::from(Signal::SIGTERM), Arc::clone(&settings.cancel));
             (terminate | Signal::SIGXFSZ).thread_block()?;
             std::thread::Builder::new().spawn(move || cancel.store(terminate.wait().is_ok(), Ordering::Relaxed))?;
-            Ok(inside)
+            Ok((inside, claim))
         };
-        let inside = enter().map_err(|error| Reason::new(ReasonCode::StartFailed, error.to_string()))?;
+        let (inside, claim) = enter().map_err(|error| Reason::new(ReasonCode::StartFailed, error.to_string()))?;
         let mut progress =
             |text: &str| send(reports, &Report::Progress(text.chars().take(PROGRESS_CHARS_MAX).collect()));
         if self.step == Step::Download {
             remote::check_uploads(&inside.work, &options.uploads, &settings, &mut progress)?;
             let restored = adapter_files::checkpoint::restored_folder(options);
-            remote::download_except(&inside.work, &options.downloads, restored, &settings, &mut progress)
+            let claim = claim.map(|claim| claim.relocated(&inside.work));
+            remote::download_with_claim(&inside.work, &options.downloads, restored, claim, &settings, &mut progress)
         } else {
             let report = |event| send(reports, &Report::Upload(event));
             remote::upload_of_rank(&inside.work, &options.uploads, self.rank, &settings, &mut progress, &report)
