@@ -7,6 +7,7 @@ mod folder;
 mod job;
 mod link;
 mod memory;
+mod mounts;
 mod outputs;
 mod own_network;
 mod passwd;

@@ -54,7 +54,9 @@ impl Transfer {
         let limit = has_urls.then(|| Duration::from_millis(order.max_runtime_ms));
         Self::start(order, options, limit, progress, move |settings, progress| {
             unpack(&folder, &wanted, &needed, &store, &settings.cancel)?;
-            link_mounts(&folder.join("work"), &wanted)?;
+            let mounts = read_mounts(wanted.env.get(MOUNTS_VARIABLE).cloned())
+                .map_err(|error| Reason::new(ReasonCode::StartFailed, error.to_string()))?;
+            super::mounts::link(&folder.join("work"), &mounts)?;
             remote::check_uploads(&folder.join("work"), &needed.uploads, settings, progress)?;
             let restored = adapter_files::checkpoint::restored_folder(&needed);
             remote::download_except(&folder.join("work"), &needed.downloads, restored, settings, progress)?;
@@ -129,20 +131,6 @@ impl Transfer {
         let done = joined.unwrap_or_else(|error| Err(Reason::new(ReasonCode::Internal, error.to_string())));
         self.cause.take().map_or(done, Err)
     }
-}
-
-/// Links the run's mounts, which are on a file system that the job sees, into its folder.
-fn link_mounts(work: &Path, order: &proto::Order) -> Result<(), Reason> {
-    let failed = |why: String| Reason::new(ReasonCode::StartFailed, why);
-    for mount in read_mounts(order.env.get(MOUNTS_VARIABLE).cloned()).map_err(|error| failed(error.to_string()))? {
-        let (path, source) = (&mount.path, mount.source.display());
-        let unreadable = |error: io::Error| failed(format!("{path}: the job cannot read {source}: {error}"));
-        std::fs::read_dir(&mount.source).map_err(unreadable)?;
-        let point = adapter_files::cache::mount_point(work, path, None).map_err(|error| error.reason())?;
-        let linked = std::fs::remove_dir_all(&point).and_then(|()| std::os::unix::fs::symlink(&mount.source, &point));
-        linked.map_err(|error| failed(format!("{path}: {error}")))?;
-    }
-    Ok(())
 }
 
 /// Unpacks and deletes the archives, then creates the folders that hold outputs.
