@@ -69,7 +69,7 @@ struct Setting {
     stable_folder: std::cell::OnceCell<Option<PathBuf>>,
     /// Locked while this runner uses its folder.
     folder_lock: std::cell::OnceCell<Option<std::fs::File>>,
-    /// Set if the command can get a passwd entry of its own.
+    /// Set if the command can get a passwd entry of its own, and overlays on its datasets.
     mounts: Option<OwnMounts>,
     /// Where the platform put the run's volumes.
     volumes: Option<PathBuf>,

@@ -3,6 +3,7 @@
 //! Each runs on a thread of its own, so that the runner keeps serving its connection.
 
 use super::Setting;
+use super::mounts::DataMount;
 use super::proxy::Proxy;
 use super::store::GatewayStore;
 use crate::proto;
@@ -49,6 +50,7 @@ impl Transfer {
     pub fn prepare(setting: &Setting, order: &proto::Order, options: &RunOptions) -> Self {
         let store = Arc::clone(&setting.store);
         let progress = Arc::clone(&setting.progress);
+        let namespace = setting.mounts.clone();
         let (folder, wanted, needed) = (setting.folder().to_owned(), order.clone(), options.clone());
         let has_urls = !options.downloads.is_empty() || !options.uploads.is_empty();
         let limit = has_urls.then(|| Duration::from_millis(order.max_runtime_ms));
@@ -56,7 +58,7 @@ impl Transfer {
             unpack(&folder, &wanted, &needed, &store, &settings.cancel)?;
             let mounts = read_mounts(wanted.env.get(MOUNTS_VARIABLE).cloned())
                 .map_err(|error| Reason::new(ReasonCode::StartFailed, error.to_string()))?;
-            super::mounts::link(&folder.join("work"), &mounts)?;
+            super::mounts::link(&folder, &mounts, DataMount::of(&wanted)?, namespace.as_ref())?;
             remote::check_uploads(&folder.join("work"), &needed.uploads, settings, progress)?;
             let restored = adapter_files::checkpoint::restored_folder(&needed);
             remote::download_except(&folder.join("work"), &needed.downloads, restored, settings, progress)?;

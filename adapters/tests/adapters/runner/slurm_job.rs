@@ -2,7 +2,8 @@
 
 use super::{OWNER, code, end, is, log, open_gateway, request};
 use crate::common::eventually;
-use adapter_contract::job::RunOptions;
+use adapter_contract::job::{RunMount, RunOptions};
+use adapter_protocol::wire::write_mounts;
 use adapters::contract::{LogStream, RunOutput, RunState};
 use cpi::reason::ReasonCode;
 use nix::sys::signal::{Signal, kill};
@@ -83,5 +84,53 @@ async fn the_passwd_entry_names_home_unless_the_site_prevents_it() {
         assert!(runner.status().await.unwrap().success(), "{wrapper}");
         assert_eq!(log(&gateway, &run.key, LogStream::Stdout), expected, "{wrapper}");
         assert_eq!(run_dir.read_dir().unwrap().count(), 0, "{wrapper}");
+    }
+}
+
+#[tokio::test]
+async fn a_cached_dataset_of_another_user_gets_an_overlay_or_else_stays_readable() {
+    // Only root can start the runner as another user.
+    if !nix::unistd::geteuid().is_root() {
+        return;
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = open_gateway(dir.path()).await;
+    let copy = dir.path().join("runner");
+    assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_causeway-runner")).arg(&copy).status().await.unwrap().success());
+
+    // The temporary folder may be on an overlay itself, which cannot hold another's changes.
+    let jobs = tempfile::tempdir_in("/dev/shm").unwrap();
+    let source = dir.path().join("a".repeat(64));
+    let train = source.join("train");
+    std::fs::create_dir_all(&train).unwrap();
+    std::fs::write(train.join("rows"), "rows").unwrap();
+    for (folder, mode) in
+        [(jobs.path(), 0o777), (dir.path(), 0o755), (source.as_path(), 0o755), (train.as_path(), 0o755)]
+    {
+        std::fs::set_permissions(folder, std::fs::Permissions::from_mode(mode)).unwrap();
+    }
+
+    let cases = [
+        ("plain", "auto", "data/train/index\ndata/train/rows\n"),
+        ("plain", "direct", "data/train/rows\n"),
+        ("no,overlay", "auto", "data/train/rows\n"),
+        ("no,overlay", "links", "data/train/index\n"),
+    ];
+    for (name, mode, expected) in cases {
+        let mut run = request(&["sh", "-c", "touch data/train/index; find data/ -type f | sort"]);
+        run.env.insert("CW_DATA_MOUNT".to_owned(), mode.to_owned());
+        write_mounts(&[RunMount::read_only("data", &source)], &mut run.env).unwrap();
+        gateway.accept_job(OWNER, &run, &RunOptions::default()).unwrap();
+
+        let run_dir = jobs.path().join(name);
+        let mut runner = Command::new("/usr/bin/env");
+        runner.args("setpriv --reuid 54322 --regid 54322 --clear-groups".split(' ')).arg(&copy).env_clear();
+        runner.envs(gateway.ticket(&run.key).variables()).env("CAUSEWAY_RUN_DIR", &run_dir).env("SLURM_JOB_ID", "7");
+
+        assert!(runner.status().await.unwrap().success(), "{name} {mode}");
+        assert_eq!(log(&gateway, &run.key, LogStream::Stdout), expected, "{name} {mode}");
+        assert_eq!(run_dir.read_dir().unwrap().count(), 0, "{name} {mode}");
+        assert_eq!(train.read_dir().unwrap().count(), 1, "{name} {mode}");
     }
 }

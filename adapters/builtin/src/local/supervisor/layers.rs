@@ -54,6 +54,23 @@ pub(super) fn add(run: &RunFolder, uid: Option<u32>, mounts: &mut [RunMount]) ->
     Ok(())
 }
 
+/// Mounts an overlay on `source` itself, and creates `layer` for its changes. Both paths are absolute.
+pub(super) fn cover(source: &Path, layer: &Path, is_root: bool) -> io::Result<()> {
+    let written = layer.join("written");
+    let work = layer.join("work");
+    let folders = format!("lowerdir={},upperdir={},workdir={}", option(source)?, option(&written)?, option(&work)?);
+
+    fs::create_dir_all(&work)?;
+    create_folders(source, &written, None, FOLDERS_MAX)?;
+    mount_folders(&folders, source, is_root)
+}
+
+/// A path as the value of a mount option, which has no quoting.
+fn option(path: &Path) -> io::Result<&str> {
+    let text = path.to_str().filter(|text| !text.contains([',', ':', '\\', '"']));
+    text.ok_or_else(|| io::Error::other(format!("overlayfs cannot use the path {}", path.display())))
+}
+
 /// Whether all users may list and enter the folder.
 fn is_public(folder: &Path) -> bool {
     folder.symlink_metadata().is_ok_and(|metadata| metadata.is_dir() && metadata.mode() & 0o005 == 0o005)
@@ -91,14 +108,20 @@ fn mount_overlay(run: &RunFolder, number: usize, source: &Path, is_root: bool) -
     ["lower", "work", "merged"].into_iter().try_for_each(fs::create_dir)?;
     mount(Some(source), "lower", NONE, MsFlags::MS_BIND, NONE)?;
 
+    let folders = format!("lowerdir=lower,upperdir=../../{WRITTEN}/{number},workdir=work");
+    mount_folders(&folders, Path::new("merged"), is_root)?;
+    Ok(folder.join("merged"))
+}
+
+/// Mounts the overlay that the options `folders` describe.
+fn mount_folders(folders: &str, point: &Path, is_root: bool) -> io::Result<()> {
     let xattr = if is_root { "" } else { ",userxattr" };
     let attempt = |more: &str| {
-        let options = format!("lowerdir=lower,upperdir=../../{WRITTEN}/{number},workdir=work{xattr}{more}");
-        mount(Some("overlay"), "merged", Some("overlay"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some(&*options))
+        let options = format!("{folders}{xattr}{more}");
+        mount(Some("overlay"), point, Some("overlay"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some(&*options))
     };
     // `volatile` (Linux 5.10) spares a sync of the whole disk at the end.
-    attempt(",volatile").or_else(|_| attempt(""))?;
-    Ok(folder.join("merged"))
+    Ok(attempt(",volatile").or_else(|_| attempt(""))?)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! A mount namespace for the runner and all that it starts, in which it can replace files of the machine.
 
 use super::namespaces::{create, enter_user_namespace};
-use super::sys;
+use super::{layers, sys};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::CloneFlags;
 use nix::sys::wait::{WaitStatus, waitpid};
@@ -12,6 +12,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// Proof that this process's mounts do not reach the machine. The machine's later mounts still reach it.
+#[derive(Clone)]
 pub struct OwnMounts(());
 
 impl OwnMounts {
@@ -42,6 +43,12 @@ impl OwnMounts {
 
         umount2(scratch, MntFlags::MNT_DETACH)?;
         outcome
+    }
+
+    /// Makes the folder `source` writable at its own path. Changes go to `layer`, which is created, and may be deleted
+    /// without unmounting once nothing uses `source`. Fails if `layer` is on NFS, and without root before Linux 5.11.
+    pub fn add_layer(&self, source: &Path, layer: &Path) -> io::Result<()> {
+        layers::cover(source, layer, geteuid().is_root())
     }
 }
 
