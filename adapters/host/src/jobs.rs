@@ -7,6 +7,7 @@ use adapter_contract::chunks::CHUNKS_FEATURE;
 use adapter_contract::contract::{AdapterError, LogChunk, RunInput, RunKey, RunRequest, RunStatus};
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
+use adapter_files::cache::internal::InputReader;
 use adapter_files::checkpoint::RESTORED_INPUT;
 use adapter_files::delivery::content_bytes;
 use adapter_protocol::wire::{LOG_CHUNK_BYTES_MAX, WireError, features_of, proto};
@@ -55,7 +56,7 @@ impl JobSupport {
 /// The length of an input, or the disk space of the checkpoint that it stands for.
 pub(super) fn input_bytes(input: &RunInput) -> Option<u64> {
     let restored = (input.path == RESTORED_INPUT).then(|| content_bytes(&input.source)).flatten();
-    restored.or_else(|| Some(input.source.metadata().ok()?.len()))
+    restored.or_else(|| Some(InputReader::open(&input.source).ok()?.size_bytes()))
 }
 
 /// Refuses options that need more than the `supported` features.

@@ -9,6 +9,7 @@ use adapter_contract::contract::{AdapterError, OutputFound, RunEnd, RunEvent, Ru
 use adapter_contract::job::CheckpointFound;
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
+use adapter_files::cache::internal::InputReader;
 use adapter_files::space::{Claim, Ledger};
 use adapter_protocol::wire::{FILE_PIECE_BYTES_MAX, proto};
 use cpi::ids::ContentDigest;
@@ -19,7 +20,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use tokio::fs::{self, File};
-use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio_util::sync::CancellationToken;
 
 /// As in the store, a result below this size may use the disk's reserve down to that floor, so that its run can end.
@@ -70,13 +71,13 @@ impl PluginAdapter {
     pub(super) async fn write_inputs(&self, run: RunKey, inputs: &[RunInput]) -> Result<(), AdapterError> {
         for input in inputs {
             let lost = |error| AdapterError::passing(ReasonCode::InputLost, format!("input {}: {error}", input.path));
-            let mut file = File::open(&input.source).await.map_err(lost)?;
-            let size = file.metadata().await.map_err(lost)?.len();
+            let mut reader = InputReader::open(&input.source).map_err(lost)?;
+            let size = reader.size_bytes();
             let mut offset = 0;
             loop {
-                let mut bytes = vec![0; (size - offset).min(FILE_PIECE_BYTES_MAX as u64) as usize];
-                file.seek(io::SeekFrom::Start(offset)).await.map_err(lost)?;
-                file.read_exact(&mut bytes).await.map_err(lost)?;
+                let (returned, bytes) = reader.piece(offset, FILE_PIECE_BYTES_MAX).await.map_err(lost)?;
+                reader = returned;
+
                 let (key, digest) = (Some(run.into()), input.digest.0.to_vec());
                 let piece = proto::WriteInputRequest { key, digest, offset, bytes };
                 let stored = self.call("write_input", piece, send_job!(write_input)).await?.stored;

@@ -6,15 +6,21 @@
 //! index/<key>.json         its name and size; written last, and modified at each use
 //! index/<key>.<run>.hold   a run holds it
 //! index/<key>.draft/       a folder that is being filled; it survives a restart
-//! index/<key>.parts/       archives of its small files, for backends that need a copy
+//! index/<key>.parts/       listings or archives of its small files, for backends that need a copy
 //! index/<name>.trash/      being deleted
 //! ```
 
+mod listing;
 #[cfg(test)]
 mod tests;
 mod tree;
 
 pub use tree::{assemble, mount_point};
+
+#[doc(hidden)]
+pub mod internal {
+    pub use super::listing::InputReader;
+}
 
 use crate::space::{Claim, Ledger, NoSpace, Occupant};
 use adapter_contract::contract::RunKey;
@@ -32,8 +38,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
+use tree::Form;
 
 const INDEX: &str = "index";
+/// The file that names the parts of a folder. It is written after them.
+const PARTS_LIST: &str = "list";
 /// A folder that no run has used for this long is evicted.
 const IDLE_MAX: Duration = Duration::from_secs(30 * 86_400);
 /// The same for a draft that no run holds.
@@ -304,18 +313,34 @@ impl FolderCache {
 
     /// Returns a held, complete folder as parts. The first call reads all of it; make only one call for a key at a time.
     pub fn parts(&self, key: &ContentDigest) -> Result<FolderParts, CacheError> {
-        let (folder, list) = (self.path(key, "parts"), self.path(key, "parts").join("list"));
-        let stored = fs::read(&list).ok().and_then(|json| serde_json::from_slice::<FolderParts>(&json).ok());
-        // The paths are absolute, and the cache may have been moved.
-        if let Some(parts) = stored.filter(|parts| parts.archives.iter().all(|part| part.source.exists())) {
+        self.split(key, Form::Tar)
+    }
+
+    /// Like [`Self::parts`], but stores no copy of the files. Only `InputReader` can read the archives.
+    #[doc(hidden)]
+    pub fn listed_parts(&self, key: &ContentDigest) -> Result<FolderParts, CacheError> {
+        self.split(key, Form::Listing)
+    }
+
+    fn split(&self, key: &ContentDigest, form: Form) -> Result<FolderParts, CacheError> {
+        let source = self.find(key).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
+        let archives = self.path(key, "parts");
+        let folder = match form {
+            // A folder that is filled again has a new name, and needs new listings.
+            Form::Listing => archives.join(source.file_name().unwrap_or_default()),
+            Form::Tar => archives.clone(),
+        };
+        // Existing archives serve every backend.
+        if let Some(parts) = stored_parts(&folder).or_else(|| stored_parts(&archives)) {
             return Ok(parts);
         }
-        let source = self.find(key).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
-        let reservation = self.reserve(tree::archived_bytes(&source)?)?;
+
+        let reservation = self.reserve(tree::split_bytes(&source, form)?)?;
         reservation.claim.follow(&folder);
         fs::create_dir_all(&folder)?;
-        let parts = tree::split(&source, &folder)?;
-        write_durably(&list, &serde_json::to_vec(&parts).map_err(io::Error::from)?)?;
+        let parts = tree::split(&source, &folder, form)?;
+        write_durably(&folder.join(PARTS_LIST), &serde_json::to_vec(&parts).map_err(io::Error::from)?)?;
+
         let (added, _changing) = (tree::size_of(&folder)?, lock(&self.changing));
         let entry = lock(&self.state).folders.get(key).cloned();
         if let Some(entry) = entry {
@@ -438,6 +463,15 @@ impl Occupant for UnheldFolders {
     fn is_cache(&self) -> bool {
         true
     }
+}
+
+fn stored_parts(folder: &Path) -> Option<FolderParts> {
+    let json = fs::read(folder.join(PARTS_LIST)).ok()?;
+    let parts: FolderParts = serde_json::from_slice(&json).ok()?;
+
+    // The paths are absolute, and the cache may have been moved.
+    let is_complete = parts.files.iter().chain(&parts.archives).all(|part| part.source.exists());
+    is_complete.then_some(parts)
 }
 
 fn key_named(hex: &str) -> Option<ContentDigest> {

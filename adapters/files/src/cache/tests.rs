@@ -81,6 +81,41 @@ fn parts_make_the_same_folder_and_are_verified() {
 }
 
 #[test]
+fn listed_parts_store_no_copy_and_read_as_an_archive_from_any_offset() {
+    let dir = tempfile::tempdir().unwrap();
+    let cache = FolderCache::open(&dir.path().join("cache"), 0).unwrap();
+    cache.hold(key(1), run(1)).unwrap();
+    let (draft, _reservation) = cache.begin(&key(1), 0).unwrap();
+    let name = format!("a/{}", "long".repeat(40));
+    let content: Vec<u8> = (0..251).cycle().take(300_001).collect();
+    fs::create_dir(draft.join("a")).unwrap();
+    fs::write(draft.join(&name), &content).unwrap();
+    fs::write(draft.join("empty"), "").unwrap();
+    std::os::unix::fs::symlink(&name, draft.join("link")).unwrap();
+    cache.publish(&key(1), "test").unwrap();
+
+    let listed = cache.listed_parts(&key(1)).unwrap();
+    assert!(tree::size_of(&cache.root().join(INDEX)).unwrap() < 100_000);
+
+    let stored = cache.parts(&key(1)).unwrap();
+    let tar = fs::read(&stored.archives[0].source).unwrap();
+    assert_eq!(listed.archives[0].digest, ContentDigest::of(&tar));
+    assert_eq!(cache.listed_parts(&key(1)).unwrap(), listed);
+
+    let mut reader = internal::InputReader::open(&listed.archives[0].source).unwrap();
+    for offset in (0..tar.len()).step_by(700).chain([1, tar.len(), 200_000]) {
+        let end = tar.len().min(offset + 700);
+        assert_eq!(reader.piece_blocking(offset as u64, 700).unwrap(), &tar[offset..end], "at {offset}");
+    }
+
+    let copy = dir.path().join("copy");
+    fs::create_dir(&copy).unwrap();
+    assemble(&copy, &stored, false).unwrap();
+    assert_eq!(fs::read(copy.join("link")).unwrap(), content);
+    assert!(copy.join("empty").is_file());
+}
+
+#[test]
 fn only_what_no_run_holds_gives_way_to_other_writers() {
     let dir = tempfile::tempdir().unwrap();
     let cache = FolderCache::open(dir.path(), 0).unwrap();

@@ -1,16 +1,17 @@
 //! The files of a cached folder: sealing them, splitting them into parts, and putting parts together again. Memory does
 //! not grow with the number of files.
 
-use crate::archive::{self, ArchiveError, Limits, UnpackOptions, header};
+use super::listing::{InputReader, ListingWriter};
+use crate::archive::{self, ArchiveError, Limits, UnpackOptions};
 use crate::folder::{Hashing, digest_of};
 use adapter_contract::contract::RunInput;
 use adapter_contract::job::FolderParts;
+use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use std::fs::{self, File, Metadata, Permissions};
-use std::io::{self, BufWriter};
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use tar::EntryType;
 
 /// This many entries are synced one by one. With more, the whole file system is.
 const SYNCED_SINGLY_MAX: u64 = 64;
@@ -21,6 +22,16 @@ const LARGE_PATH_BYTES_MAX: usize = 700;
 /// An archive ends after this many bytes or entries. Workers of earlier releases unpack at most a million.
 const ARCHIVE_BYTES: u64 = 64 << 30;
 const ARCHIVE_ENTRIES: u64 = 500_000;
+/// The space that is reserved for an entry of a listing.
+const LISTED_BYTES: u64 = 256;
+const PIECE_BYTES: usize = 1 << 20;
+
+/// How the archives of a folder are kept.
+#[derive(Clone, Copy)]
+pub(super) enum Form {
+    Listing,
+    Tar,
+}
 
 type Visit<'a> = dyn FnMut(&Path, &Metadata) -> io::Result<()> + 'a;
 
@@ -80,41 +91,52 @@ pub(super) fn seal(folder: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// About the length of the archives that [`split`] writes.
-pub(super) fn archived_bytes(folder: &Path) -> io::Result<u64> {
+/// About the disk space of what [`split`] writes.
+pub(super) fn split_bytes(folder: &Path, form: Form) -> io::Result<u64> {
     let mut large = 0;
     sum(folder, |meta| {
         large += usize::from(meta.len() >= LARGE_BYTES);
-        if meta.len() >= LARGE_BYTES && large <= LARGE_FILES_MAX { 0 } else { meta.len() + 1024 }
+        match form {
+            Form::Listing => LISTED_BYTES,
+            Form::Tar if meta.len() >= LARGE_BYTES && large <= LARGE_FILES_MAX => 0,
+            Form::Tar => meta.len() + 1024,
+        }
     })
 }
 
-/// An archive that is being written.
-struct Archive {
-    path: PathBuf,
-    tar: tar::Builder<BufWriter<Hashing<File>>>,
-    entries: u64,
-    bytes: u64,
+/// Writes the archive that `listing` stands for to `out`, and returns its digest.
+fn generate(listing: &Path, out: impl Write) -> io::Result<ContentDigest> {
+    let mut reader = InputReader::open(listing)?;
+    let mut out = Hashing::new(out);
+    for offset in (0..reader.size_bytes()).step_by(PIECE_BYTES) {
+        out.write_all(&reader.piece_blocking(offset, PIECE_BYTES)?)?;
+    }
+    Ok(out.finish().0)
 }
 
-impl Archive {
-    fn create(folder: &Path, number: usize) -> io::Result<Self> {
-        let path = folder.join(format!("{number}.tar"));
-        let tar = tar::Builder::new(BufWriter::with_capacity(256 << 10, Hashing::new(File::create(&path)?)));
-        Ok(Self { path, tar, entries: 0, bytes: 0 })
-    }
+fn part_of(listing: ListingWriter, form: Form) -> io::Result<RunInput> {
+    let listing = listing.finish()?;
+    let tar = listing.with_extension("tar");
+    let label = tar.file_name().unwrap_or_default().to_string_lossy().into_owned();
 
-    fn finish(self) -> io::Result<RunInput> {
-        let (digest, _) = self.tar.into_inner()?.into_inner().map_err(io::IntoInnerError::into_error)?.finish();
-        File::open(&self.path)?.sync_all()?;
-        let label = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        Ok(RunInput { path: label, source: self.path, digest, executable: false })
-    }
+    let (digest, source) = match form {
+        Form::Listing => (generate(&listing, io::sink())?, listing),
+        Form::Tar => {
+            let mut file = File::create(&tar)?;
+            let digest = generate(&listing, &mut file)?;
+            file.sync_all()?;
+            fs::remove_dir_all(listing)?;
+            (digest, tar)
+        }
+    };
+    Ok(RunInput { path: label, source, digest, executable: false })
 }
 
-/// Hashes the large files of `folder` where they are, and packs everything else into archives in `archives`.
-pub(super) fn split(folder: &Path, archives: &Path) -> io::Result<FolderParts> {
-    let (mut parts, mut archive) = (FolderParts::default(), Archive::create(archives, 0)?);
+/// Hashes the large files of `folder` where they are, and divides everything else among archives in `archives`.
+pub(super) fn split(folder: &Path, archives: &Path, form: Form) -> io::Result<FolderParts> {
+    let begin = |number: usize| ListingWriter::create(archives.join(number.to_string()), folder);
+    let mut parts = FolderParts::default();
+    let mut listing = begin(0)?;
     walk(folder, &mut |source, meta| {
         let (path, executable) = (source.strip_prefix(folder).unwrap_or(source), meta.mode() & 0o100 != 0);
         let is_large = meta.is_file() && meta.len() >= LARGE_BYTES && parts.files.len() < LARGE_FILES_MAX;
@@ -123,21 +145,13 @@ pub(super) fn split(folder: &Path, archives: &Path) -> io::Result<FolderParts> {
             parts.files.push(RunInput { path: path.to_owned(), source: source.to_owned(), digest, executable });
             return Ok(());
         }
-        if archive.entries >= ARCHIVE_ENTRIES || archive.bytes >= ARCHIVE_BYTES {
-            let next = Archive::create(archives, parts.archives.len() + 1)?;
-            parts.archives.push(std::mem::replace(&mut archive, next).finish()?);
+        if listing.has_reached(ARCHIVE_ENTRIES, ARCHIVE_BYTES) {
+            let full = std::mem::replace(&mut listing, begin(parts.archives.len() + 1)?);
+            parts.archives.push(part_of(full, form)?);
         }
-        (archive.entries, archive.bytes) = (archive.entries + 1, archive.bytes + meta.len());
-        if meta.is_dir() {
-            archive.tar.append_data(&mut header(EntryType::Directory, 0o755, 0, 0), path, io::empty())
-        } else if meta.is_symlink() {
-            archive.tar.append_link(&mut header(EntryType::Symlink, 0o777, 0, 0), path, source.read_link()?)
-        } else {
-            let mut header = header(EntryType::Regular, if executable { 0o755 } else { 0o644 }, meta.len(), 0);
-            archive.tar.append_data(&mut header, path, File::open(source)?)
-        }
+        listing.add(path, meta)
     })?;
-    parts.archives.push(archive.finish()?);
+    parts.archives.push(part_of(listing, form)?);
     Ok(parts)
 }
 

@@ -8,11 +8,11 @@ use crate::{PIECE_BYTES_MAX, checkpoints, proto};
 use adapter_contract::contract::{RunKey, RunState, without_program};
 use adapter_contract::job::RunSecrets;
 use adapter_contract::sync::lock;
+use adapter_files::cache::internal::InputReader;
 use adapter_files::log::{self, Part};
 use consensus_gang::internal::RankReport;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
-use std::io::{self, Read as _, Seek as _};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status, Streaming};
@@ -288,13 +288,14 @@ impl Connection {
     async fn send_input(&self, record: &GatewayRecord, wanted: &proto::InputWanted) -> Result<(), Status> {
         let input = record.request.inputs.get(wanted.index as usize);
         let input = input.ok_or_else(|| Status::invalid_argument("input.index: expected one of the order's inputs"))?;
-        let mut file = std::fs::File::open(&input.source).map_err(|error| disk_failure(&self.key, &error))?;
-        file.seek(io::SeekFrom::Start(wanted.offset)).map_err(|error| disk_failure(&self.key, &error))?;
+        let mut reader = InputReader::open(&input.source).map_err(|error| disk_failure(&self.key, &error))?;
         let mut offset = wanted.offset;
         loop {
-            let mut bytes = Vec::with_capacity(PIECE_BYTES_MAX);
-            let read = io::Read::by_ref(&mut file).take(PIECE_BYTES_MAX as u64).read_to_end(&mut bytes);
-            let read = read.map_err(|error| disk_failure(&self.key, &error))?;
+            let piece = reader.piece(offset, PIECE_BYTES_MAX).await;
+            let (returned, bytes) = piece.map_err(|error| disk_failure(&self.key, &error))?;
+            reader = returned;
+
+            let read = bytes.len();
             let last = read < PIECE_BYTES_MAX;
             self.send(ToRunner::Input(proto::InputPiece { index: wanted.index, offset, bytes, last })).await?;
             offset += read as u64;

@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{JobFeatures, TaskDocument};
+use node_api::workers::WORKERS_BACKEND;
 use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -158,10 +159,13 @@ impl RegionCache {
         if sees_cache {
             return Ok(Delivery::Mount(RunMount::read_only(path, source)));
         }
+
+        // The node sends the parts to runners and workers. Other backends may open them as files.
+        let is_sent = run.adapter.capabilities().by_runner || run.adapter.describe().backend == WORKERS_BACKEND;
         let (turn, folder) = (self.turn(entry.key).await, entry.key);
         let split = move || {
             let _turn = turn;
-            cache.parts(&folder)
+            if is_sent { cache.listed_parts(&folder) } else { cache.parts(&folder) }
         };
         let parts = entry.blocking(split).await?;
         if !has_cache {
