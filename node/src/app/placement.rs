@@ -19,6 +19,7 @@ use cpi::dictionary::Dictionary;
 use cpi::identifier::Cpi;
 use cpi::ids::{ContentDigest, MemberId, StableKey};
 use ed25519_dalek::SigningKey;
+use node_api::workers::WORKERS_BACKEND;
 use node_artifacts::internal::Engine;
 use node_artifacts::port::Artifacts;
 use node_artifacts::{ArtifactFetcher, ArtifactServer, ArtifactStore, Retention};
@@ -221,9 +222,13 @@ impl Placement {
         store.serve_progress(mesh);
         mesh.set_congestion_control(&config.transfers.congestion_control);
         store.set_results_ms(config.artifacts.result_ttl_s.saturating_mul(1000));
+
+        // A plugin of that name replaces the built-in backend.
+        let has_workers = config.adapters.plugin.iter().all(|plugin| plugin.name != WORKERS_BACKEND);
         let cache_dir = config.data.dir.join("cache");
         let cache = RegionCache::open(&cache_dir, config.data.free_bytes_min)
-            .map_err(|source| OpenStoreError::Folder { path: cache_dir, source })?;
+            .map_err(|source| OpenStoreError::Folder { path: cache_dir, source })?
+            .with_workers_backend(has_workers.then_some(WORKERS_BACKEND));
         backends.add_folder_source(Arc::new(cache.clone()));
         let table = RunTable::sparing(TaskRecords::new(parts.records.clone()).awaited()?);
         let egress = observer.clone();

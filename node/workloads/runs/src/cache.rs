@@ -15,7 +15,6 @@ use async_trait::async_trait;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{JobFeatures, TaskDocument};
-use node_api::workers::WORKERS_BACKEND;
 use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -68,12 +67,19 @@ struct State {
 pub struct RegionCache {
     own: FolderCache,
     state: Arc<Mutex<State>>,
+    workers_backend: Option<&'static str>,
 }
 
 impl RegionCache {
     /// Opens the cache on the node's own disk. Blocking.
     pub fn open(root: &Path, free_bytes_min: u64) -> io::Result<Self> {
-        Ok(Self { own: FolderCache::open(root, free_bytes_min)?, state: Arc::default() })
+        Ok(Self { own: FolderCache::open(root, free_bytes_min)?, state: Arc::default(), workers_backend: None })
+    }
+
+    /// Names the built-in backend of workers, which needs no stored archives.
+    #[doc(hidden)]
+    pub fn with_workers_backend(self, workers_backend: Option<&'static str>) -> Self {
+        Self { workers_backend, ..self }
     }
 
     /// The cache on the node's own disk.
@@ -161,7 +167,8 @@ impl RegionCache {
         }
 
         // The node sends the parts to runners and workers. Other backends may open them as files.
-        let is_sent = run.adapter.capabilities().by_runner || run.adapter.describe().backend == WORKERS_BACKEND;
+        let is_on_workers = self.workers_backend.is_some_and(|name| run.adapter.describe().backend == name);
+        let is_sent = is_on_workers || run.adapter.capabilities().by_runner;
         let (turn, folder) = (self.turn(entry.key).await, entry.key);
         let split = move || {
             let _turn = turn;
