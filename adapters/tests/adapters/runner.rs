@@ -6,6 +6,7 @@ mod environment;
 mod jobs;
 mod network;
 mod slurm_job;
+mod streamed;
 mod takeover;
 
 use crate::common;

@@ -1,14 +1,15 @@
 //! The protocol between a rank and its node's store, and the rank's client. Every request may be repeated.
 
-use super::invalid;
+use super::{TRANSFER_THREADS, invalid};
 use crate::engine::{get_direct, put_direct};
-use crate::store::{Chunk, ChunkKey, ChunkSource, Direct, FolderManifest, encode_chunks};
+use crate::store::{Chunk, ChunkKey, ChunkSource, Direct, FolderManifest, encode_chunks, for_each};
 use adapter_contract::chunks::{Part, StoreLink, StoreMessage};
+use adapter_contract::sync::lock;
 use cpi::ids::ContentDigest;
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 /// Only the last piece of a manifest is shorter.
 pub const MANIFEST_PIECE_BYTES: usize = 4 << 20;
@@ -167,8 +168,29 @@ impl<'a> StoreClient<'a> {
         }
     }
 
+    /// Stores offered chunks in parallel.
+    pub fn upload_batch(
+        &self,
+        chunks: &[Chunk],
+        read: &(dyn Fn(&Chunk) -> io::Result<Vec<u8>> + Sync),
+    ) -> io::Result<()> {
+        let addresses = self.addresses(&Request::UploadAddresses, chunks)?;
+        let uploads: Vec<_> = chunks.iter().copied().zip(addresses).collect();
+
+        let written = Mutex::new(Vec::new());
+        for_each(&uploads, TRANSFER_THREADS, &|(chunk, direct)| {
+            if self.upload(chunk, read(chunk)?, direct.as_ref())? {
+                lock(&written).push(*chunk);
+            }
+            Ok(())
+        })?;
+
+        let written = encode_chunks(&lock(&written));
+        if written.is_empty() { Ok(()) } else { self.call(&Request::Confirm, written).map(drop) }
+    }
+
     /// Stores a verified chunk. Returns whether it was written directly, and must be confirmed.
-    pub fn upload(&self, chunk: &Chunk, bytes: Vec<u8>, direct: Option<&Direct>) -> io::Result<bool> {
+    fn upload(&self, chunk: &Chunk, bytes: Vec<u8>, direct: Option<&Direct>) -> io::Result<bool> {
         if direct.is_some_and(|direct| put_direct(direct, &bytes).is_ok()) {
             return Ok(true);
         }

@@ -18,6 +18,7 @@ mod send;
 mod shards;
 pub(crate) mod snapshot;
 pub(crate) mod spool;
+mod stream;
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests;
@@ -29,6 +30,7 @@ pub(crate) use merge::merge;
 pub use outage::Outage;
 pub use send::send;
 pub use shards::writers_of;
+pub use stream::{Retry, STREAMED_OUTPUT_VARIABLE, send_stream};
 
 use adapter_contract::contract::AdapterError;
 use cpi::reason::ReasonCode;

@@ -2,17 +2,16 @@
 
 use super::link::{Request, StoreClient};
 use super::spool::{Location, Origin, Spool};
-use super::{BATCH_CHUNKS, TRANSFER_THREADS, invalid};
+use super::{BATCH_CHUNKS, invalid};
 use crate::archive::tree::Folder;
-use crate::store::{Chunk, Content, FolderManifest, decode_chunks, encode_chunks, for_each};
+use crate::store::{Chunk, Content, FolderManifest, decode_chunks, encode_chunks};
 use adapter_contract::chunks::{Part, PartName, StoreLink};
-use adapter_contract::sync::lock;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 /// The chunks in one request, which are about 64 GiB.
 const PAGE_CHUNKS: usize = 64 << 10;
@@ -71,28 +70,14 @@ impl Sender<'_> {
         }
 
         for (page, chunks) in pages.iter().enumerate() {
-            missing[page].chunks(BATCH_CHUNKS).try_for_each(|batch| self.send_batch(batch))?;
+            for batch in missing[page].chunks(BATCH_CHUNKS) {
+                self.client.upload_batch(batch, &|chunk| self.read(chunk))?;
+            }
 
             let age_ms = self.origin.written.elapsed().unwrap_or_default().as_millis() as u64;
             self.client.call(&Request::Keep { part, page, pages: pages.len(), age_ms }, encode_chunks(chunks))?;
         }
         Ok(())
-    }
-
-    fn send_batch(&self, chunks: &[Chunk]) -> io::Result<()> {
-        let addresses = self.client.addresses(&Request::UploadAddresses, chunks)?;
-        let uploads: Vec<_> = chunks.iter().copied().zip(addresses).collect();
-
-        let written = Mutex::new(Vec::new());
-        for_each(&uploads, TRANSFER_THREADS, &|(chunk, direct)| {
-            if self.client.upload(chunk, self.read(chunk)?, direct.as_ref())? {
-                lock(&written).push(*chunk);
-            }
-            Ok(())
-        })?;
-
-        let written = encode_chunks(&lock(&written));
-        if written.is_empty() { Ok(()) } else { self.client.call(&Request::Confirm, written).map(drop) }
     }
 
     fn read(&self, chunk: &Chunk) -> io::Result<Vec<u8>> {

@@ -5,7 +5,7 @@ use crate::proto;
 use adapter_contract::chunks::{Part, PartName, Restore, STORE_MESSAGE_BYTES_MAX, StoreLink, StoreMessage};
 use adapter_contract::job::CheckpointFound;
 use adapter_contract::sync::lock;
-use adapter_files::delivery::{self, Header, Interruptible, Outage, restore};
+use adapter_files::delivery::{self, Descriptor, Header, Interruptible, Outage, restore};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -90,6 +90,28 @@ impl GatewayStore {
             began = Instant::now();
         }
         restore::adopt(&staging, &folder.join("work"), into, folder, None).map(drop)
+    }
+
+    /// Sends a file that can be read only once, and outlasts a stop of the node. Blocking.
+    pub fn send_stream(
+        self: &Arc<Self>,
+        content: &mut dyn io::Read,
+        part: Part,
+        is_cancelled: &Arc<AtomicBool>,
+    ) -> io::Result<Descriptor> {
+        let link = Interruptible { link: self.clone(), is_cancelled: Arc::clone(is_cancelled) };
+
+        delivery::send_stream(content, part, &link, &|attempt| {
+            let mut refusals = 0;
+            while let Err(error) = attempt() {
+                refusals += u32::from(delivery::is_lasting(&error));
+                if refusals >= REFUSALS_MAX || is_cancelled.load(Ordering::Relaxed) {
+                    return Err(error);
+                }
+                std::thread::sleep(RETRY_PAUSE);
+            }
+            Ok(())
+        })
     }
 
     /// Sends the chunks of `file`, if that is a descriptor. Its spool is in `spools`.

@@ -95,7 +95,7 @@ impl Delivery {
     }
 }
 
-async fn until_abandoned(linger: Duration, controls: &mut mpsc::UnboundedReceiver<JobControl>) {
+pub(super) async fn until_abandoned(linger: Duration, controls: &mut mpsc::UnboundedReceiver<JobControl>) {
     let mut timeout = linger;
     loop {
         match tokio::time::timeout(timeout, controls.recv()).await {

@@ -6,6 +6,7 @@ mod launch;
 mod npus;
 mod oom_guard;
 mod result;
+mod streamed;
 pub(super) mod usage;
 mod watcher;
 
@@ -25,6 +26,7 @@ use result::Ended;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use streamed::StreamedOutput;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use watcher::Watcher;
@@ -74,6 +76,15 @@ impl Job {
         let rank = setting.rank.filter(|_| order.env.get(RANKS_VARIABLE).is_some_and(|ranks| ranks != "1"));
         let rank = rank.map(Rank::begin);
         let saver = Saver::new(folder, order, &options, rank);
+
+        let streamed = match StreamedOutput::start(setting, order) {
+            Ok(streamed) => streamed,
+            Err(error) => {
+                let why = format!("failed to create the named pipe for an output: {error}");
+                channels.finish(Ended::without_command(Reason::new(ReasonCode::StartFailed, why)));
+                return job;
+            }
+        };
         match launch(setting, order, &options, &channels.changes) {
             Ok(launched) => {
                 setting.has_started.set(true);
@@ -84,6 +95,7 @@ impl Job {
                 job.lease.set(lease);
                 let mut watcher = Watcher::new(setting, order.clone(), options, launched, saver, lease, channels);
                 watcher.rank = rank;
+                watcher.streamed = streamed;
                 job.watching = Some(tokio::spawn(watcher.watch()));
             }
             Err(error) => {

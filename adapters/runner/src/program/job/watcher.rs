@@ -1,9 +1,10 @@
 //! Supervises the running command: time and memory limits, lease, checkpoints, termination and uploads.
 
-use super::delivery::Delivery;
+use super::delivery::{Delivery, until_abandoned};
 use super::launch::Launched;
 use super::oom_guard::OomGuard;
 use super::result::{Ended, end_of, reason_of};
+use super::streamed::{self, SentOutput, StreamedOutput};
 use super::{Channels, JobControl, JobState};
 use crate::program::checkpoints::{Saver, SaverReport};
 use crate::program::memory::{MemoryMonitor, oom_kills};
@@ -11,7 +12,7 @@ use crate::program::platform::{Notice, Notices, Suspensions, is_slurm};
 use crate::program::processes::{age, has_children, pids, reap_orphans};
 use crate::program::spool::Spool;
 use crate::program::transfers::{Progress, Transfer};
-use crate::program::{Setting, outputs};
+use crate::program::{REPORT_WITHIN, Setting, outputs};
 use crate::proto;
 use adapter_builtin::command::port::Port;
 use adapter_builtin::command::termination::{self, Termination};
@@ -59,6 +60,7 @@ pub(super) struct Watcher {
     delivery: Delivery,
     /// Set if its files will be combined with those of other ranks.
     pub rank: Option<Rank>,
+    pub streamed: Option<StreamedOutput>,
     checkpoint_warning: Option<String>,
     progress: Progress,
     /// The run was cancelled, or rejected by the gateway.
@@ -112,6 +114,7 @@ impl Watcher {
             saver,
             delivery: Delivery::start(setting, &channels, is_on_request),
             rank: None,
+            streamed: None,
             checkpoint_warning: None,
             progress: Arc::clone(&setting.progress),
             is_unwanted: false,
@@ -161,6 +164,7 @@ impl Watcher {
                 Some(why) = overfull.recv() => {
                     self.stop(Reason::new(ReasonCode::KilledBySignal, why), self.grace());
                 }
+                Some(reason) = streamed::failure(self.streamed.as_mut()) => self.stop(reason, Duration::ZERO),
                 notice = self.notices.recv() => self.stop_for_platform(notice),
                 is_suspended = self.suspensions.recv() => self.set_suspended(is_suspended),
             }
@@ -203,7 +207,13 @@ impl Watcher {
         let uploads_began = Instant::now();
         let (events, uploaded) = self.upload(limit).await;
         let ran_for = command_time + uploads_began.elapsed();
-        let (outputs, reason) = self.collect_outputs(failure, events, uploaded.err()).await;
+
+        let (sent, failure) = match self.finish_stream(failure.is_some()).await {
+            Ok(sent) => (sent, failure),
+            Err(reason) => (None, Some(reason)),
+        };
+        let (mut outputs, reason) = self.collect_outputs(failure, events, uploaded.err()).await;
+        outputs.extend(sent);
 
         let (found, sources): (Vec<_>, Vec<_>) = outputs.into_iter().unzip();
         let end = end_of(status, reason, ran_for, found);
@@ -216,6 +226,25 @@ impl Watcher {
             }
         }
         self.channels.finish(Ended { end, at: Instant::now(), notice: self.notice, sources });
+    }
+
+    /// Completes the streamed output, if there is one. That of a failed command may be cut off, and is dropped.
+    async fn finish_stream(&mut self, has_failed: bool) -> Result<Option<SentOutput>, Reason> {
+        let Some(output) = self.streamed.take() else { return Ok(None) };
+        // It is not among the files that are collected.
+        self.order.outputs[output.index].optional = true;
+        if has_failed {
+            return Ok(None);
+        }
+
+        let linger = self.linger();
+        tokio::select! {
+            biased;
+            sent = output.finish() => sent.map(Some),
+            _ = tokio::time::timeout(REPORT_WITHIN, until_abandoned(linger, &mut self.channels.control_rx)) => {
+                Err(Reason::new(ReasonCode::TransferFailed, "gave up sending an output to the region's store"))
+            }
+        }
     }
 
     /// How long files wait for a silent gateway: through its planned stop, and for as long as they took to compute.

@@ -1,6 +1,7 @@
 //! The tasks that restore a snapshot, and take one where the backend cannot. Its form is that of `causeway volume save`.
 
 use super::dataset_of;
+use adapter_files::delivery::STREAMED_OUTPUT_VARIABLE;
 use cpi::dictionary::Dictionary;
 use cpi::task::job::TaskDocument;
 use cpi::task::{Format, parse_task, validate_task};
@@ -14,26 +15,42 @@ use serde_json::{Value, json};
 const RATE_MIN: u64 = 20 << 20;
 /// Space beyond the files, for their headers and their growth: this much, and a quarter.
 const SPARE_BYTES: u64 = 64 << 20;
+const OLD_RUNNER: &str = "causeway-runner in this pool is too old for snapshots: ask its operator to upgrade it";
 
-/// Reads the volume `name`, which holds `bytes`. Unless it `may_change` meanwhile, a change fails the task.
+/// Reads the volume `name`, which holds `bytes`. Unless it `may_change` meanwhile, a change fails the task. If it
+/// `is_streamed`, the archive is a named pipe that the runner reads.
 pub(super) fn snapshot(
     name: &str,
     bytes: u64,
     settings: &VolumeSnapshotSettings,
     may_change: bool,
+    is_streamed: bool,
 ) -> Result<TaskDocument, ApiError> {
-    // Only GNU tar tells a changed file (1) from a failure (2). A failed task returns its files, so none may remain.
+    // Only GNU tar tells a changed file (1) from a failure (2).
     let tolerated = u8::from(may_change);
-    let script = format!(
-        "trap 'rm -f part' EXIT; trap 'exit 143' TERM; tolerated=0; \
+    let target = if is_streamed { ARCHIVE } else { "part" };
+    let tar = format!(
+        "tolerated=0; \
          case $(tar --version) in *GNU*) set -- --sparse --exclude=./lost+found; tolerated={tolerated};; esac; \
-         tar \"$@\" -C volume -cf part .; [ $? -le $tolerated ] && mv part {ARCHIVE}"
+         tar \"$@\" -C volume -cf {target} .; [ $? -le $tolerated ]"
     );
+    let script = if is_streamed {
+        format!("[ -p {ARCHIVE} ] || {{ echo '{OLD_RUNNER}' >&2; exit 1; }}; {tar}")
+    } else {
+        // A failed task returns its files, so none may remain.
+        format!("trap 'rm -f part' EXIT; trap 'exit 143' TERM; {tar} && mv part {ARCHIVE}")
+    };
 
     let mut fields = common_fields(name, &script, bytes, settings);
     fields["name"] = json!(format!("snapshot-{name}"));
     fields["outputs"] = json!([{ "path": ARCHIVE, "to": format!("data:{}", dataset_of(name)) }]);
-    fields["resources"]["storage"] = json!(bytes.saturating_add(bytes / 4 + SPARE_BYTES));
+    if is_streamed {
+        fields["env"][STREAMED_OUTPUT_VARIABLE] = json!(ARCHIVE);
+        // The list of chunks is the only file, and is far below a thousandth of their size.
+        fields["resources"]["storage"] = json!(SPARE_BYTES + bytes / 1024);
+    } else {
+        fields["resources"]["storage"] = json!(bytes.saturating_add(bytes / 4 + SPARE_BYTES));
+    }
     if let Some(copies) = settings.copies {
         fields["copies"] = json!(copies);
     }
@@ -81,4 +98,19 @@ fn parse(fields: &Value) -> Result<TaskDocument, ApiError> {
     task.omit_defaults();
     validate_task(&task, &Dictionary::latest())?;
     Ok(task)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_streamed_snapshot_asks_for_little_storage() {
+        let task =
+            |is_streamed| snapshot("home", 1 << 40, &VolumeSnapshotSettings::default(), true, is_streamed).unwrap();
+
+        assert!(task(true).resources.storage.0 < 2 << 30);
+        assert_eq!(task(true).env[STREAMED_OUTPUT_VARIABLE], ARCHIVE);
+        assert!(task(false).resources.storage.0 > 1 << 40);
+    }
 }

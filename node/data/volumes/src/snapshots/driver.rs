@@ -189,11 +189,17 @@ impl Snapshots {
         match mesh.call(EXPORT, order.host, &SnapshotOrder { project, ..order.clone() }).await {
             Ok(ExportStatus::Running) if operation.is_exporting => return Ok(()),
             Ok(ExportStatus::Running) => operation.is_exporting = true,
-            Ok(ExportStatus::Unsupported) if row.is_evacuating && operation.successor.is_some() => {
+            Ok(ExportStatus::Unsupported | ExportStatus::ByRunner)
+                if row.is_evacuating && operation.successor.is_some() =>
+            {
                 let why = "its snapshot needs a task, which only `volume move` runs, and only in an open pool";
                 return Err(StepError::Final(why.to_owned()));
             }
             Ok(ExportStatus::Unsupported) | Err(CallError::Unsupported { .. }) => operation.export = None,
+            Ok(ExportStatus::ByRunner) => {
+                operation.export = None;
+                operation.is_streamed = true;
+            }
             Ok(ExportStatus::Stored) => {
                 let is_listed = self.ports.claim(&order, &row.settings, &operation.user).await?;
                 return if is_listed { self.finish_snapshot(key, row, operation, id).await } else { Ok(()) };
@@ -244,7 +250,10 @@ impl Snapshots {
 
         let mut task = match operation.snapshot {
             Some(version) => documents::restore(&volume, &self.snapshot(key, version)?, &row.settings)?,
-            None => documents::snapshot(name, volume.used_bytes.unwrap_or(volume.size_bytes), &row.settings, !is_move)?,
+            None => {
+                let bytes = volume.used_bytes.unwrap_or(volume.size_bytes);
+                documents::snapshot(name, bytes, &row.settings, !is_move, operation.is_streamed)?
+            }
         };
         let site = self.volumes.site(&key.0, name, &task)?;
         task.job.lasting_volumes[0].site = Some(site);

@@ -30,8 +30,10 @@ pub(super) enum ExportStatus {
     Running,
     /// The owner may claim it.
     Stored,
-    /// A task must take it.
+    /// A task must take it, in its scratch storage.
     Unsupported,
+    /// A task must take it, and the runner streams its output.
+    ByRunner,
     Failed(String),
 }
 
@@ -57,10 +59,14 @@ impl Snapshots {
 
         let this = self.clone();
         background::spawn_finite("volume_export", async move {
+            let backend = this.volumes.parts.backends.get(&hosted.backend);
             let status = match this.stop.run_until_cancelled(this.export(&order, hosted)).await {
                 None => return,
                 Some(Ok(())) => ExportStatus::Stored,
-                Some(Err(reason)) if reason.code == ReasonCode::BackendUnsupported => ExportStatus::Unsupported,
+                Some(Err(reason)) if reason.code == ReasonCode::BackendUnsupported => {
+                    let by_runner = backend.is_some_and(|backend| backend.capabilities().by_runner);
+                    if by_runner { ExportStatus::ByRunner } else { ExportStatus::Unsupported }
+                }
                 Some(Err(reason)) => ExportStatus::Failed(reason.detail),
             };
             lock(&this.exports).insert(order.volume, (order.id, status));

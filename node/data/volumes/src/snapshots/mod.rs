@@ -178,6 +178,9 @@ struct Operation {
     export: Option<TaskId>,
     /// Whether that region has responded to it.
     is_exporting: bool,
+    /// Whether it has responded that its runner streams the output of such a task.
+    #[serde(default)]
+    is_streamed: bool,
     /// For a move: the name of the second volume.
     successor: Option<String>,
     /// For a move: the version to restore, once it exists.
@@ -313,7 +316,7 @@ impl Snapshots {
             image: change.image.or(old.image).filter(|image| !image.is_empty()),
         };
         // The other settings are valid if they make a valid task.
-        documents::snapshot(&key.1, 0, &row.settings, true)?;
+        documents::snapshot(&key.1, 0, &row.settings, true, false)?;
 
         row.user = user.to_owned();
         row.retry_ms = 0;
