@@ -1,16 +1,15 @@
 //! The `causeway` binary: daemon and command line.
 
+mod allocator;
 #[cfg(test_build)]
 mod flaw;
 
 use std::path::Path;
 use std::process::ExitCode;
 
-/// RocksDB's memory too: the crate replaces the system's allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
+    allocator::configure();
+
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_default();
     // `lab up` sends a copy of this program as the job's program if `causeway-demo` is not installed.
