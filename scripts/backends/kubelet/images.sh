@@ -26,7 +26,8 @@ add bash /usr/bin/bash /lib/x86_64-linux-gnu/lib{gcc_s.so.1,m.so.6}
 add curl /usr/bin/curl
 
 library=$(/usr/bin/python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')
-add python /usr/bin/python3 "$library"/lib-dynload/_json*.so
+# The marathon needs fractions of a second, which BusyBox's date lacks.
+add python /usr/bin/{python3,date} "$library"/lib-dynload/_json*.so
 cp -a --parents "$library"/{*.py,__pycache__,collections,encodings,importlib,json,re,urllib} python
 
 for layer in busybox bash curl python; do tar -C $layer --numeric-owner --sort name -cf $layer.tar .; done
