@@ -49,6 +49,8 @@ pub(super) fn correct(reason: Reason, pod: &PodFacts) -> Reason {
     let code = match reason.code {
         ReasonCode::HoldLost => ReasonCode::HoldLost,
         ReasonCode::RunLost if pod.reason.is_some() => ReasonCode::RunLost,
+        // The garbage collector fails the pods of a deleted node, and gives its reason only in a condition.
+        ReasonCode::RunLost if reason.detail.is_empty() && pod.disruption.is_some() => return deletion(pod),
         ReasonCode::StartFailed | ReasonCode::ExitNonzero | ReasonCode::KilledBySignal if container.has_vanished => {
             ReasonCode::RunLost
         }

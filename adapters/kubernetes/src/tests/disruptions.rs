@@ -81,6 +81,21 @@ fn a_run_ends_once_its_pod_is_being_deleted_from_a_dead_node() {
 }
 
 #[test]
+fn the_deletion_of_a_node_is_named() {
+    let mut cache = gang();
+    let condition = json!({ "type": "DisruptionTarget", "status": "True", "message": "PodGC: node no longer exists" });
+    let collected = json!({ "status": { "phase": "Failed", "conditions": [condition] } });
+    update(&mut cache, 0, json!({ "running": {} }), collected);
+
+    let exited = json!({ "terminated": { "exitCode": 1, "reason": "Error" } });
+    update(&mut cache, 1, exited, json!({ "status": { "phase": "Failed" } }));
+
+    let reason = end(&cache).unwrap().reason.unwrap();
+    assert_eq!(reason.code, ReasonCode::RunLost);
+    assert_eq!(reason.detail, "the pod of rank 0 on node n0 was evicted: PodGC: node no longer exists");
+}
+
+#[test]
 fn a_failed_pod_explains_the_end_while_the_other_ranks_still_run() {
     let exit = |code: i32, reason: &str| json!({ "exitCode": code, "reason": reason });
     let over_limit = "Pod ephemeral local storage usage exceeds the total limit of containers 11Gi. ";
