@@ -35,7 +35,7 @@ boot_guest() {
   for port in $API $REGISTRY $GATEWAY; do network+=",guestfwd=tcp:$HOST:$port-cmd:socat -lf /dev/null - TCP:127.0.0.1:$port"; done
   TMPDIR=$RUN start_part guest "$qemu" -accel tcg -cpu Westmere -smp 1 -m 4096 -nodefaults -display none -serial file:console.log \
     -kernel ../guest/vmlinuz -initrd ../guest/initrd.img \
-    -append "root=/dev/vda rw console=ttyS0 mitigations=off norandmaps init_on_alloc=0 audit=0 nowatchdog quiet" \
+    -append "root=/dev/vda rw console=ttyS0 mitigations=off norandmaps init_on_alloc=0 audit=0 nowatchdog tsc=reliable quiet" \
     -drive file=../guest/base.img,format=raw,if=virtio,snapshot=on,discard=unmap \
     -netdev "$network" -device virtio-net-pci,netdev=net,romfile= -device virtio-rng-pci
 }
@@ -94,6 +94,16 @@ add_namespace() {
   kubectl -n tasks create token causeway --duration 720h >plugin.token
 }
 
+# QEMU empties its caches at each switch between processes. Long time slices, and the nodes' timer slack, make those rarer.
+tune_scheduler() {
+  guest 'set -e
+    cd /sys/kernel/debug/sched
+    echo NO_WAKEUP_PREEMPTION > features
+    echo none > preempt
+    echo 200000000 > latency_ns
+    echo 40000000 > min_granularity_ns'
+}
+
 start_nodes() {
   echo "HOST=$HOST REGISTRY=$REGISTRY KUBELET=$KUBELET" >settings
   cat >node@.service <<X
@@ -103,10 +113,11 @@ Delegate=yes
 KillSignal=SIGKILL
 TasksMax=infinity
 LimitNOFILE=1048576
+TimerSlackNSec=50ms
 X
   register_node node-0
   register_node node-1
-  await guest true
+  await tune_scheduler
   tar -c settings node@.service guest.kubeconfig -C certs ca.crt -C "$here/kubelet" node.sh | guest 'set -e
     mkdir -p /etc/kube
     tar -mxC /etc/kube

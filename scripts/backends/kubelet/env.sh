@@ -58,7 +58,9 @@ power_off() { # power_off NAME: the node and its pods go silent at once
 power_on() { # power_on NAME
   local gpus='{"nvidia.com/gpu": "8"}'
   guest "ip link set pods${1#node-} up 2> /dev/null; systemctl start node@${1#node-}"
-  await guest "journalctl _SYSTEMD_INVOCATION_ID=\$(systemctl show -P InvocationID node@${1#node-}) | grep 'Successfully registered node'"
+  # Following the log spares the guest a login for each poll.
+  await guest "timeout 120 journalctl -f -n all _SYSTEMD_INVOCATION_ID=\$(systemctl show -P InvocationID node@${1#node-}) |
+    grep -q 'Successfully registered node'"
   await kubectl wait --for condition=Ready "node/$1" --timeout 60s
   # A kubelet that registers resets the resources that no device plugin reports.
   kubectl patch node "$1" --subresource status --type merge -p "{\"status\": {\"capacity\": $gpus, \"allocatable\": $gpus}}"

@@ -47,6 +47,9 @@ authentication: {anonymous: {enabled: false}, webhook: {enabled: false}, x509: {
 authorization: {mode: AlwaysAllow}
 cgroupDriver: cgroupfs
 cpuCFSQuota: false # emulation is slow enough
+# Containers keep their limits. Scanning the pods' cgroups every 2 s would take much of the guest's time.
+cgroupsPerQOS: false
+enforceNodeAllocatable: []
 makeIPTablesUtilChains: false
 clusterDNS: [10.0.2.15]
 clusterDomain: cluster.local
