@@ -76,8 +76,8 @@ class Site(ABC):
         """A short, more important job takes all servers."""
 
     def time_limit_minutes(self) -> int:
-        """The limit that `time_limit` sets."""
-        return 3
+        """The limit that `time_limit` sets. Slurm signals up to 100 s early, and PyTorch may take 90 s to start."""
+        return 4 if self.pytorch else 3
 
     def time_limit(self) -> Disruption:
         """Runs that start inside the block reach a time limit of the site."""
