@@ -3,7 +3,7 @@
 use super::Unit;
 use crate::config::Launch;
 use crate::view::{InstanceView, PluginState, PluginView};
-use adapter_contract::contract::AdapterError;
+use adapter_contract::contract::{AdapterError, AdapterHealth};
 use adapter_contract::sync::lock;
 use std::sync::atomic::Ordering;
 
@@ -22,7 +22,7 @@ impl Unit {
                 return Ok(());
             }
             responds |= instance.is_steady();
-            notes.extend(health.notes);
+            notes.extend(unready_reasons(health));
         }
         let unexplained = if responds { "it is not ready" } else { "it does not answer" };
         Err(if notes.is_empty() { unexplained.to_owned() } else { notes.join("; ") })
@@ -83,5 +83,24 @@ impl Unit {
             history: state.history.iter().cloned().collect(),
             config_schema: state.schema.clone(),
         }
+    }
+}
+
+/// The notes of a ready plugin are only warnings, which do not explain a missed heartbeat.
+fn unready_reasons(health: AdapterHealth) -> Vec<String> {
+    if health.ready { Vec::new() } else { health.notes }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_of_a_ready_plugin_do_not_explain_an_outage() {
+        let ready = AdapterHealth { ready: true, notes: vec!["plain HTTP is allowed".to_owned()] };
+        assert_eq!(unready_reasons(ready), Vec::<String>::new());
+
+        let unready = AdapterHealth { ready: false, notes: vec!["the token has expired".to_owned()] };
+        assert_eq!(unready_reasons(unready), ["the token has expired"]);
     }
 }
