@@ -1,6 +1,7 @@
 //! Drives the coordinator of each run on workers: reports what the workers know, and carries out its orders.
 
 use super::Gang;
+use super::journal::{is_provisional, staging_journal};
 use crate::workers::{Worker, Workers};
 use adapter_contract::contract::{Adapter as _, AdapterError, RunEnd, RunEvent, RunKey, RunState, RunStatus};
 use adapter_contract::internal::{judged_end, steady_ms};
@@ -25,6 +26,8 @@ enum RankPoll {
     Offline,
     /// Its worker does not have it.
     Unknown,
+    /// It has not been submitted to its worker yet.
+    Staging,
     Vanished(String),
 }
 
@@ -73,6 +76,34 @@ impl Gang {
         }
     }
 
+    /// Returns the coordinator as it is after `polls`, or `None` if no worker has the run.
+    fn apply_polls(&mut self, names: &[String], mut polls: Vec<RankPoll>, reaches_others: bool) -> Option<Coordinator> {
+        let is_unknown = |poll: &RankPoll| matches!(poll, RankPoll::Unknown);
+        let has_run = |poll: &RankPoll| matches!(poll, RankPoll::State(_) | RankPoll::AtBarrier);
+        let may_exist = !polls.iter().all(is_unknown);
+
+        // A gang is polled while it stages if one of its workers is offline. The others rightly do not have it yet.
+        let coordinator = self.coordinator.as_mut()?;
+        let is_staging = names.len() > 1
+            && polls.iter().any(is_unknown)
+            && !polls.iter().any(has_run)
+            && is_provisional(coordinator.journal(), names);
+
+        if is_staging {
+            let journal = staging_journal(names);
+            if *coordinator.journal() != journal {
+                *coordinator = Coordinator::new(steady_ms(), journal);
+            }
+            polls.iter_mut().filter(|poll| is_unknown(poll)).for_each(|poll| *poll = RankPoll::Staging);
+        } else if !may_exist {
+            return None;
+        }
+
+        coordinator.set_reaches_others(steady_ms(), reaches_others);
+        self.note_polls(polls);
+        self.coordinator.clone().filter(|_| may_exist)
+    }
+
     /// Applies one poll of every rank. The judge names the first of equal failures, so ends are applied in the order of
     /// their events or, without those, of their run times.
     fn note_polls(&mut self, polls: Vec<RankPoll>) {
@@ -95,7 +126,7 @@ impl Gang {
                 self.report(rank, RankReport::Connected);
                 self.report(rank, RankReport::Ready);
             }
-            RankPoll::Failed => self.report(rank, RankReport::Connected),
+            RankPoll::Failed | RankPoll::Staging => self.report(rank, RankReport::Connected),
             RankPoll::Offline => self.report(rank, RankReport::Silent),
             RankPoll::Unknown => self.report(rank, RankReport::Vanished("its worker does not have the run".to_owned())),
             RankPoll::Vanished(why) => self.report(rank, RankReport::Vanished(why)),
@@ -231,17 +262,13 @@ impl Workers {
 
     /// Returns the coordinator as it is afterwards, or `None` if the run does not exist.
     fn apply_polls(&self, key: RunKey, names: &[String], polls: Vec<RankPoll>) -> Option<Coordinator> {
-        let is_unknown = |poll: &RankPoll| matches!(poll, RankPoll::Unknown);
         let is_offline = |poll: &RankPoll| matches!(poll, RankPoll::Offline);
         let reaches_others = !polls.iter().all(is_offline) || self.reaches_pool_of(&names[0]);
 
         let mut gangs = lock(&self.gangs);
         // The submission may have begun during the poll.
-        let gang = gangs.get_mut(&key).filter(|gang| !gang.is_submitting && !polls.iter().all(is_unknown))?;
-
-        gang.coordinator.as_mut()?.set_reaches_others(steady_ms(), reaches_others);
-        gang.note_polls(polls);
-        gang.coordinator.clone()
+        let gang = gangs.get_mut(&key).filter(|gang| !gang.is_submitting)?;
+        gang.apply_polls(names, polls, reaches_others)
     }
 
     fn reaches_pool_of(&self, name: &str) -> bool {
@@ -305,6 +332,24 @@ mod tests {
         let mut end = without_program(ReasonCode::ExitNonzero.into());
         end.usage.wall_ms = wall_ms;
         RunState::Ended(end)
+    }
+
+    #[test]
+    fn a_staging_gang_outlasts_a_short_outage_of_a_worker_and_loses_only_a_dead_one() {
+        let names = ["a", "b"].map(str::to_owned);
+        let journal = super::super::journal::assumed_journal(&names);
+        let mut gang = Gang { coordinator: Some(Coordinator::new(steady_ms(), journal)), ..Gang::default() };
+        let later = steady_ms() + 120_000;
+
+        let mut waiting = gang.apply_polls(&names, vec![RankPoll::Unknown, RankPoll::Offline], true).unwrap();
+        assert!(waiting.verdict().is_none());
+        waiting.handle_timeout(later);
+        assert_eq!(waiting.verdict().unwrap().rank, Some(1));
+
+        assert!(gang.apply_polls(&names, vec![RankPoll::Unknown, RankPoll::Unknown], true).is_none());
+        let mut recovered = gang.coordinator.unwrap();
+        recovered.handle_timeout(later);
+        assert!(is_provisional(recovered.journal(), &names));
     }
 
     #[test]

@@ -45,7 +45,7 @@ impl Workers {
     pub(in crate::workers) async fn open_coordinator(&self, key: RunKey, names: &[String], policy: Option<Policy>) {
         let is_needed = |known: Option<&Coordinator>| {
             // A poll that overtook the submission had to assume the policy.
-            known.is_none_or(|known| policy.is_some() && *known.journal() == assumed_journal(names))
+            known.is_none_or(|known| policy.is_some() && is_provisional(known.journal(), names))
         };
         if self.coordinate(key, |known| is_needed(Some(known))) == Some(false) {
             return;
@@ -57,6 +57,8 @@ impl Workers {
         {
             stored = serde_json::from_slice(&json).ok().filter(|journal: &Journal| journal.ranks() == names.len());
         }
+
+        let stored = stored.filter(|journal| !is_provisional(journal, names));
 
         let now = steady_ms();
         let coordinator = match (stored, policy.clone()) {
@@ -102,8 +104,18 @@ impl Workers {
     }
 }
 
-fn assumed_journal(names: &[String]) -> Journal {
+pub(super) fn assumed_journal(names: &[String]) -> Journal {
     Journal::new(ASSUMED, hosts_of(names)).gathered()
+}
+
+/// A gang that is still staging has no work to lose, so it waits for a silent worker only as long as one with a checkpoint.
+pub(super) fn staging_journal(names: &[String]) -> Journal {
+    Journal::new(Policy { has_checkpoint: true, ..ASSUMED }, hosts_of(names)).gathered()
+}
+
+/// Whether a poll made the journal, and nothing has been recorded in it. A submission replaces it.
+pub(super) fn is_provisional(journal: &Journal, names: &[String]) -> bool {
+    *journal == assumed_journal(names) || *journal == staging_journal(names)
 }
 
 /// A worker that was removed has an empty name.
