@@ -46,7 +46,12 @@ class Kubelets(Site):
             kubectl("delete jobs,pods --all --now --wait=false")
 
     def task_fields(self) -> dict[str, Any]:
-        return {"image": "python", "resources": {"gpus": 8, "cpu": 0.5, "memory": "256M", "storage": "100M"}}
+        resources = {"gpus": 8, "cpu": 0.5, "memory": "256M", "storage": "100M"}
+        fields: dict[str, Any] = {"image": "python", "resources": resources}
+        if "hang" in self.planned:
+            # On a busy machine, the emulated Python can take over a minute to its first step.
+            fields["stall_timeout"] = "3m"
+        return fields
 
     def host_of(self, rank: int) -> str:
         return str(running_pod(rank)["spec"]["nodeName"])
