@@ -76,7 +76,7 @@ class Site(ABC):
         """A short, more important job takes all servers."""
 
     def time_limit_minutes(self) -> int:
-        """The limit that `time_limit` sets. Slurm signals up to 100 s early, and PyTorch may take 90 s to start."""
+        """The limit that `time_limit` sets. PyTorch must start and save before Slurm's early warning."""
         return 4 if self.pytorch else 3
 
     def time_limit(self) -> Disruption:
