@@ -51,7 +51,9 @@ class Task:
             "checkpoint": {"path": "checkpoints", "every": "5s"},
             "outputs": ["result/"],
         }
-        if "hang" in site.planned:
+
+        # The undisturbed task, which has a number of steps, is silent until it ends.
+        if "hang" in site.planned and not steps:
             document["stall_timeout"] = "2m" if site.pytorch else "1m"
 
         file = self.folder / "task.json"
