@@ -128,7 +128,12 @@ impl Journal {
         }
 
         let have_all_vanished = self.ranks() > 1 && with_cause(EndCause::MachineLost).count() == self.ranks();
-        verdict.rank = subject.and_then(|subject| subject.rank).filter(|_| !have_all_vanished);
+        // The order in which signalled ranks report is arbitrary, so only the platform's account can tell them apart.
+        let is_one_of_several = self.account.is_some()
+            && subject.is_some_and(|subject| subject.cause == EndCause::Eviction)
+            && with_cause(EndCause::Eviction).count() > 1;
+
+        verdict.rank = subject.and_then(|subject| subject.rank).filter(|_| !have_all_vanished && !is_one_of_several);
         Some(verdict)
     }
 }

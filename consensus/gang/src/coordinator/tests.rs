@@ -197,6 +197,18 @@ fn a_signal_to_one_rank_stops_all_and_the_platform_says_why() {
 }
 
 #[test]
+fn of_several_signalled_ranks_only_the_platform_names_the_first() {
+    let account = Reason::new(RunLost, "the pod of rank 1 on node n1 was evicted");
+    let mut gang = running(2, POLICY);
+    gang.handle_job(0, JobState::Active);
+
+    all(&mut gang, 1, &Ended(signalled()));
+    gang.handle_job(2, JobState::Ended(JobEnd { reason: Some(account.clone()), ..JobEnd::default() }));
+
+    assert_eq!(gang.verdict(), Some(Verdict::new(EndCause::Eviction, account)));
+}
+
+#[test]
 fn the_platform_explains_a_runner_that_is_gone_or_never_came() {
     for (account, code) in [(Oom, Oom), (TimeLimit, TimeLimit), (ExitNonzero, RunLost)] {
         let mut gang = running(1, POLICY);
