@@ -108,7 +108,7 @@ reasons! {
     ExitNonzero, "exit_nonzero", 61, Submitter, false, "The program exited with a non-zero code.", "See `task logs`.";
     KilledBySignal, "killed_by_signal", 62, Submitter, false, "The program was killed by a signal.", "See `task logs`.";
     Oom, "oom", 63, Submitter, false, "The program used more memory than it requested.", "Raise `resources.memory`.";
-    TimeLimit, "time_limit", 64, Submitter, false, "The program ran longer than its `max_runtime`.", "Raise `max_runtime`.";
+    TimeLimit, "time_limit", 64, Submitter, false, "The program ran longer than its `max_runtime`.", "Raise `max_runtime`. If a pool's time limit came first, save a checkpoint within that limit.";
     OutputMissing, "output_missing", 65, Submitter, false, "A declared output was not written.", "Check `outputs` against what the program writes.";
     Cancelled, "cancelled", 70, None, false, "The task was cancelled.", "No action needed.";
     DeadlinePassed, "deadline_passed", 71, None, false, "The deadline passed before the task finished.", "Set a later `deadline`; `task explain` shows what delayed the task.";

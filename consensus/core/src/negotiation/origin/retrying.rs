@@ -68,12 +68,6 @@ impl Task {
         let has_saved = history.saved_by == Some(bound.fence);
         let may_progress = has_saved || history.unsaved_runs < UNSAVED_RUNS_MAX - 1;
 
-        let remainder_ms = self.need.max_runtime_ms.saturating_sub(history.used_ms).saturating_sub(outcome.wall_ms);
-        // A backend that was given a shorter limit reports it as the task's own.
-        let is_at_limit =
-            self.cause == Cause::PoolTimeLimit || (reason.code == ReasonCode::TimeLimit && outcome.wall_ms > 0);
-        let may_continue = self.features.contains(JobFeatures::CHECKPOINTS) && remainder_ms >= REMAINDER_MS_MIN;
-
         // An unreachable URL may be the submitter's mistake, unless it has served an earlier run.
         let is_source_down = reason.code == ReasonCode::TransferFailed && !bound.started && history.has_started;
 
@@ -84,12 +78,40 @@ impl Task {
         match self.cause {
             Cause::Preemption => Some(Restart::Preempted),
             Cause::Stalled => may_progress.then_some(Restart::Interrupted),
-            _ if is_at_limit && may_continue && may_progress => Some(Restart::Continued),
+            _ if self.can_outlast_pool_limit(reason, outcome) && may_progress => Some(Restart::Continued),
             Cause::BookingEnd | Cause::Eviction | Cause::OrderFailure => Some(Restart::Interrupted),
             Cause::StartFailure if !bound.started => Some(Restart::Setback),
             _ if (is_interruption(reason) || is_source_down) && !self.is_probe() => Some(Restart::Setback),
             _ if is_crash && was_working && has_default_retry(&self.retry) => Some(Restart::Interrupted),
             _ => self.is_retried(reason, outcome).then_some(Restart::Failed),
+        }
+    }
+
+    /// Whether a run ended at its pool's time limit, and the task has a checkpoint and time left for another.
+    fn can_outlast_pool_limit(&self, reason: &Reason, outcome: &RunOutcome) -> bool {
+        // A backend that was given a shorter limit reports it as the task's own.
+        let is_at_limit =
+            self.cause == Cause::PoolTimeLimit || (reason.code == ReasonCode::TimeLimit && outcome.wall_ms > 0);
+        let used_ms = self.history().used_ms.saturating_add(outcome.wall_ms);
+        let remainder_ms = self.need.max_runtime_ms.saturating_sub(used_ms);
+
+        is_at_limit && self.features.contains(JobFeatures::CHECKPOINTS) && remainder_ms >= REMAINDER_MS_MIN
+    }
+
+    /// The reason with which the task ends, if its last run ended with `reason` and gave these grounds for another.
+    pub(super) fn final_reason(&self, reason: Reason, outcome: &RunOutcome, restart: Option<Restart>) -> Reason {
+        match restart {
+            Some(_) if self.custody.runs > 1 => {
+                Reason::new(ReasonCode::AttemptsExhausted, format!("{} runs; the last: {reason}", self.custody.runs))
+            }
+            None if self.cause != Cause::Stalled && self.can_outlast_pool_limit(&reason, outcome) => {
+                let detail = format!(
+                    "{UNSAVED_RUNS_MAX} runs in a row saved no new checkpoint, and the last reached its pool's time \
+                     limit; save sooner, or choose a pool with a longer limit"
+                );
+                Reason::new(reason.code, detail)
+            }
+            _ => reason,
         }
     }
 

@@ -442,16 +442,7 @@ impl Origin {
         let reason = if stopping && !outcome.is_success() {
             Some(task.stop_reason())
         } else {
-            outcome.reason.clone().map(|reason| {
-                if task.custody.runs > 1 && restart.is_some() {
-                    Reason::new(
-                        ReasonCode::AttemptsExhausted,
-                        format!("{} runs; the last: {reason}", task.custody.runs),
-                    )
-                } else {
-                    reason
-                }
-            })
+            outcome.reason.clone().map(|reason| task.final_reason(reason, &outcome, restart))
         };
         task.end_charged(now, bound.fence, (&outcome).into());
         let mark = EndMark {

@@ -355,6 +355,19 @@ fn a_task_continues_across_a_pools_time_limit_until_its_own() {
 }
 
 #[test]
+fn a_task_that_never_saves_within_a_pools_time_limit_is_told_so() {
+    let mut rack = Rack::new(1);
+    rack.submit(1, json!({ "max_runtime": "101h" }));
+    for _ in 0..3 {
+        rack.end(1, Verdict::new(EndCause::PoolTimeLimit, TimeLimit.into()), HOUR_MS);
+    }
+
+    let reason = rack.net.nodes[0].disk.custody[&task_id(1)].end.as_ref().unwrap().reason.clone().unwrap();
+    assert_eq!(reason.code, TimeLimit);
+    assert!(reason.detail.starts_with("3 runs in a row saved no new checkpoint"), "{reason}");
+}
+
+#[test]
 fn a_crash_is_retried_by_default_only_after_half_an_hour_and_a_new_checkpoint() {
     let own_policy = json!({ "retry": { "max_attempts": 5 } });
     for (fields, minutes, saves, is_retried) in [
