@@ -133,6 +133,11 @@ impl RunExecutor {
             let timeout = job.spec.job.stall_timeout.map(|timeout| Duration::from_millis(timeout.ms));
             watch.began_at.get_or_insert(now);
             let is_reattached = !job.start;
+            if job.spec.job.checkpoint.is_some() && !is_reattached {
+                // Nothing is unsaved when a run begins.
+                watch.saved_at.get_or_insert(now);
+            }
+
             let clock = watch.clock.get_or_insert_with(|| SilenceClock::new(now, timeout, is_reattached));
             if watch.is_polling || !clock.take_turn(now) {
                 continue;
