@@ -1,6 +1,7 @@
 //! What the region adds to a task's document for its runs: the pool's default image, the region's mirrors, and the
 //! variables that activate a built environment.
 
+use adapter_files::delivery::STREAMED_OUTPUT_VARIABLE;
 use cpi::task::TaskDocument;
 use cpi::task::job::{Environment, EnvironmentStage};
 use std::collections::BTreeMap;
@@ -38,6 +39,17 @@ pub(crate) fn add_defaults(spec: &mut TaskDocument, image: Option<String>, mirro
 fn plain_http_host(url: &str) -> Option<&str> {
     let authority = url.strip_prefix("http://")?.split('/').next()?;
     authority.rsplit('@').next()
+}
+
+/// Lets only an output that becomes a dataset be streamed. A stream can exceed the task's `storage`, which bounds the
+/// egress that is charged for results. A dataset's egress is charged by its size.
+pub(crate) fn restrict_streaming(spec: &TaskDocument, env: &mut BTreeMap<String, String>) {
+    let streamed = env.get(STREAMED_OUTPUT_VARIABLE);
+    let index = spec.outputs.iter().position(|output| Some(&output.path) == streamed);
+
+    if !index.is_some_and(|index| spec.job.is_dataset_output(index)) {
+        env.remove(STREAMED_OUTPUT_VARIABLE);
+    }
 }
 
 /// Activates the task's environment in the variables of a run. Backends expand `$PWD` to the run's folder.
@@ -111,5 +123,17 @@ mod tests {
         let mut own = task(json!({ "name": "t", "image": "mine", "env": { "PIP_INDEX_URL": "own" } }));
         add_defaults(&mut own, Some("base".to_owned()), mirrors());
         assert_eq!((own.image.as_deref(), json!(own.env)), (Some("mine"), json!({ "PIP_INDEX_URL": "own" })));
+    }
+
+    #[test]
+    fn only_an_output_that_becomes_a_dataset_is_streamed() {
+        let outputs = json!([{ "path": "result" }, { "path": "kept", "to": "data:kept" }]);
+        let spec: TaskDocument = serde_json::from_value(json!({ "name": "t", "outputs": outputs })).unwrap();
+
+        for (path, is_streamed) in [("kept", true), ("result", false), ("unknown", false)] {
+            let mut env = BTreeMap::from([(STREAMED_OUTPUT_VARIABLE.to_owned(), path.to_owned())]);
+            restrict_streaming(&spec, &mut env);
+            assert_eq!(env.contains_key(STREAMED_OUTPUT_VARIABLE), is_streamed, "{path}");
+        }
     }
 }

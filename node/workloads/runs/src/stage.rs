@@ -225,6 +225,7 @@ pub(super) fn request(
     // Backends choose accounts and kill delays by these, so the document must not set them.
     let mut env = spec.env.clone();
     crate::environment::activate(spec, &mut env);
+    crate::environment::restrict_streaming(spec, &mut env);
     env.insert(ORIGIN_VARIABLE.to_owned(), origin);
     env.remove(GRACE_VARIABLE);
     env.remove(adapter_contract::chunks::CHUNKS_VARIABLE);
