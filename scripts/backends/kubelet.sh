@@ -117,7 +117,8 @@ TimerSlackNSec=50ms
 X
   register_node node-0
   register_node node-1
-  await tune_scheduler
+  await guest true
+  tune_scheduler || say "cannot tune the guest's scheduler; pods will start more slowly"
   tar -c settings node@.service guest.kubeconfig -C certs ca.crt -C "$here/kubelet" node.sh | guest 'set -e
     mkdir -p /etc/kube
     tar -mxC /etc/kube

@@ -29,11 +29,11 @@ stop_part() { # stop_part NAME
   done
 }
 
-await() { # await COMMAND...: repeats it until it succeeds, for at most 20 minutes
-  local end=$((SECONDS + 1200))
-  until "$@" > /dev/null 2>&1; do
-    [ $SECONDS -lt $end ] || { echo "gave up on: $*; the logs are in $RUN" >&2; return 1; }
-    sleep 3
+await() { # await COMMAND...: repeats it until it succeeds, for at most AWAIT_S seconds, with pauses of PAUSE_S
+  local end=$((SECONDS + ${AWAIT_S:-1200}))
+  until "$@" > "$RUN/await.log" 2>&1; do
+    [ $SECONDS -lt $end ] || { echo "gave up on: $*; see await.log and the other logs in $RUN" >&2; return 1; }
+    sleep "${PAUSE_S:-3}"
   done
 }
 

@@ -30,9 +30,17 @@ library=$(/usr/bin/python3 -c 'import sysconfig; print(sysconfig.get_path("stdli
 add python /usr/bin/{python3,date} "$library"/lib-dynload/_json*.so
 cp -a --parents "$library"/{*.py,__pycache__,collections,encodings,importlib,json,re,urllib} python
 
-for layer in busybox bash curl python; do tar -C $layer --numeric-owner --sort name -cf $layer.tar .; done
+# An image with its own user, whose home folder holds a program and is closed to others.
+mkdir -p app/etc
+cat busybox/etc/passwd - <<< app:x:1000:1000::/home/app:/bin/sh > app/etc/passwd
+printf '#!/bin/sh\necho tool ran\n' | install -D /dev/stdin app/home/app/.local/bin/tool
+chown -R 1000:1000 app/home/app
+chmod 750 app/home/app
+
+for layer in busybox bash curl python app; do tar -C $layer --numeric-owner --sort name -cf $layer.tar .; done
 push pause:latest '{"Cmd": ["/bin/sleep", "2147483647"]}' busybox.tar
 push python:latest '{}' busybox.tar bash.tar python.tar
+push app:latest '{"User": "1000", "WorkingDir": "/home/app", "Env": ["PATH=/home/app/.local/bin:/usr/bin:/bin"]}' busybox.tar bash.tar app.tar
 # The others stand in for Causeway's default images.
 for name in base:latest debian:12-slim debian:stable-slim; do push $name '{}' busybox.tar bash.tar; done
 python3 "$kubelet_scripts/push.py" "$REGISTRY" curlimages/curl:8.11.1 '{"User": "100"}' busybox.tar bash.tar curl.tar

@@ -26,6 +26,12 @@ pub fn pod_timeout() -> Duration {
     if guest_gateway().is_some() { 10 * TIMEOUT } else { TIMEOUT }
 }
 
+/// Waits between two polls. Frequent ones would take processor time from the guest.
+async fn pause(usual_ms: u64) {
+    let pause_ms = if guest_gateway().is_some() { 1000 } else { usual_ms };
+    tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+}
+
 pub struct Cluster {
     pub folder: PathBuf,
     _dir: tempfile::TempDir,
@@ -93,6 +99,7 @@ pub async fn open_with(more: Value) -> Cluster {
     let mut gateway = GatewayConfig::new(&dir.path().join("desk"));
     gateway.lost_ms = 20_000;
     if let Some(address) = guest_gateway() {
+        gateway.lost_ms = 120_000;
         gateway.listen.set_port(address.port());
         gateway.advertise = Some(format!("http://{address}"));
     }
@@ -134,6 +141,9 @@ pub fn request(command: &[&str]) -> RunRequest {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&(rand::random::<u64>() >> 1).to_be_bytes());
     id[12..].copy_from_slice(&NEXT.fetch_add(1, Ordering::Relaxed).to_be_bytes());
+
+    // The lease is not renewed, and without a runner the time limit includes the pod's start.
+    let limit_ms = pod_timeout().as_secs() * 1000;
     RunRequest {
         key: RunKey { task: TaskId(id), fence: Fence { epoch: Epoch { counter: 1, member: MemberId(1) }, attempt: 1 } },
         pool: "pool".to_owned(),
@@ -146,8 +156,8 @@ pub fn request(command: &[&str]) -> RunRequest {
         inputs: Vec::new(),
         outputs: Vec::new(),
         volumes: Vec::new(),
-        max_runtime_ms: 60_000,
-        lease_ttl_ms: 60_000,
+        max_runtime_ms: limit_ms,
+        lease_ttl_ms: limit_ms,
         freeze_on_lapse: true,
     }
 }
@@ -160,7 +170,7 @@ pub async fn until<T>(adapter: &dyn Adapter, key: RunKey, what: &str, wanted: im
             return found;
         }
         assert!(tokio::time::Instant::now() < deadline, "waited for {what}, still {state:?}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        pause(10).await;
     }
 }
 
@@ -193,7 +203,7 @@ pub async fn eventually<T>(what: &str, check: impl AsyncFn() -> Option<T>) -> T 
             return found;
         }
         assert!(tokio::time::Instant::now() < deadline, "waited for {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        pause(50).await;
     }
 }
 
