@@ -69,6 +69,7 @@ spec:
           startupProbe:
             httpGet: { path: /livez, port: https, scheme: HTTPS }
             periodSeconds: 2
+            timeoutSeconds: 5
             failureThreshold: 900
           # A takeover may have to open a large data folder before the port responds again.
           livenessProbe:

@@ -57,6 +57,11 @@ spec:
               value: {{ printf (ternary "[%s]:7492" "%s:7492" (contains ":" $.Values.node.listenIP)) $.Values.node.listenIP | quote }}
           ports:
             - { name: probes, containerPort: 7492 }
+          startupProbe:
+            httpGet: { path: /livez, port: probes }
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 150
           livenessProbe:
             httpGet: { path: /livez, port: probes }
             periodSeconds: 10
@@ -64,6 +69,7 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: probes }
             periodSeconds: 5
+            timeoutSeconds: 3
           resources: {{ toJson $plugin.resources }}
           volumeMounts:
             - { name: pass, mountPath: /etc/causeway/pass, readOnly: true }
