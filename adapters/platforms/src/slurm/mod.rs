@@ -22,6 +22,7 @@ mod classes;
 mod config;
 mod console;
 mod convert;
+mod downloads;
 mod gatherer;
 mod gres;
 mod health;

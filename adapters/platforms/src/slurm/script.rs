@@ -3,6 +3,7 @@
 //! The image name is the only text of the task in it. It is validated, and quoted like every other word.
 
 use super::config::{DOWNLOAD, SlurmConfig};
+use super::downloads::SWEEP_FUNCTION;
 use super::site::{ImageRuntime, Site};
 use adapter_contract::bootstrap::fetch_runner_function;
 use adapter_contract::contract::{AdapterError, RunRequest};
@@ -108,7 +109,12 @@ impl Script<'_> {
         // If the job is killed, a later runner finds the folder by the run's name.
         let template = format!(r#"{}/causeway-runner."${RUN_VARIABLE}".XXXXXXXXXX"#, quote(&self.config.run_dir));
         let fetch = r#"mkdir -p -m 700 "$1" && [ -O "$1" ] && causeway_fetch_runner "$1/runner""#;
-        let fetch = quote(&format!("{}{fetch}", fetch_runner_function()));
+        let mut fetch = format!("{}{fetch}", fetch_runner_function());
+        if self.request.ranks > 1 {
+            fetch = format!(r#"{SWEEP_FUNCTION}{fetch} && causeway_sweep "$1""#);
+        }
+
+        let fetch = quote(&fetch);
         let on_each_node = if self.request.ranks > 1 { self.srun() } else { String::new() };
         let launch = self.launch(r#""$causeway_dir"/runner"#)?;
         let launch = if self.request.ranks > 1 { until_job_ends(&launch) } else { launch };
