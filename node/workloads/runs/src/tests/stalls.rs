@@ -2,6 +2,7 @@
 
 use super::*;
 use consensus_core::negotiation::HostInput;
+use cpi::reason::ReasonCode;
 use tokio::time::{Instant, sleep};
 
 const MINUTE: Duration = Duration::from_secs(60);
