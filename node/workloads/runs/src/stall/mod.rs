@@ -53,6 +53,14 @@ pub(super) struct StallWatch {
 }
 
 impl StallWatch {
+    fn note_running(&mut self, now: Instant, spec: &TaskDocument, is_reattached: bool) {
+        self.began_at.get_or_insert(now);
+        if spec.job.checkpoint.is_some() && !is_reattached {
+            // Nothing is unsaved when a run begins.
+            self.saved_at.get_or_insert(now);
+        }
+    }
+
     /// The code that a stalled run ends with, which decides its bill. Nobody knows whose fault a hang is, so a short one
     /// counts as an interruption. A longer one is charged, or silence would buy free computing.
     fn code(&self, now: Instant) -> ReasonCode {
@@ -131,13 +139,8 @@ impl RunExecutor {
             }
 
             let timeout = job.spec.job.stall_timeout.map(|timeout| Duration::from_millis(timeout.ms));
-            watch.began_at.get_or_insert(now);
             let is_reattached = !job.start;
-            if job.spec.job.checkpoint.is_some() && !is_reattached {
-                // Nothing is unsaved when a run begins.
-                watch.saved_at.get_or_insert(now);
-            }
-
+            watch.note_running(now, &job.spec, is_reattached);
             let clock = watch.clock.get_or_insert_with(|| SilenceClock::new(now, timeout, is_reattached));
             if watch.is_polling || !clock.take_turn(now) {
                 continue;
@@ -191,6 +194,31 @@ impl RunExecutor {
         let Some(negotiator) = self.backends.fetch_reports() else { return };
         for input in inputs {
             let _ = negotiator.send(input);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_stall_before_the_first_save_is_not_charged() {
+        let saving = r#"{"name":"t","checkpoint":{"path":"c"}}"#;
+        for (document, is_reattached, minutes, expected) in [
+            (saving, false, 2, ReasonCode::RunLost),
+            (saving, false, 10, ReasonCode::KilledBySignal),
+            (saving, true, 2, ReasonCode::KilledBySignal),
+            (r#"{"name":"t"}"#, false, 2, ReasonCode::KilledBySignal),
+        ] {
+            let spec: TaskDocument = serde_json::from_str(document).unwrap();
+            let began = Instant::now();
+            let stopped = began + Duration::from_secs(minutes * 60);
+
+            let mut watch = StallWatch::default();
+            watch.note_running(began, &spec, is_reattached);
+            watch.note_running(stopped, &spec, is_reattached);
+            assert_eq!(watch.code(stopped), expected, "{document} {is_reattached} {minutes}");
         }
     }
 }

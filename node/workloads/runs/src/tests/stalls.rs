@@ -2,7 +2,6 @@
 
 use super::*;
 use consensus_core::negotiation::HostInput;
-use cpi::reason::ReasonCode;
 use tokio::time::{Instant, sleep};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -39,27 +38,6 @@ async fn a_silent_run_is_reported_and_then_stopped_but_frozen_time_does_not_coun
 
     sleep(MINUTE * 3).await;
     assert!(matches!(drain(&mut inputs)[..], [.., HostInput::Judged(..), HostInput::Displace(..)]));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_short_stall_before_the_first_save_is_not_charged() {
-    for (fields, expected) in [
-        (r#","stall_timeout":"2m","checkpoint":{"path":"c"}"#, ReasonCode::RunLost),
-        (r#","stall_timeout":"10m","checkpoint":{"path":"c"}"#, ReasonCode::KilledBySignal),
-        (r#","stall_timeout":"2m""#, ReasonCode::KilledBySignal),
-    ] {
-        let region = Region::new();
-        region.fake.set_job_features(cpi::task::job::JobFeatures::CHECKPOINTS);
-        let mut inputs = region.backends.report_fetches();
-        hang(&region, 1, fields, DAY_MS).await;
-        sleep(MINUTE * 15).await;
-
-        let code = drain(&mut inputs).into_iter().find_map(|input| match input {
-            HostInput::Judged(_, verdict) => Some(verdict.reason.code),
-            _ => None,
-        });
-        assert_eq!(code, Some(expected), "{fields}");
-    }
 }
 
 #[tokio::test(start_paused = true)]
