@@ -40,6 +40,7 @@ run() {
     close)    scripts/cargo.py test --release --workspace --bench close -- "${RECEIPTS:-1000000}" | tee "$out/close.json" ;;
     local)    shell_loop | tee "$out/shell-loop.json"; "$CARGO_TARGET_DIR/release/bench" local | tee "$out/local.json" ;;
     array)
+      scripts/setup.sh array
       python3 -m venv "$out/hyperqueue" && "$out/hyperqueue/bin/pip" install --quiet hyperqueue==0.27.0
       PATH=$out/hyperqueue/bin:$PATH "$CARGO_TARGET_DIR/release/bench" array | tee "$out/array.json" ;;
     ring)

@@ -3,7 +3,7 @@
 # why it is needed, and installs it where that is allowed: with apt, or for building and packaging also with dnf.
 #
 #   scripts/setup.sh          install what is missing
-#   scripts/setup.sh test     also what `make test` needs; likewise `soak`, `mix`, `lint`, `node`, `browser`, `package`, `image`, `helm` and `host`
+#   scripts/setup.sh test     also what `make test` needs; likewise `soak`, `mix`, `lint`, `node`, `browser`, `package`, `image`, `helm`, `host` and `array`
 #   scripts/setup.sh --check  only say what is missing; exit code 1 if anything is
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -55,10 +55,13 @@ case ${1:-} in
            want python3-paramiko "an SSH client of the tests"     /usr/bin/python3 -c 'import paramiko'
            want strace     "counts the forks and mounts of a run" command -v strace
            want rsync      "copies files into runs in the tests"  command -v rsync
+           want python3    "the programs of the sandbox's tests"  test -x /usr/bin/python3 ;;&
+  test | array)
            want podman     "pulls the images of the tests"        command -v podman
            want runc       "podman needs a runtime"               command -v runc
-           want busybox-static "the content of those images"      sh -c 'test -x /bin/busybox && ! ldd /bin/busybox'
-           want python3    "the programs of the sandbox's tests"  test -x /usr/bin/python3 ;;
+           want busybox-static "the content of those images"      sh -c 'test -x /bin/busybox && ! ldd /bin/busybox' ;;&
+  array)   want bubblewrap "the sandbox that arrays are compared with" command -v bwrap
+           want python3-venv "installs HyperQueue"                python3 -c 'import ensurepip' ;;
   lint)    want shellcheck "checks the shell scripts"             command -v shellcheck ;;
   host)    want mmdebstrap "builds the guest"                     command -v mmdebstrap
            want e2fsprogs  "makes its disks"                      command -v mkfs.ext4

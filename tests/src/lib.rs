@@ -3,6 +3,7 @@
 pub mod bench;
 pub mod chaos;
 pub mod history;
+pub mod images;
 pub mod openapi;
 pub mod ports;
 pub mod registry;

@@ -15,7 +15,9 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench decide [PER_SECOND] [SECONDS]    like place, at a low rate, to measure decision times
        bench local [PER_SECOND] [SECONDS]     placement with real local processes
        bench flood [TASKS]
-       bench array [ELEMENTS] [ROUNDS]        an array of /bin/true on one node, compared with HyperQueue and xargs
+       bench array [ELEMENTS] [ROUNDS] [REMOTE_ELEMENTS]
+                                              an array of /bin/true on one node, compared with HyperQueue, xargs,
+                                              bubblewrap, and a container image on another region's workers
        bench overload [SECONDS] [SERVERS]     one node at five times its peak rate, beside a quiet project and region
        bench overload-apart [SECONDS] [SERVERS]  the same, with the load generator on a core that the nodes do not use
        bench access [USERS] [ROUNDS]          resolve and submit with users' tokens, compared with the API key
@@ -106,7 +108,10 @@ fn main() -> ExitCode {
             Some("spread") => place::run(placing(600, 60, "fake", false)).await.map(Some),
             Some("decide") => place::run(placing(20, 30, "fake", true)).await.map(Some),
             Some("local") => place::run(placing(600, 15, "local", false)).await.map(Some),
-            Some("array") => array::run(or(1, 2_000).max(1), or(2, 3).max(1) as usize).await.map(Some),
+            Some("array") => {
+                let count = or(1, 2_000).max(1);
+                array::run(count, or(2, 3).max(1) as usize, or(3, count).max(1)).await.map(Some)
+            }
             Some("flood") => flood::run(or(1, 10_000), durability).await.map(Some),
             Some(name @ ("overload" | "overload-apart")) => {
                 overload::run(or(1, 20), or(2, 64).clamp(1, 10_000) as u32, name == "overload-apart").await.map(Some)

@@ -2,84 +2,16 @@
 
 use super::accelerators::{nvidia, pool, printed, script, start};
 use super::secrets::ok;
-use e2e::ports::Port;
+use e2e::images::{Registry, podman, push, shell};
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, ended, files_below, history, holds, output, processes_below, shell_task, until,
 };
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 
 const LOGIN: &str = "ada:open sesame";
 /// The same with bcrypt, and in Base64.
 const HTPASSWD: &str = "ada:$2b$04$s5VaLEuOhKzD2N7l21FHI.1cWTg5Mc/2/RxYvIbp3HAZaevZQ1shi\n";
 const LOGIN_ENCODED: &str = "YWRhOm9wZW4gc2VzYW1l";
-
-struct Registry {
-    address: String,
-    process: Child,
-    _port: Port,
-}
-
-impl Registry {
-    /// All registries in `dir` serve the same images.
-    async fn start(dir: &Path, auth: &str) -> Self {
-        let port = Port::take().unwrap();
-        let (address, config) = (format!("127.0.0.1:{}", port.number), dir.join(format!("{}.yml", port.number)));
-        let storage = format!("storage: {{filesystem: {{rootdirectory: {:?}}}}}", dir.join("registry"));
-        std::fs::write(&config, format!("version: 0.1\n{storage}\nhttp: {{addr: {address:?}}}\n{auth}")).unwrap();
-        let found = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/registry.sh")).output().unwrap();
-        assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
-        let mut command = Command::new(String::from_utf8(found.stdout).unwrap().trim());
-        let process = command.arg("serve").arg(config).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let registry = Self { address, process, _port: port };
-        until(WAIT_TIMEOUT, || async { std::net::TcpStream::connect(&registry.address).is_ok() }).await.unwrap();
-        registry
-    }
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-fn shell(dir: &Path, script: &str) -> String {
-    let done = Command::new("sh").args(["-ec", script]).current_dir(dir).output().unwrap();
-    assert!(done.status.success(), "{script}: {}; run scripts/setup.sh test", String::from_utf8_lossy(&done.stderr));
-    String::from_utf8(done.stdout).unwrap()
-}
-
-/// Writes a wrapper that keeps podman's files in `dir`, and lets it reach `addresses` without TLS.
-fn podman(dir: &Path, addresses: &[&str]) -> PathBuf {
-    let entries = addresses.iter().map(|address| format!("[[registry]]\nlocation = {address:?}\ninsecure = true\n"));
-    std::fs::write(dir.join("registries.conf"), entries.collect::<String>()).unwrap();
-    let (path, dir) = (dir.join("podman"), dir.display());
-    let own =
-        format!("--root {dir}/graph --runroot {dir}/run --tmpdir {dir}/tmp --storage-driver vfs --events-backend none");
-    script(
-        &path,
-        &format!("CONTAINERS_REGISTRIES_CONF={dir}/registries.conf exec podman {own} --cgroup-manager cgroupfs \"$@\""),
-    );
-    path
-}
-
-/// Pushes BusyBox as `image`. Its `/etc/hosts` links to a file of the machine, and `/root` is private.
-fn push(dir: &Path, image: &str) {
-    shell(
-        dir,
-        &format!(
-            r#"mkdir -p fs/app fs/bin fs/etc fs/root; cp /bin/busybox fs/bin; touch fs/etc/ld.so.conf; echo kept > canary; ln -s "$PWD/canary" fs/etc/hosts
-            for name in $(/bin/busybox --list); do [ $name = busybox ] || ln -s busybox fs/bin/$name; done
-            echo 'echo $PWD "$@"' > fs/app/show
-            mkdir -p fs/usr/local/cuda/compat; touch fs/usr/local/cuda/compat/libcuda.so.560.35.03
-            echo model > fs/root/weights; chmod -R go= fs/root; chmod 640 fs/root/weights
-            tar -C fs -c . | ./podman import -q -c 'ENTRYPOINT ["sh", "show"]' -c 'CMD ["default"]' -c WORKDIR=/app -c ENV=A=image -c ENV=B=image -c 'ENV=NVIDIA_REQUIRE_CUDA=cuda>=12.4' - {image}
-            ./podman push -q {image}; ./podman rmi --all"#
-        ),
-    );
-}
 
 fn task(name: &str, image: &str, script: &str) -> Value {
     let mut task = shell_task(name, script, &[]);
@@ -99,9 +31,10 @@ async fn assert_fails(ring: &Ring, task: &Value, reason: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_image_without_an_ssh_server_is_entered_and_serves_as_a_replica() {
     let folder = tempfile::tempdir().unwrap();
-    let registry = Registry::start(folder.path(), "").await;
-    let (engine, image) = (podman(folder.path(), &[&registry.address]), format!("{}/busybox:1", registry.address));
-    push(folder.path(), &image);
+    let registry = Registry::start(folder.path(), "").await.unwrap();
+    let (engine, image) =
+        (podman(folder.path(), &[&registry.address]).unwrap(), format!("{}/busybox:1", registry.address));
+    push(folder.path(), &image).unwrap();
     let pools = vec![Some(format!("{}[adapters.local]\nimage_engine = {engine:?}\n", pool(&[("", 0)])))];
     let extra = "[gateway]\nlisten = '127.0.0.1:0'".to_owned();
     let ring = Ring::start(RingOptions { nodes: 1, pools, extra, ..RingOptions::default() }).await.unwrap();
@@ -113,9 +46,9 @@ async fn an_image_without_an_ssh_server_is_entered_and_serves_as_a_replica() {
 async fn a_region_whose_driver_is_too_old_for_the_image_is_passed_over() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
-    let registry = Registry::start(dir, "").await;
-    let (engine, image) = (podman(dir, &[&registry.address]), format!("{}/busybox:1", registry.address));
-    push(dir, &image);
+    let registry = Registry::start(dir, "").await.unwrap();
+    let (engine, image) = (podman(dir, &[&registry.address]).unwrap(), format!("{}/busybox:1", registry.address));
+    push(dir, &image).unwrap();
     let pools = [("535.216.01", "12.2"), ("550.90.12", "12.4")].map(|(driver, cuda)| {
         let tools = dir.join(driver);
         std::fs::create_dir(&tools).unwrap();
@@ -152,15 +85,15 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     let dir = folder.path();
     std::fs::write(dir.join("htpasswd"), HTPASSWD).unwrap();
     let auth = format!("auth: {{htpasswd: {{realm: test, path: {:?}}}}}", dir.join("htpasswd"));
-    let (public, private) = (Registry::start(dir, "").await, Registry::start(dir, &auth).await);
+    let (public, private) = (Registry::start(dir, "").await.unwrap(), Registry::start(dir, &auth).await.unwrap());
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let stalled = silent.local_addr().unwrap().to_string();
     let registries = [public.address.as_str(), &private.address, &stalled];
-    let engine = podman(dir, &registries);
+    let engine = podman(dir, &registries).unwrap();
     let image = format!("{}/busybox:1", public.address);
-    push(dir, &image);
+    push(dir, &image).unwrap();
     std::fs::write(dir.join("libcuda.so.1"), "driver\n").unwrap();
-    shell(dir, "cc -shared -Wl,-soname,libnvidia-ml.so.1 -o libnvidia-ml.so.1 -x c /dev/null");
+    shell(dir, "cc -shared -Wl,-soname,libnvidia-ml.so.1 -o libnvidia-ml.so.1 -x c /dev/null").unwrap();
     let extra =
         format!("[adapters.local]\nimage_engine = {engine:?}\nimage_registries = {registries:?}\n{}", nvidia(dir));
     let pools = vec![Some(pool(&[("", 0)]).replacen('\n', "\nnetwork = 'none'\nallow_root = true\n", 1))];
@@ -169,10 +102,11 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
 
     // The tag moves during a task's first run, whose image the second run gets too.
     let moving = format!("{}/busybox:moving", public.address);
-    shell(dir, &format!("./podman pull -q {image}; ./podman push -q {image} {moving}"));
+    shell(dir, &format!("./podman pull -q {image}; ./podman push -q {image} {moving}")).unwrap();
     let id = start(&ring, &task("pinned", &moving, "echo $A $CAUSEWAY_FENCE; sleep 600")).await;
     let first = printed(&ring, &id).await;
-    shell(dir, &format!("tar -C fs -c . | ./podman import -q -c ENV=A=moved - {moving}; ./podman push -q {moving}"));
+    shell(dir, &format!("tar -C fs -c . | ./podman import -q -c ENV=A=moved - {moving}; ./podman push -q {moving}"))
+        .unwrap();
     ok(&ring, 0, "host exclude @node --move-runs");
     ok(&ring, 0, "host return @node");
     until(WAIT_TIMEOUT, || async { printed(&ring, &id).await != first }).await.unwrap();
@@ -263,5 +197,5 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     ok(&ring, 0, &format!("task cancel {id} --yes"));
     assert_eq!(end(&ring, &id).await["state"], "cancelled");
     until(WAIT_TIMEOUT, || async { processes_below(dir).is_empty() }).await.unwrap();
-    assert_eq!(shell(dir, "./podman ps --all --quiet"), "");
+    assert_eq!(shell(dir, "./podman ps --all --quiet").unwrap(), "");
 }

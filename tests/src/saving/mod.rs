@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 /// Each rank runs the scripts that appear in its folder as `order`.
 const PROGRAM: &str = "mkdir -p ck; touch started; \
     while sleep 0.1; do if [ -e order ]; then sh -e order || touch failed; rm order; fi; done";
-const WORKERS_POOL: &str =
+pub(crate) const WORKERS_POOL: &str =
     "[[pools]]\nname = 'spare'\nbackend = 'workers'\nclass = 'GC'\nfirmness = 'held'\nidentifiers = []\nclasses = []";
 
 /// The size of a save.
