@@ -1,5 +1,5 @@
 //! Reserves ports for test nodes. The ports lie below the kernel's ephemeral range, and a lock file excludes other
-//! tests on this machine. A port therefore stays free until its node binds it, and while a killed node is down.
+//! tests of this user. A port therefore stays free until its node binds it, and while a killed node is down.
 
 use anyhow::{Context as _, bail};
 use std::fs::File;
@@ -23,7 +23,8 @@ impl Port {
     /// Reserves the next port that is free and not reserved by another test.
     pub fn take() -> anyhow::Result<Self> {
         static NEXT: AtomicU16 = AtomicU16::new(0);
-        let folder = std::env::temp_dir().join("causeway-test-ports");
+        // A user cannot write to the folder that root's tests have left.
+        let folder = std::env::temp_dir().join(format!("causeway-test-ports-{}", nix::unistd::geteuid()));
         std::fs::create_dir_all(&folder).with_context(|| format!("making {}", folder.display()))?;
         let span = outgoing().max(FIRST + 1) - FIRST;
         // Start at a per-process offset, so that processes rarely contend for a port.
