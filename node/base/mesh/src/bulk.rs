@@ -1,11 +1,12 @@
 //! Bulk streams, one per transfer, for artifacts and snapshots. The transport's flow control provides backpressure. A
-//! peer may open only a few, and each window is small relative to the connection's, so bulk never starves other
-//! traffic.
+//! peer may open only a few, so their receive windows cannot fill the connection's. They can fill its send window, and
+//! then give way to other traffic.
 
 use crate::core::Core;
 use crate::frame::{Welcome, send_welcome};
 use crate::lane::{OPEN_TIMEOUT, open_stream};
 use crate::link::Link;
+use crate::priority::LowPriority;
 use crate::stats::add;
 use crate::{MeshError, MeshHandle, StreamClass, direct};
 use bytes::Bytes;
@@ -29,7 +30,7 @@ pub struct BulkStream {
 }
 
 enum Inner {
-    Wire(Compat<Stream>),
+    Wire(Compat<Stream>, LowPriority),
     Direct(Box<direct::Connection>),
     Local(DuplexStream),
 }
@@ -82,7 +83,7 @@ pub(super) async fn open(core: &Arc<Core>, member: MemberId, header: Bytes) -> R
         .await
         .map_err(|_| MeshError::Unreachable { member })??;
     add(&core.stats.class(class).frames_out, 1);
-    Ok(BulkStream { inner: Inner::Wire(stream.compat()), _permit: None })
+    Ok(BulkStream { inner: Inner::Wire(stream.compat(), LowPriority::default()), _permit: None })
 }
 
 impl MeshHandle {
@@ -142,7 +143,7 @@ pub(super) async fn serve(core: Arc<Core>, link: Arc<Link>, mut stream: Stream) 
     if send_welcome(&mut stream, Welcome::Yes).await.is_err() {
         return;
     }
-    let stream = BulkStream { inner: Inner::Wire(stream.compat()), _permit: Some(permit) };
+    let stream = BulkStream { inner: Inner::Wire(stream.compat(), LowPriority::default()), _permit: Some(permit) };
     tokio::select! {
         () = link.cancel.cancelled() => {}
         () = handler.on_bulk(link.member, header, stream) => {}
@@ -152,7 +153,7 @@ pub(super) async fn serve(core: Arc<Core>, link: Arc<Link>, mut stream: Stream) 
 impl AsyncRead for BulkStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
         match &mut self.inner {
-            Inner::Wire(stream) => Pin::new(stream).poll_read(cx, buf),
+            Inner::Wire(stream, _) => Pin::new(stream).poll_read(cx, buf),
             Inner::Direct(stream) => Pin::new(stream).poll_read(cx, buf),
             Inner::Local(stream) => Pin::new(stream).poll_read(cx, buf),
         }
@@ -162,7 +163,7 @@ impl AsyncRead for BulkStream {
 impl AsyncWrite for BulkStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<std::io::Result<usize>> {
         match &mut self.inner {
-            Inner::Wire(stream) => Pin::new(stream).poll_write(cx, buf),
+            Inner::Wire(stream, priority) => priority.poll_write(cx, |cx| Pin::new(stream).poll_write(cx, buf)),
             Inner::Direct(stream) => Pin::new(stream).poll_write(cx, buf),
             Inner::Local(stream) => Pin::new(stream).poll_write(cx, buf),
         }
@@ -170,7 +171,7 @@ impl AsyncWrite for BulkStream {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         match &mut self.inner {
-            Inner::Wire(stream) => Pin::new(stream).poll_flush(cx),
+            Inner::Wire(stream, _) => Pin::new(stream).poll_flush(cx),
             Inner::Direct(stream) => Pin::new(stream).poll_flush(cx),
             Inner::Local(stream) => Pin::new(stream).poll_flush(cx),
         }
@@ -178,7 +179,7 @@ impl AsyncWrite for BulkStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         match &mut self.inner {
-            Inner::Wire(stream) => Pin::new(stream).poll_shutdown(cx),
+            Inner::Wire(stream, _) => Pin::new(stream).poll_shutdown(cx),
             Inner::Direct(stream) => Pin::new(stream).poll_shutdown(cx),
             Inner::Local(stream) => Pin::new(stream).poll_shutdown(cx),
         }

@@ -35,6 +35,7 @@ mod members_only;
 mod peers;
 mod ping;
 mod pipe;
+mod priority;
 mod relays;
 mod roster;
 mod stats;
