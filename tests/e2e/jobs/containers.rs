@@ -43,6 +43,33 @@ async fn an_image_without_an_ssh_server_is_entered_and_serves_as_a_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_array_asks_the_registry_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path();
+    let registry = Registry::start(dir, "").await.unwrap();
+    let real_engine = podman(dir, &[&registry.address]).unwrap();
+    let image = format!("{}/busybox:1", registry.address);
+    push(dir, &image).unwrap();
+
+    let engine = dir.join("counting/podman");
+    let calls = dir.join("calls");
+    std::fs::create_dir(dir.join("counting")).unwrap();
+    script(&engine, &format!("printf '%s\\n' \"$@\" >> {calls:?}\nexec {real_engine:?} \"$@\""));
+    let pools = vec![Some(format!("{}[adapters.local]\nimage_engine = {engine:?}\n", pool(&[("", 0)])))];
+    let ring = Ring::start(RingOptions { nodes: 1, pools, ..RingOptions::default() }).await.unwrap();
+
+    for arrays in 1..=2 {
+        let mut array = task(&format!("sweep-{arrays}"), &image, "test -e /app/show && mkdir /app/own");
+        array["array"] = json!("1-3%1");
+        let done = end(&ring, &start(&ring, &array).await).await;
+        assert_eq!(done["state"], "succeeded", "{done}");
+
+        let arguments = std::fs::read_to_string(&calls).unwrap();
+        assert_eq!(arguments.lines().filter(|argument| *argument == "pull").count(), arrays, "{arguments}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_region_whose_driver_is_too_old_for_the_image_is_passed_over() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();

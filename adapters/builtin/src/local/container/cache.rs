@@ -74,6 +74,18 @@ pub(super) struct Cache<'a> {
 }
 
 impl Cache<'_> {
+    /// Records a use of the image, if it is complete and not being evicted. Write the id to the run's folder first.
+    pub fn try_use(&self, id: &str) -> bool {
+        let tree = self.runs_dir.join(IMAGES).join(id);
+        let path = tree.with_extension("json");
+        let Ok(record) = File::options().read(true).append(true).open(&path) else { return false };
+
+        record.try_lock_shared().is_ok()
+            && complete_bytes(&path).is_some()
+            && tree.is_dir()
+            && record.set_modified(SystemTime::now()).is_ok()
+    }
+
     /// Unless the image is complete, calls `fill` with an empty folder; it returns the bytes that it wrote. Write the
     /// id to the run's folder first, which keeps the image from being evicted.
     pub fn ensure(
@@ -83,6 +95,10 @@ impl Cache<'_> {
         cancel: &Cancel,
         fill: impl FnOnce(&Path, &Claim) -> io::Result<u64>,
     ) -> io::Result<()> {
+        if self.try_use(id) {
+            return Ok(());
+        }
+
         let tree = self.runs_dir.join(IMAGES).join(id);
         let path = tree.with_extension("json");
         std::fs::create_dir_all(self.runs_dir.join(IMAGES))?;
@@ -239,6 +255,7 @@ mod tests {
         folder::write_json(&dir.path().join("run"), IMAGE_ID, &"a").unwrap();
         ["a", "b", "c"].into_iter().for_each(ensure);
         assert_eq!(["a", "b", "c"].map(|id| dir.path().join(IMAGES).join(id).exists()), [true, false, true]);
+        assert_eq!(["a", "b", "c"].map(|id| cache.try_use(id)), [true, false, true]);
         cache.ensure("c", 10, &Cancel::default(), |_, _| panic!("it is complete")).unwrap();
         assert!(cache.ensure("d", 26, &Cancel::default(), |_, _| Ok(26)).is_err());
 

@@ -22,13 +22,13 @@ use adapter_contract::vault::Secret;
 use adapter_machine::internal::{Engine, ImageOptions, tool};
 use cpi::reason::{Reason, ReasonCode};
 use engine::{FailureKind, PullFailure, Session};
-use names::NameRecord;
+use names::{Confirmations, NameRecord};
 use reference::Reference;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -74,6 +74,7 @@ pub(crate) struct Image {
     /// Why the registry did not confirm that this is the current image of its name.
     pub unconfirmed: Option<String>,
     pub access: Access,
+    confirmations: Confirmations,
 }
 
 impl Image {
@@ -175,15 +176,30 @@ pub(crate) struct Pull<'a> {
     pub folder: &'a RunFolder,
     /// The longer the run, the longer it waits for a registry that is down.
     pub max_runtime: Duration,
+    /// The id of the array, if the run is an element of one.
+    pub array: Option<&'a str>,
 }
 
 impl Pull<'_> {
+    /// The unpacked image that the registry has just confirmed to another element of the run's array. Never waits.
+    pub fn shared_by_array(&self) -> Option<Image> {
+        let array = self.array?;
+        let reference = Reference::parse(self.image).ok().filter(|reference| self.may_reach(reference))?;
+        let stored = NameRecord::of(self.runs_dir, &reference, self.login).read()?;
+        if !stored.confirmations.is_current(array, SystemTime::now()) {
+            return None;
+        }
+
+        let image = self.claim(stored).ok()?;
+        self.cache().try_use(&image.folder()).then_some(image)
+    }
+
     /// Pulls the image and unpacks it if that is necessary. Blocks, and reports its progress in the run's folder.
     pub fn run(&self, cancel: &Cancel) -> Result<Image, Reason> {
         let failed = |why: &str| Reason::new(ReasonCode::StartFailed, format!("image {}: {why}", self.image));
         let reference = Reference::parse(self.image).map_err(failed)?;
         let engine = self.options.found.as_ref().ok_or_else(|| failed("there is no container engine"))?;
-        if !reference.is_listed(self.options) && reference.is_closed_by(self.network) {
+        if !self.may_reach(&reference) {
             let why = format!("the pool's network does not reach the registry {}", reference.registry);
             return Err(Reason::new(ReasonCode::PolicyRefused, why));
         }
@@ -200,6 +216,22 @@ impl Pull<'_> {
             };
             Reason::new(code, format!("image {}: {error}", self.image))
         })?
+    }
+
+    fn may_reach(&self, reference: &Reference) -> bool {
+        reference.is_listed(self.options) || !reference.is_closed_by(self.network)
+    }
+
+    fn cache(&self) -> cache::Cache<'_> {
+        cache::Cache { runs_dir: self.runs_dir, bytes_max: self.options.cache_bytes }
+    }
+
+    /// Names the image in the run's folder, which keeps it from being evicted.
+    fn claim(&self, image: Image) -> io::Result<Image> {
+        let image = Image { access: self.access, ..image };
+        folder::write_json(&self.folder.0, IMAGE_ID, &image.folder())?;
+        folder::write_json(&self.folder.0, IMAGE_DIGEST, &image.digest)?;
+        Ok(image)
     }
 
     fn progress(&self, text: &str) {
@@ -287,17 +319,20 @@ impl Pull<'_> {
 
         let pinned = image.digest.as_ref().map(|digest| reference.at(digest));
         for name in pinned.iter().chain([reference]) {
-            NameRecord::of(self.runs_dir, name, self.login).write(&image, session.folder)?;
+            let record = NameRecord::of(self.runs_dir, name, self.login);
+            image.confirmations = record.read().map(|stored| stored.confirmations).unwrap_or_default();
+            if let Some(array) = self.array {
+                image.confirmations.add(array, SystemTime::now());
+            }
+            record.write(&image, session.folder)?;
         }
         Ok(image)
     }
 
     /// Unpacks the engine's copy of the image, unless the cache has it.
     fn unpack(&self, session: &Session<'_>, reference: &Reference, image: Image) -> io::Result<Image> {
-        let image = Image { access: self.access, ..image };
-        folder::write_json(&self.folder.0, IMAGE_ID, &image.folder())?;
-        folder::write_json(&self.folder.0, IMAGE_DIGEST, &image.digest)?;
-        let cache = cache::Cache { runs_dir: self.runs_dir, bytes_max: self.options.cache_bytes };
+        let image = self.claim(image)?;
+        let cache = self.cache();
         cache.ensure(&image.folder(), image.size_bytes, session.cancel, |tree, claim| {
             let (mut bytes, mut reported) = (0, None);
             let mut counted = 0;

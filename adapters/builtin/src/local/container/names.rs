@@ -8,8 +8,33 @@ use super::{IMAGES, Image};
 use crate::local::folder;
 use adapter_contract::vault::Secret;
 use cpi::ids::ContentDigest;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+/// How long the elements of an array rely on the registry's response to one of them.
+const CONFIRMATION_TTL: Duration = Duration::from_secs(300);
+
+/// When the registry last confirmed a name to each array. A new task always asks, so it sees a tag that has moved.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Confirmations(BTreeMap<String, SystemTime>);
+
+impl Confirmations {
+    pub fn add(&mut self, array: &str, now: SystemTime) {
+        self.0.retain(|_, confirmed| is_recent(*confirmed, now));
+        self.0.insert(array.to_owned(), now);
+    }
+
+    pub fn is_current(&self, array: &str, now: SystemTime) -> bool {
+        self.0.get(array).is_some_and(|confirmed| is_recent(*confirmed, now))
+    }
+}
+
+fn is_recent(confirmed: SystemTime, now: SystemTime) -> bool {
+    now.duration_since(confirmed).is_ok_and(|age| age < CONFIRMATION_TTL)
+}
 
 /// The record of one name and login.
 pub(super) struct NameRecord(PathBuf);
@@ -41,6 +66,21 @@ impl NameRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_confirmation_serves_its_array_for_a_limited_time() {
+        let now = SystemTime::now();
+        let mut confirmations = Confirmations::default();
+        confirmations.add("a", now);
+
+        assert!(confirmations.is_current("a", now + CONFIRMATION_TTL / 2));
+        assert!(!confirmations.is_current("b", now));
+        assert!(!confirmations.is_current("a", now + CONFIRMATION_TTL));
+        assert!(!confirmations.is_current("a", now - Duration::from_secs(1)), "the clock was set back");
+
+        confirmations.add("b", now + CONFIRMATION_TTL);
+        assert_eq!(confirmations.0.len(), 1);
+    }
 
     #[test]
     fn a_record_serves_only_its_name_and_login() {

@@ -29,6 +29,7 @@ use adapter_contract::contract::{RunEnd, Usage};
 use adapter_contract::job::RunSecrets;
 use adapter_files::remote::UploadEvent;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::job::ARRAY_ID_VARIABLE;
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
@@ -219,8 +220,18 @@ impl<'a> Supervision<'a> {
             let (options, runs_dir) = (&launch.settings.options.images, &launch.runs_dir);
             let access = if launch.sandbox.shared_images.is_some() { Access::Group } else { Access::Owner };
             let max_runtime = std::time::Duration::from_millis(request.max_runtime_ms);
-            let job =
-                Pull { image: reference, login, network, access, options, runs_dir, folder: &folder, max_runtime };
+            let array = request.env.get(ARRAY_ID_VARIABLE).map(String::as_str);
+            let job = Pull {
+                image: reference,
+                login,
+                network,
+                access,
+                options,
+                runs_dir,
+                folder: &folder,
+                max_runtime,
+                array,
+            };
             match pull::pull(&job, request, &control, &mut lease_until_ms)? {
                 Ok(pulled) => image = Some(pulled),
                 Err(reason) => return Ok(Err(reason)),

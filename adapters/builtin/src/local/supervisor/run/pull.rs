@@ -30,6 +30,12 @@ pub(super) fn pull(
     control: &UnixDatagram,
     lease_until_ms: &mut u64,
 ) -> io::Result<Result<Image, Reason>> {
+    if clock::boot_ms() < *lease_until_ms
+        && let Some(image) = pull.shared_by_array()
+    {
+        return Ok(Ok(image));
+    }
+
     let (mut channel, theirs) = UnixStream::pair()?;
     let Some(child) = sys::fork()? else { sys::exit_after(|| i32::from(serve(pull, theirs).is_err())) };
     drop(theirs);
