@@ -1,5 +1,6 @@
 //! Requests from services to the driver, including an operator's cordon and drain settings.
 
+use super::batches::BatchSize;
 use super::views::{PoolSnapshot, ProviderRun, QueueState};
 use crate::admission::Slot;
 use consensus_core::custody::Durability;
@@ -18,8 +19,7 @@ type Update = Box<dyn FnOnce(&mut Negotiator, Now) + Send>;
 
 /// A request to the driver.
 pub(super) enum Control {
-    /// An admitted task comes with its slot and the time at which it was sent.
-    Submit(Box<Extended<Submission>>, TraceId, Option<(Slot, Instant)>, oneshot::Sender<Result<Durability, Reason>>),
+    Submit(Box<SubmitRequest>, BatchSize),
     Plan(String, Box<PlanRequest>, oneshot::Sender<Extended<PlanResult>>),
     Cancel(TaskId, String, oneshot::Sender<()>),
     Feed(Box<Input>),
@@ -30,6 +30,15 @@ pub(super) enum Control {
     ReadQueue(TaskId, oneshot::Sender<Option<QueueState>>),
     ReadLearned(Vec<MemberId>, oneshot::Sender<Vec<(MemberId, Experience)>>),
     Update(Update),
+}
+
+/// A new task, and the caller that waits for it to be stored.
+pub(super) struct SubmitRequest {
+    pub submission: Extended<Submission>,
+    pub trace: TraceId,
+    /// An admitted task comes with its slot and the time at which it was sent.
+    pub slot: Option<(Slot, Instant)>,
+    pub response: oneshot::Sender<Result<Durability, Reason>>,
 }
 
 /// An operator setting that persists across restarts.

@@ -1,7 +1,8 @@
 //! The driver's event loop. It owns the negotiator, feeds it a batch of inputs, and ends each tick with one write and
 //! one round of sends (group commit).
 
-use super::control::{Control, Switch};
+use super::batches::{Batch, BatchSize};
+use super::control::{Control, SubmitRequest, Switch};
 use super::copies::Copies;
 use super::custody_frames::CustodyFrames;
 use super::inbox::{Incoming, Queues};
@@ -126,6 +127,7 @@ pub(super) struct Driver {
     pub(super) synced: PersistId,
     pub(super) unsynced: VecDeque<(PersistId, (Vec<Record>, RowExtensions))>,
     pub(super) submits: BTreeMap<TaskId, oneshot::Sender<Result<Durability, Reason>>>,
+    pub(super) batch: Batch<SubmitRequest>,
     pub(super) undecided: Undecided,
     pub(super) plans: BTreeMap<PlanId, oneshot::Sender<Extended<PlanResult>>>,
     pub(super) runs: mpsc::Sender<RunCommand>,
@@ -164,7 +166,7 @@ impl Driver {
         self.flush();
         loop {
             let due = self.machine.poll_timeout().map(|at| self.clock + Duration::from_millis(at.0));
-            let due = [due, self.outgoing.due(), self.replicas.due()].into_iter().flatten().min();
+            let due = [due, self.outgoing.due(), self.replicas.due(), self.batch.due()].into_iter().flatten().min();
             let room = self.unsynced.len() < UNSYNCED_MAX;
             let woken = tokio::select! {
                 biased;
@@ -200,6 +202,9 @@ impl Driver {
             }
             if !self.drain(&mut inputs) {
                 break;
+            }
+            for request in self.batch.take_due(Instant::now()) {
+                self.submit(request);
             }
             if self.machine.poll_timeout().is_some_and(|at| at <= self.now().mono) {
                 // Fire due timers even if the queues are never empty: late lease renewals would end runs.
@@ -298,27 +303,8 @@ impl Driver {
 
     fn control(&mut self, control: Control) {
         match control {
-            Control::Submit(tagged, trace, slot, answer) => {
-                let (submission, tags) = (Box::new(tagged.value), tagged.extensions);
-                let task = submission.task;
-                if self.submits.contains_key(&task) {
-                    // The first submission is not durable yet. Its response belongs to its own caller, even if that
-                    // caller has disconnected.
-                    let reason =
-                        Reason::new(ReasonCode::InvalidTask, "a submission of this task is already in progress");
-                    let _ = answer.send(Err(reason));
-                    return;
-                }
-                self.traces.note(task, trace);
-                tracing::debug!(%trace, task_id = %task, "task submitted");
-                self.submits.insert(task, answer);
-                if let Some((slot, since)) = slot {
-                    self.undecided.insert(task, slot, since);
-                }
-                let proof = submission_proof(&self.seal.key, task, &submission.principal, &submission.document);
-                self.machine.handle_extended(self.now(), Input::Submit(submission), tags.with_all(&proof));
-                self.perform();
-            }
+            Control::Submit(request, BatchSize::ONE) => self.submit(*request),
+            Control::Submit(request, size) => self.batch.push(Instant::now(), *request, size),
             Control::Plan(project, request, answer) => {
                 self.plans.retain(|_, waiting| !waiting.is_closed());
                 self.plans.insert(request.plan, answer);
@@ -364,6 +350,30 @@ impl Driver {
                 let _ = answer.send((self.machine.origin_stats(), provider.stats().clone(), provider.holds()));
             }
         }
+    }
+
+    fn submit(&mut self, request: SubmitRequest) {
+        let SubmitRequest { submission, trace, slot, response } = request;
+        let Extended { value: submission, extensions: tags, .. } = submission;
+        let task = submission.task;
+        if self.submits.contains_key(&task) {
+            // The first submission is not durable yet. Its response belongs to its own caller, even if that
+            // caller has disconnected.
+            let reason = Reason::new(ReasonCode::InvalidTask, "a submission of this task is already in progress");
+            let _ = response.send(Err(reason));
+            return;
+        }
+
+        self.traces.note(task, trace);
+        tracing::debug!(%trace, task_id = %task, "task submitted");
+        self.submits.insert(task, response);
+        if let Some((slot, since)) = slot {
+            self.undecided.insert(task, slot, since);
+        }
+
+        let proof = submission_proof(&self.seal.key, task, &submission.principal, &submission.document);
+        self.machine.handle_extended(self.now(), Input::Submit(Box::new(submission)), tags.with_all(&proof));
+        self.perform();
     }
 
     fn message(&mut self, incoming: Incoming) {

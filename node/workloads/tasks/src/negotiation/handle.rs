@@ -1,6 +1,7 @@
 //! The handle through which services send requests to the driver and await its responses.
 
-use super::control::{Control, Switch};
+use super::batches::BatchSize;
+use super::control::{Control, SubmitRequest, Switch};
 use super::error::{HandleError, SubmitError};
 use super::read_model::TaskReadModel;
 use super::scorer::Scorer;
@@ -85,7 +86,7 @@ impl NegotiationHandle {
 
     /// Submits a task. Returns once it is on disk, with the durability that it reached.
     pub async fn submit(&self, submission: Submission) -> Result<Durability, SubmitError> {
-        self.submit_admitted(submission, None, Extensions::default()).await
+        self.submit_admitted(submission, None, Extensions::default(), BatchSize::ONE).await
     }
 
     /// Like [`Self::submit`]. The task gets `tags`, and holds `slot` until its first decision.
@@ -94,6 +95,7 @@ impl NegotiationHandle {
         mut submission: Submission,
         slot: Option<Slot>,
         tags: Extensions,
+        batch: BatchSize,
     ) -> Result<Durability, SubmitError> {
         self.check_open().map_err(SubmitError::Refused)?;
         // A task with a plan was already scored when the plan was made.
@@ -102,13 +104,15 @@ impl NegotiationHandle {
         {
             submission.scores = scorer.ask(&submission.need, &submission.wishes, self.pools()).await;
         }
-        let (answer, waiting) = oneshot::channel();
-        let slot = slot.map(|slot| (slot, Instant::now()));
-        self.send(
-            &self.work,
-            Control::Submit(Box::new(Extended::new(submission, tags)), TraceId::current(), slot, answer),
-        )
-        .await?;
+
+        let (response, waiting) = oneshot::channel();
+        let request = SubmitRequest {
+            submission: Extended::new(submission, tags),
+            trace: TraceId::current(),
+            slot: slot.map(|slot| (slot, Instant::now())),
+            response,
+        };
+        self.send(&self.work, Control::Submit(Box::new(request), batch)).await?;
         waiting.await.map_err(|_| HandleError::Stopped)?.map_err(SubmitError::Refused)
     }
 

@@ -10,6 +10,7 @@
 //! Each tick handles queued inputs in priority order, then writes once and sends one frame per peer and class. The
 //! driver never waits for a peer: a full send queue is treated as no response.
 
+mod batches;
 mod control;
 pub mod copies;
 mod copy_repair;
@@ -42,6 +43,7 @@ mod undecided;
 mod urgency;
 mod views;
 
+pub(crate) use batches::BatchSize;
 pub use copy_repair::CopyRepair;
 pub use error::{CancelError, HandleError, SubmitError};
 pub use flaw::plant;

@@ -1,5 +1,6 @@
 //! The driver's dependencies and startup, which restores state from the node's records.
 
+use super::batches::Batch;
 use super::control::Switch;
 use super::copies::Copies;
 use super::custody_frames::CustodyFrames;
@@ -165,6 +166,7 @@ pub fn start_prepared(
         synced: PersistId(0),
         unsynced: VecDeque::new(),
         submits: BTreeMap::new(),
+        batch: Batch::new(),
         undecided: Undecided::default(),
         plans: BTreeMap::new(),
         runs: parts.runs,

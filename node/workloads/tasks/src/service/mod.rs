@@ -48,7 +48,7 @@ pub mod volume_moves;
 
 use crate::admission::Slot;
 use crate::checkpoints::{ResumeSource, TaskCheckpoints};
-use crate::negotiation::{HandleError, NegotiationHandle, SubmitError, TaskEntry, TaskReadModel};
+use crate::negotiation::{BatchSize, HandleError, NegotiationHandle, SubmitError, TaskEntry, TaskReadModel};
 use crate::records::idempotency_row;
 use arrivals::Arrivals;
 use bytes::Bytes;
@@ -394,7 +394,7 @@ impl TaskService {
             plan,
             scores,
         };
-        match self.submit_confined(submission, slot, confinement).await {
+        match self.submit_confined(submission, slot, confinement, BatchSize::ONE).await {
             Ok(()) => {
                 reservation.confirm();
                 inputs.into_iter().for_each(|digest| self.parts.store.count_for(project, digest));

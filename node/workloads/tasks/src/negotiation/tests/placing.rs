@@ -157,3 +157,23 @@ async fn explain_shows_proposals_and_statistics_for_a_task_declined_by_a_full_po
     one.stop().await;
     two.stop().await;
 }
+
+#[tokio::test]
+async fn a_refused_element_and_an_incomplete_batch_hold_up_no_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_hub, origin, provider) = pair(dir.path(), false).await;
+    origin.handle.submit(submission(1)).await.unwrap();
+
+    let size = BatchSize::for_concurrency(16);
+    let submit = |number| origin.handle.submit_admitted(submission(number), None, Default::default(), size);
+    let (existing, second, third) = tokio::join!(submit(1), submit(2), submit(3));
+    assert!(matches!(existing, Err(SubmitError::Refused(_))), "{existing:?}");
+    second.unwrap();
+    third.unwrap();
+
+    for number in [2, 3] {
+        until(&origin, submission(number).task, |task| task.custody.binding.is_some()).await;
+    }
+    origin.stop().await;
+    provider.stop().await;
+}

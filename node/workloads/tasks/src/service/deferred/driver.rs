@@ -1,7 +1,7 @@
 //! Drives the schedules of deferred tasks: reports the states of elements and dependencies to them, and performs their
 //! actions. It follows the events of all tasks while any schedule is open, and polls for what it may have missed.
 
-use crate::negotiation::{SubmitError, TaskEntry};
+use crate::negotiation::{BatchSize, SubmitError, TaskEntry};
 use crate::service::{TaskError, TaskService, document_of};
 use adapter_files::outputs::report::KEEP_UPLOADS_VARIABLE;
 use consensus_core::negotiation::{EventKind, Scores, Submission, TaskEvent, TaskState, read_document};
@@ -169,10 +169,12 @@ impl TaskService {
         let found = self.deferred().read(id, |task| {
             let document = task.row.prepared.as_ref().unwrap_or(&task.row.document).clone();
             let index = task.indices.get(position);
-            (task.element_id(position), task.row.principal.clone(), document, index)
+            let remaining = task.schedule.total() - task.schedule.ended();
+            let batch = BatchSize::for_concurrency(task.schedule.snapshot().concurrency.min(remaining));
+            (task.element_id(position), task.row.principal.clone(), document, index, batch)
         });
-        let Some((element, principal, document, index)) = found else { return };
-        let result = self.submit_element(element, principal, &document, index.map(|index| (id, index))).await;
+        let Some((element, principal, document, index, batch)) = found else { return };
+        let result = self.submit_element(element, principal, &document, index.map(|index| (id, index)), batch).await;
         self.deferred().update(self.read_model(), id, |task| {
             // Read under the lock, so that no event falls between the state and the end of the creation.
             let state = || self.read_model().state(element).ok().flatten().unwrap_or(TaskState::Pending);
@@ -187,6 +189,7 @@ impl TaskService {
         principal: String,
         document: &[u8],
         place: Option<(TaskId, u32)>,
+        batch: BatchSize,
     ) -> Result<(), TaskError> {
         if self.read_model().state(task)?.is_some() {
             return Ok(());
@@ -225,7 +228,7 @@ impl TaskService {
             plan: None,
             scores: Scores::NotAsked,
         };
-        self.submit_confined(submission, Some(slot), confinement).await.map_err(|error| match error {
+        self.submit_confined(submission, Some(slot), confinement, batch).await.map_err(|error| match error {
             SubmitError::Handle(error) => error.into(),
             SubmitError::Refused(reason) => TaskError::Refused(reason),
         })

@@ -4,7 +4,7 @@
 use super::inherit::stated;
 use super::{invalid, no_place};
 use crate::admission::Slot;
-use crate::negotiation::SubmitError;
+use crate::negotiation::{BatchSize, SubmitError};
 use crate::places::{Policy, set_volume_restrictions, volume_restrictions};
 use crate::service::deferred::driver::stored_document;
 use crate::service::{TaskError, TaskService};
@@ -266,13 +266,14 @@ impl TaskService {
         submission: Submission,
         slot: Option<Slot>,
         confinement: Confinement,
+        batch: BatchSize,
     ) -> Result<(), SubmitError> {
         let records = self.store_of_records();
         for volume in &confinement.volumes {
             set_volume_restrictions(records, volume.id, &volume.after).await.map_err(SubmitError::Refused)?;
         }
 
-        let submitted = self.parts.negotiation.submit_admitted(submission, slot, confinement.tags.clone()).await;
+        let submitted = self.parts.negotiation.submit_admitted(submission, slot, confinement.tags.clone(), batch).await;
         if matches!(submitted, Err(SubmitError::Refused(_))) {
             for volume in &confinement.volumes {
                 set_volume_restrictions(records, volume.id, &volume.before).await.map_err(SubmitError::Refused)?;
