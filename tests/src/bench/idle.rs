@@ -41,7 +41,7 @@ pub fn resident_mib(pid: u32) -> anyhow::Result<f64> {
 }
 
 /// The resident memory of a process that is not mapped files, in MiB.
-pub(super) fn anonymous_mib(pid: u32) -> anyhow::Result<f64> {
+pub fn anonymous_mib(pid: u32) -> anyhow::Result<f64> {
     status_mib(pid, "RssAnon:")
 }
 

@@ -1,6 +1,7 @@
 //! The violations of a run, the pairs of object and event that it covered, and its report.
 
 use super::events::Event;
+use super::memory::Memory;
 use super::objects::Kind;
 use super::shell::Shell;
 use clap::ValueEnum as _;
@@ -45,11 +46,19 @@ pub struct Findings {
     step: String,
     violations: Vec<Violation>,
     coverage: BTreeMap<Event, BTreeSet<Kind>>,
+    pub memory: Memory,
 }
 
 impl Findings {
     pub fn new(seed: u64, shell: Rc<Shell>) -> Self {
-        Self { seed, shell, step: "setup".to_owned(), violations: Vec::new(), coverage: BTreeMap::new() }
+        Self {
+            seed,
+            shell,
+            step: "setup".to_owned(),
+            violations: Vec::new(),
+            coverage: BTreeMap::new(),
+            memory: Memory::default(),
+        }
     }
 
     fn announce(&self, line: &str) {
@@ -100,6 +109,7 @@ impl Findings {
             "seed": self.seed,
             "passed": passed,
             "coverage": self.write_coverage(&mut text)?,
+            "memory": self.memory.write(&mut text)?,
             "violations": self.write_violations(&mut text)?,
         });
 

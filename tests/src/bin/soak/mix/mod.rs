@@ -10,6 +10,7 @@
 //! registry  the clients that use the registry during an event
 //! checks    what must hold once things have settled
 //! findings  violations and coverage
+//! memory    the nodes' memory after each event
 //! ```
 //!
 //! All of it blocks, on a thread of its own.
@@ -17,6 +18,7 @@
 mod checks;
 mod events;
 mod findings;
+mod memory;
 mod objects;
 mod region;
 mod registry;
@@ -146,6 +148,7 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
         let disturbed = began.elapsed();
 
         checks::settle(world, findings);
+        findings.memory.sample(world)?;
         if let Some(capped) = capped {
             checks::limits::check(world, &capped, disturbed, findings);
         }
