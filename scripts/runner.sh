@@ -31,6 +31,8 @@ programs=$CARGO_TARGET_DIR/${PROFILE/#dev/debug}
 mkdir -p "$programs/static"
 folder=$(mktemp -d "$programs/static/new.XXXXXX")
 trap 'rm -rf "$folder"' EXIT
+# The first call in a new clone resets the times of its files, which would undo the `touch`.
+${CARGO:-scripts/cargo.py} locate-project >/dev/null
 # `--workspace` keeps the features that it is tested with; a program that is built already would not be linked again
 touch adapters/src/bin/causeway-runner.rs
 CAUSEWAY_STATIC_TO=$folder RUSTC_WRAPPER=$PWD/scripts/runner.sh \
