@@ -3,16 +3,18 @@
 //! | letter | the rest of the input |
 //! |---|---|
 //! | `q` | the body of an OpenAI request |
+//! | `f` | a multipart form with the boundary `b` |
 //! | `r` | a replica's HTTP response, and what follows it on the connection |
 //! | `b` | a response's body, for the token meter |
 //! | `g` | generated text, which the target puts into a response with known counts |
+//! | `a` | the same, for a stream of Anthropic's API |
 
 use crate::{Target, tagged};
 use bytes::Bytes;
 use futures::executor::block_on;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, StatusCode};
-use node_gateway::fuzzing::{meter, read_response, rewrite};
+use node_gateway::fuzzing::{meter, read_response, rewrite, rewrite_form};
 use serde_json::{Map, Value};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -20,15 +22,18 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 
 pub(crate) const TARGET: Target = Target {
     name: "gateway",
-    seeds: || SEEDS.map(|(letter, text)| tagged(letter, text)).into(),
+    seeds,
     words: "\"model\":|\"stream\":true,|\"stream_options\":|\"include_usage\":|\"input\":|null|\\u006d|\r\n|HTTP/1.0|\
             101|204|content-length: |transfer-encoding: |chunked|connection: close|ffffffffffffffff|data:|[DONE]|\
-            \"prompt_tokens\"|\"completion_tokens\"|\"choices\":[]",
+            \"prompt_tokens\"|\"completion_tokens\"|\"choices\":[]|event:|message_stop|response.failed|\"total_tokens\"|\
+            \"tokens_evaluated\"|\"cache_creation_input_tokens\"|\"previous_response_id\":|\"code\":|;base64,",
     check: |input| match input {
         [b'q', bytes @ ..] => request(bytes),
+        [b'f', bytes @ ..] => form(bytes),
         [b'r', bytes @ ..] => response(bytes),
         [b'b', bytes @ ..] => metered_body(bytes),
         [b'g', text @ ..] => str::from_utf8(text).map(generated_text).is_ok(),
+        [b'a', text @ ..] => str::from_utf8(text).map(anthropic_text).is_ok(),
         _ => false,
     },
 };
@@ -40,7 +45,18 @@ data: {"choices":[],"usage":{"prompt_tokens":120,"completion_tokens":34}}
 data: [DONE]
 "#;
 
-const SEEDS: [(u8, &str); 8] = [
+const FAILED_EVENTS: &str = r#"event: message_start
+data: {"message":{"usage":{"input_tokens":20,"cache_read_input_tokens":100,"output_tokens":1}}}
+
+event: error
+data: {"type":"error","error":{"type":"overloaded_error"}}
+"#;
+
+const FORM: &str = "--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"a;b.wav\"\r\n\r\nRIFF\r\n\
+                    --b\r\nContent-Disposition: form-data; name=model\r\n\r\nalias\r\n--b--\r\n";
+
+const SEEDS: [(u8, &str); 11] = [
+    (b'f', FORM),
     (b'q', r#"{"model":"alias","stream":true,"messages":[{"role":"user","content":"hi"}],"top_k":4}"#),
     (b'q', r#"{"stream_options":{"include_usage":false},"stream":true,"prompt":"a","model":"m"}"#),
     (b'q', r#"{"model":"m","input":["a"]}"#),
@@ -48,8 +64,20 @@ const SEEDS: [(u8, &str); 8] = [
     (b'r', "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2;a=b\r\nok\r\n0\r\nTrailer: 1\r\n\r\n"),
     (b'r', "HTTP/1.0 503 Busy\r\n\r\nuntil it closes"),
     (b'b', EVENTS),
+    (b'b', FAILED_EVENTS),
+    (b'a', r#""input_tokens": 999, "output_tokens": 999}"#),
     (b'g', r#""prompt_tokens": 9, "completion_tokens": 9}"#),
 ];
+
+fn seeds() -> Vec<Vec<u8>> {
+    // A shorter string does not count as an image.
+    let image = "A".repeat(256);
+    let with_image = format!(r#"{{"model":"m","system":"s","messages":[{{"source":{{"data":"{image}"}}}}]}}"#);
+
+    let mut seeds = Vec::from(SEEDS.map(|(letter, text)| tagged(letter, text)));
+    seeds.push(tagged(b'q', with_image));
+    seeds
+}
 
 /// The replica's name for the model. It needs escaping.
 const MODEL: &str = "served \"model\"";
@@ -67,6 +95,17 @@ fn request(body: &[u8]) -> bool {
         assert_eq!(options["include_usage"], Value::Bool(true));
     }
     assert_eq!(received, sent);
+    true
+}
+
+/// Only the model changes in a form, so changing it back restores the form.
+fn form(body: &[u8]) -> bool {
+    const CONTENT_TYPE: &str = "multipart/form-data; boundary=b";
+    let Some((model, rewritten)) = rewrite_form(CONTENT_TYPE, body, MODEL) else { return false };
+
+    let (served, restored) = rewrite_form(CONTENT_TYPE, &rewritten, &model).expect("still a form");
+    assert_eq!(served, MODEL);
+    assert_eq!(restored, body);
     true
 }
 
@@ -152,5 +191,21 @@ fn generated_text(text: &str) {
         for piece_bytes in [short_piece(bytes), usize::MAX] {
             assert_eq!(meter(bytes, piece_bytes, is_events, true), (bytes.to_vec(), [120, 34]));
         }
+    }
+}
+
+/// Cached tokens count as prompt, and no generated text changes the counts.
+fn anthropic_text(text: &str) {
+    let delta = format!(r#"{{"delta":{{"text":{}}}}}"#, Value::from(text));
+    let events = [
+        ("message_start", r#"{"message":{"usage":{"input_tokens":20,"cache_read_input_tokens":100}}}"#),
+        ("content_block_delta", delta.as_str()),
+        ("message_delta", r#"{"usage":{"output_tokens":34}}"#),
+        ("message_stop", "{}"),
+    ];
+    let body = events.map(|(name, data)| format!("event: {name}\ndata: {data}\n\n")).concat().into_bytes();
+
+    for piece_bytes in [short_piece(&body), usize::MAX] {
+        assert_eq!(meter(&body, piece_bytes, true, false), (body.clone(), [120, 34]));
     }
 }

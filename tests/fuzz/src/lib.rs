@@ -4,6 +4,7 @@
 //! `regressions/TARGET/`. If a target covers several parsers, the first byte of an input is a letter that selects one.
 
 mod archives;
+mod chunks;
 mod documents;
 mod gateway;
 mod identifiers;
@@ -13,6 +14,7 @@ pub mod numbers;
 mod peers;
 mod receipts;
 mod resources;
+mod settings;
 mod texts;
 mod tokens;
 mod wire;
@@ -44,6 +46,8 @@ pub const TARGETS: &[Target] = &[
     texts::TARGET,
     gateway::TARGET,
     resources::TARGET,
+    settings::TARGET,
+    chunks::TARGET,
     imports::TARGET,
     tokens::TARGET,
     receipts::TARGET,

@@ -54,7 +54,7 @@ const SEEDS: [(u8, &str); 9] = [
 ];
 
 /// The settings are within their limits, and a valid service round-trips through the JSON that a client sends.
-fn service(bytes: &[u8], format: Format) -> bool {
+pub(crate) fn service(bytes: &[u8], format: Format) -> bool {
     let Ok((task, spec)) = parse_service(bytes, format) else { return false };
     assert!((spec.min_replicas..=REPLICAS_MAX).contains(&spec.max_replicas), "{spec:?}");
     assert!(spec.concurrency > 0 && spec.port != Some(0), "{spec:?}");

@@ -3,8 +3,10 @@
 use crate::{Target, VECTORS};
 use consensus_core::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::negotiation::{Attempt, Digest, Message, StatementBatch, open_frame, seal_frames};
-use consensus_core::registry::Command;
+use consensus_core::pair::{NodeId, Record, Request};
 use consensus_core::registry::command::JoinRequest;
+use consensus_core::registry::witness::PairChange;
+use consensus_core::registry::{Command, internal};
 use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, StableKey, TaskId};
 use ed25519_dalek::SigningKey;
 use std::sync::LazyLock;
@@ -35,13 +37,16 @@ fn encoded() -> Vec<Vec<u8>> {
     let run = Attempt { task: TaskId([1; 16]), fence };
     let messages = [Message::Bound(run), Message::Seek(run, vec![ContentDigest::of(b"input")])];
     seeds.extend(seal_frames(MemberId(7), &messages, |body| body));
+
+    let change = PairChange::Record(Request::Set(Record::first(NodeId(1), 2, NodeId(3))));
+    seeds.push(internal::Command::ChangePair(Box::new(change)).to_bytes());
     seeds
 }
 
 /// A decoded value round-trips through its encoding.
 fn codec(input: &[u8]) -> bool {
-    let command = Command::from_bytes(input)
-        .map(|command| assert_eq!(Command::from_bytes(&command.to_bytes()).ok(), Some(command)));
+    let command = internal::Command::from_bytes(input)
+        .map(|command| assert_eq!(internal::Command::from_bytes(&command.to_bytes()).ok(), Some(command)));
     let request = JoinRequest::from_bytes(input)
         .map(|request| assert_eq!(JoinRequest::from_bytes(&request.to_bytes()).ok(), Some(request)));
     let digest = Digest::from_bytes(input).map(|digest| assert!(Digest::from_bytes(&digest.to_bytes()).is_ok()));

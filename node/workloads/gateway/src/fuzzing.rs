@@ -16,6 +16,14 @@ pub fn rewrite(body: &[u8], model: &str) -> Result<(String, Bytes), String> {
     Ok((request.model.unwrap_or_default(), rewritten))
 }
 
+/// Like [`rewrite`], for a multipart form. `None` if the form is refused, or names no model.
+#[doc(hidden)]
+pub fn rewrite_form(content_type: &str, body: &[u8], model: &str) -> Option<(String, Bytes)> {
+    let request = ModelRequest::parse_form(content_type, body).ok()?;
+    let named = request.model.clone()?;
+    Some((named, request.rewrite(Bytes::copy_from_slice(body), model)))
+}
+
 /// Reads one response to its end, and returns it with the rest of the stream.
 pub async fn read_response(stream: RunStream) -> Result<(Response<Vec<u8>>, RunStream), String> {
     let mut connection = Connection::new(stream);
