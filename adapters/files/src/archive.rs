@@ -9,6 +9,7 @@
 mod by_path;
 #[cfg(target_os = "linux")]
 mod export;
+mod header_limit;
 mod headers;
 mod merge;
 #[cfg(target_os = "linux")]
@@ -24,6 +25,8 @@ mod writing;
 #[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub use export::export;
+#[doc(hidden)]
+pub use header_limit::{HeaderLimit, Limited};
 pub(crate) use headers::{header, relative_link};
 pub use merge::Merge;
 #[cfg(target_os = "linux")]

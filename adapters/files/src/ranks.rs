@@ -4,7 +4,7 @@
 //! were restored. [`combine`] puts them together, and a written file replaces an inherited one. If ranks wrote different
 //! files under one name, the lowest rank's keeps the name, and the others go to `.causeway-ranks/RANK/`.
 
-use crate::archive::{ArchiveError, ENTRIES_MAX, Packed, to_file};
+use crate::archive::{ArchiveError, ENTRIES_MAX, HeaderLimit, Packed, to_file};
 use crate::delivery::{Descriptor, merge};
 use cpi::ids::ContentDigest;
 use std::collections::{BTreeSet, HashMap};
@@ -153,9 +153,12 @@ struct Union<'a, W: Write> {
 impl<'a, W: Write> Union<'a, W> {
     /// Adds either the inherited entries of an archive, or the others. `file` is the archive at `source`.
     fn add(&mut self, rank: usize, (source, file): (&Path, &'a File), inherited: bool) -> io::Result<()> {
-        let mut archive = tar::Archive::new(File::open(source)?);
+        let limit = HeaderLimit::default();
+        let mut archive = limit.archive(File::open(source)?);
         for entry in archive.entries_with_seek()? {
             let mut entry = entry?;
+            limit.allow_content(&entry);
+
             let mut header = entry.header().clone();
             if (header.groupname_bytes() == Some(INHERITED.as_bytes())) != inherited {
                 continue;
@@ -196,9 +199,12 @@ pub fn combine(archives: &[(usize, PathBuf)], into: &Path) -> io::Result<(Conten
 /// The ranks that [`combine_marking`] has marked in an archive. Reads only its headers. Blocking.
 pub(crate) fn writers_of(archive: &Path) -> io::Result<BTreeSet<usize>> {
     let mut writers = BTreeSet::new();
-    let mut archive = tar::Archive::new(File::open(archive)?);
+    let limit = HeaderLimit::default();
+    let mut archive = limit.archive(File::open(archive)?);
     for entry in archive.entries_with_seek()? {
         let entry = entry?;
+        limit.allow_content(&entry);
+
         let name = entry.header().username().ok().flatten();
         writers.extend(name.and_then(|name| name.strip_prefix(WRITER)?.parse::<usize>().ok()));
     }

@@ -10,10 +10,9 @@ use super::by_path::{Folder, Resolved, set_mode, set_owner};
 use super::tree::{Folder, Resolved};
 #[cfg(unix)]
 use super::writing::{set_mode, set_owner};
-use super::{ArchiveError, Limits, Merge};
+use super::{ArchiveError, HeaderLimit, Limits, Merge};
 use crate::folder::FileIndex;
 use crate::portable::{local_path, path_bytes};
-use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write as _};
@@ -22,8 +21,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 use tar::EntryType;
 
-/// The headers of one entry, including long names. The tar reader holds them in memory.
-const HEADER_BYTES_MAX: u64 = 64 << 10;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// How files are created.
@@ -91,15 +88,15 @@ pub(super) fn extract(
     if into.starts_with(only) {
         writer.folder(&into)?;
     }
-    let allowance = Cell::new(HEADER_BYTES_MAX);
-    let mut tar = tar::Archive::new(Metered(BufReader::with_capacity(BUFFER_BYTES, archive), &allowance));
+    let limit = HeaderLimit::default();
+    let mut tar = limit.archive(BufReader::with_capacity(BUFFER_BYTES, archive));
     let mut done = Unpacked::default();
     for entry in tar.entries().map_err(ArchiveError::Malformed)? {
         let mut entry = entry.map_err(ArchiveError::Malformed)?;
         let (size, entry_type) = (entry.size(), entry.header().entry_type());
         let path = into.join(inside(&entry.path_bytes())?);
         if !path.starts_with(only) {
-            allowance.set(size.saturating_add(HEADER_BYTES_MAX));
+            limit.allow_content(&entry);
             continue;
         }
         options.limits.admit(&mut done.entries, &mut done.bytes, size)?;
@@ -110,7 +107,7 @@ pub(super) fn extract(
         match entry_type {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 let mtime = entry.header().mtime().unwrap_or(0);
-                allowance.set(u64::MAX);
+                limit.allow_content(&entry);
                 writer.file(&path, mode, mtime, &mut entry, Some(size))?;
             }
             EntryType::Directory if path == into => {}
@@ -122,7 +119,7 @@ pub(super) fn extract(
             EntryType::XGlobalHeader => writer.set_times(&into, &mut entry)?,
             _ => return Err(ArchiveError::Unsafe { path, why: "is a device or another special file" }),
         }
-        allowance.set(HEADER_BYTES_MAX);
+        limit.allow_headers();
     }
     Ok(done)
 }
@@ -168,18 +165,6 @@ fn inside(path: &[u8]) -> Result<PathBuf, ArchiveError> {
         _ => Err(ArchiveError::Unsafe { path: path.clone(), why: "is absolute or contains `..`" }),
     };
     path.components().filter(|part| *part != Component::CurDir).map(name).collect()
-}
-
-/// A reader that fails once the allowance is used up.
-struct Metered<'a, R>(R, &'a Cell<u64>);
-
-impl<R: Read> Read for Metered<'_, R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.0.read(buffer)?;
-        let left = self.1.get().checked_sub(count as u64);
-        self.1.set(left.ok_or_else(|| io::Error::other("the headers of an entry are longer than 64 KiB"))?);
-        Ok(count)
-    }
 }
 
 pub(super) struct Writer<'a> {

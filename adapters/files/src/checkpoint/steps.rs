@@ -2,6 +2,7 @@
 //!
 //! Counting saves cannot align ranks that save faster than they pack, but their names can show a mismatch.
 
+use crate::archive::HeaderLimit;
 use crate::delivery::Descriptor;
 use crate::ranks::INHERITED;
 use crate::store::Content;
@@ -48,9 +49,12 @@ fn visit_written(part: &Path, visit: &mut dyn FnMut(&Path)) -> io::Result<()> {
         return Ok(());
     }
 
-    let mut archive = tar::Archive::new(File::open(part)?);
+    let limit = HeaderLimit::default();
+    let mut archive = limit.archive(File::open(part)?);
     for entry in archive.entries_with_seek()? {
         let entry = entry?;
+        limit.allow_content(&entry);
+
         if entry.header().groupname_bytes() != Some(INHERITED.as_bytes()) && entry.header().entry_type().is_file() {
             visit(&entry.path()?);
         }

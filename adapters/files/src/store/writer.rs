@@ -2,6 +2,7 @@
 
 use super::entry::{INHERITED, WRITER};
 use super::{ChunkSink, Content, Entry, FolderManifest, for_each, invalid};
+use crate::archive::HeaderLimit;
 use crate::chunks::{AVERAGE_BYTES, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, Chunk};
 use fastcdc::v2020::FastCDC;
 use std::collections::VecDeque;
@@ -168,9 +169,12 @@ impl<'a> FolderWriter<'a> {
 
     /// Adds the files, folders and symbolic links of a tar archive, with the marks of a gang's ranks.
     pub fn add_archive(&mut self, tar: &mut dyn Read) -> io::Result<()> {
-        let mut archive = tar::Archive::new(tar);
+        let limit = HeaderLimit::default();
+        let mut archive = limit.archive(&mut *tar);
         for item in archive.entries()? {
             let mut item = item?;
+            limit.allow_content(&item);
+
             let header = item.header();
             let kind = header.entry_type();
             let user = header.username().ok().flatten();
@@ -199,7 +203,7 @@ impl<'a> FolderWriter<'a> {
         }
 
         // The writer of a pipe would fail if the last blocks were not read.
-        io::copy(archive.into_inner(), &mut io::sink()).map(drop)
+        io::copy(tar, &mut io::sink()).map(drop)
     }
 
     pub fn finish(mut self) -> io::Result<FolderManifest> {

@@ -2,7 +2,7 @@
 //! own; everything else is copied into one tar archive.
 
 use crate::service::{TaskError, TaskService};
-use adapter_files::archive::is_safe_link;
+use adapter_files::archive::{HeaderLimit, is_safe_link};
 use adapter_files::folder::{ArchivePart, FilePart, Manifest};
 use bytes::{Buf as _, Bytes};
 use cpi::ids::ContentDigest;
@@ -10,7 +10,6 @@ use cpi::reason::{Reason, ReasonCode};
 use node_artifacts::{ArtifactStore, PutError};
 use node_storage::encrypted::content::Content;
 use node_telemetry::internal::spawn_blocking;
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::{Component, Path, PathBuf};
@@ -22,9 +21,7 @@ use tokio::sync::mpsc;
 const LARGE_BYTES: u64 = 4 << 20;
 const LARGE_FILES_MAX: usize = 1000;
 const CHUNK_BYTES: usize = 256 << 10;
-/// The headers of one entry of a provider's archive, including long names. The tar reader holds them in memory.
-const HEADER_BYTES_MAX: u64 = 64 << 10;
-/// The names in one path of such an archive. No region unpacks more.
+/// The names in one path of a provider's archive. No region unpacks more.
 const DEPTH_MAX: usize = 129;
 
 /// A result of another task.
@@ -130,8 +127,9 @@ impl Boundary {
 
 /// Copies the entries of an archive into `folder` of another.
 pub fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>) -> io::Result<()> {
-    let (allowance, mut boundary) = (Cell::new(HEADER_BYTES_MAX), Boundary::default());
-    for entry in tar::Archive::new(Metered(from, &allowance)).entries()? {
+    let limit = HeaderLimit::default();
+    let mut boundary = Boundary::default();
+    for entry in limit.archive(from).entries()? {
         let entry = entry?;
         let (kind, path) = (entry.header().entry_type(), folder.join(entry.path()?));
         if !boundary.admits(&entry.path()?, entry.link_name()?.as_deref().filter(|_| kind.is_symlink())) {
@@ -148,7 +146,7 @@ pub fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>
             (EntryType::Regular, _) => {
                 // A truncated entry would shift everything after it.
                 let size = entry.size();
-                allowance.set(size);
+                limit.allow_content(&entry);
                 let mut content = entry.take(size);
                 to.append_data(&mut header, &path, &mut content)?;
                 if content.limit() > 0 {
@@ -157,21 +155,9 @@ pub fn copy_entries(from: impl Read, folder: &Path, to: &mut Builder<impl Write>
             }
             _ => return Err(io::Error::other(format!("{} is not a file, folder or link", path.display()))),
         }
-        allowance.set(HEADER_BYTES_MAX);
+        limit.allow_headers();
     }
     Ok(())
-}
-
-/// A reader that fails once the allowance is used up.
-struct Metered<'a, R>(R, &'a Cell<u64>);
-
-impl<R: Read> Read for Metered<'_, R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.0.read(buffer)?;
-        let left = self.1.get().checked_sub(count as u64);
-        self.1.set(left.ok_or_else(|| io::Error::other("the headers of an entry are longer than 64 KiB"))?);
-        Ok(count)
-    }
 }
 
 fn header(kind: EntryType, mode: u32, size_bytes: u64) -> Header {
