@@ -13,7 +13,7 @@ use adapter_files::delivery::{Address, MANIFEST_PIECE_BYTES, Request, Response, 
 use adapter_files::store::{Chunk, Content, Direct, Entry, FolderManifest, Naming, decode_chunks, encode_chunks};
 use cpi::ids::ContentDigest;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -53,8 +53,8 @@ impl Label {
 struct RunParts {
     is_loaded: bool,
     pages: BTreeMap<ContentDigest, Label>,
-    /// The chunks of the parts that are being sent.
-    offered: BTreeMap<Part, Vec<Chunk>>,
+    /// The chunks of the parts that are being sent. A rank may repeat an offer.
+    offered: BTreeMap<Part, BTreeSet<Chunk>>,
     /// The manifest that ranks are reading in pieces. Its chunks are already shared with the run.
     open_manifest: Option<(ContentDigest, Arc<FolderManifest>)>,
 }
@@ -193,7 +193,7 @@ impl RankService {
             self.release(parts, |_, label| precedes(label.part, part) && Some(label.part) != last)?;
         }
 
-        lock(parts).offered.entry(part).or_default().extend_from_slice(chunks);
+        lock(parts).offered.entry(part).or_default().extend(chunks);
         let offered = self.store.run_store(self.key).offer(chunks);
         let admitted = offered.and_then(|missing| self.check_limits(part, &missing).map(|()| missing));
         admitted.inspect_err(|_| self.discard(parts, |other| other == part))
@@ -229,7 +229,7 @@ impl RankService {
         let given_up: Vec<Part> = lock(parts).offered.keys().copied().filter(|part| is_given_up(*part)).collect();
         for part in given_up {
             let chunks = lock(parts).offered.remove(&part).unwrap_or_default();
-            self.store.run_store(self.key).discard(&chunks);
+            self.store.run_store(self.key).discard(&Vec::from_iter(chunks));
         }
     }
 
