@@ -13,6 +13,11 @@ impl PluginAdapter {
         if let Some((gateway, _)) = self.gateway_view(&key) {
             return gateway.attach(key, rank, target).await;
         }
+        if self.can().await?.by_runner {
+            // The gateway learns of a run only once its inputs are staged.
+            return Err(Refusal::NotRunning.because("the run has not started, or has ended"));
+        }
+
         let request: PluginStream = (key, rank, target);
         self.carriers.open(&request, self.dial_tunnel()).await
     }

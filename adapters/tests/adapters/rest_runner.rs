@@ -3,6 +3,7 @@
 use crate::common;
 use crate::common::TIMEOUT;
 use crate::orchard::{Faults, Site, rules_file, shell};
+use adapter_contract::attach::{Refusal, Target};
 use adapters::conformance::{self, Options};
 use adapters::contract::{Adapter as _, LogStream, RunInput, RunOutput};
 use adapters::runner::{GatewayConfig, RunnerGateway};
@@ -120,4 +121,11 @@ async fn the_suite_passes_with_job_features() {
         let states: Vec<_> = results.iter().filter(|one| one.case.contains(feature)).map(|one| one.state()).collect();
         assert!(!states.is_empty() && states.iter().all(|state| *state == "held"), "{feature}: {states:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_into_a_run_that_is_not_submitted_yet_may_be_tried_again() {
+    let site = site().await;
+    let opened = site.adapter.attach(shell("true").key, 0, Target::Exec).await;
+    assert_eq!(opened.err().map(|error| error.refusal), Some(Refusal::NotRunning));
 }
