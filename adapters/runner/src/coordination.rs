@@ -76,6 +76,10 @@ impl Inner {
 
     /// Records a rank's result, which is on disk when this returns.
     pub fn end_rank(&self, key: &RunKey, rank: u32, end: RunEnd) -> io::Result<()> {
+        if let Some(run) = lock(&self.runs).get(key) {
+            self.note_contact(&run.adapter);
+        }
+
         // That of an only rank becomes the run's at once, unless the platform has yet to explain its signal.
         let is_signalled = end.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::RunLost);
         if is_signalled || lock(&self.runs).get(key).is_some_and(|run| !run.gang.is_one()) {
@@ -93,6 +97,7 @@ impl Inner {
             tokio::time::sleep(TICK).await;
             commits.retain(|_, commit| !commit.is_finished());
 
+            self.report_contacts();
             for key in self.due_runs() {
                 self.coordinate(&key, |gang| gang.coordinator.handle_timeout(steady_ms()));
 

@@ -110,6 +110,7 @@ impl RunnerGateway {
                 config,
                 secret,
                 runs: Mutex::new(runs),
+                last_contacts: Mutex::default(),
                 stores: Mutex::default(),
                 tunnels: Mutex::default(),
                 events: broadcast::channel(EVENTS_KEPT).0,

@@ -22,6 +22,8 @@ pub(super) struct Inner {
     pub config: GatewayConfig,
     pub secret: Vec<u8>,
     pub runs: Mutex<BTreeMap<RunKey, Run>>,
+    /// By adapter, when a runner last connected or delivered its result.
+    pub last_contacts: Mutex<BTreeMap<String, Instant>>,
     pub stores: Mutex<BTreeMap<RunKey, std::sync::Weak<dyn adapter_contract::chunks::StoreLink>>>,
     pub tunnels: crate::tunnels::Tunnels,
     pub events: broadcast::Sender<(String, RunEvent)>,
@@ -84,6 +86,7 @@ impl Inner {
             return Err("the run has ended");
         }
         let bound = run.gang.attach(hello, connection)?;
+        self.note_contact(&run.adapter);
         run.seen = Instant::now();
         let lease_left = run.renewed.map(|(at, ttl_ms)| {
             ttl_ms.saturating_sub(u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)).max(1)

@@ -18,6 +18,7 @@ mod certificate;
 mod checkpoints;
 mod chunks;
 mod config;
+mod contact;
 mod coordination;
 mod deliveries;
 mod files;

@@ -5,6 +5,7 @@ mod entering;
 mod environment;
 mod jobs;
 mod network;
+mod silence;
 mod slurm_job;
 mod streamed;
 mod takeover;
