@@ -9,6 +9,7 @@ use crate::mix::{block_on, elements, text};
 use anyhow::{bail, ensure};
 use e2e::ring::{files_below, holds};
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
@@ -47,12 +48,22 @@ pub fn delete_the_rest(world: &World, region: &Region) -> anyhow::Result<()> {
         }
     }
 
-    let stored = region.list(None, "storage/tasks", &[])?;
-    let ids: Vec<&str> = stored.iter().map(|task| text(task, "id")).collect();
-    if !ids.is_empty() {
+    delete_results(region)
+}
+
+/// The list has only the largest tasks. Each is deleted once, so that the check finds a deletion that has no effect.
+fn delete_results(region: &Region) -> anyhow::Result<()> {
+    let mut deleted = BTreeSet::new();
+    loop {
+        let stored = region.list(None, "storage/tasks", &[])?;
+        let listed = stored.iter().map(|task| text(task, "id"));
+        let ids: Vec<&str> = listed.filter(|id| deleted.insert((*id).to_owned())).collect();
+        if ids.is_empty() {
+            return Ok(());
+        }
+
         region.operate(&format!("result delete --inputs --yes {}", ids.join(" ")))?;
     }
-    Ok(())
 }
 
 fn delete_listed(region: &Region, kind: Kind) -> anyhow::Result<()> {
