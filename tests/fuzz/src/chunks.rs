@@ -207,7 +207,10 @@ fn object(input: &[u8]) -> bool {
     let received = edited(&stored, edits);
     let expected = (received == stored).then_some(plain);
     assert_eq!(key.decrypt(received).ok().as_deref(), expected);
-    assert!(key.decrypt(plain.to_vec()).is_err());
-    assert!(ChunkKey([2; 32]).decrypt(stored).is_err());
+
+    // libFuzzer copies compared values into its inputs, so `plain` may be a true object of the first key.
+    let other_key = ChunkKey([2; 32]);
+    assert!(other_key.decrypt(plain.to_vec()).is_err());
+    assert!(other_key.decrypt(stored).is_err());
     true
 }
