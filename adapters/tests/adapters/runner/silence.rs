@@ -18,7 +18,7 @@ struct Platform {
 impl Platform {
     async fn open() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut config = GatewayConfig::new(&folder.path().join("desk"));
+        let mut config = GatewayConfig::new(&folder.path().join("gateway"));
         config.lost_ms = LOST_MS;
         Self { gateway: RunnerGateway::open(config).await.expect("the gateway opens"), folder }
     }
