@@ -45,6 +45,11 @@ async fn commands_and_ports_reach_a_run_in_another_region_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_wait_for_an_element_that_its_array_has_not_submitted() {
+    scenario(&ring(1).await, "elements", &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openssh_copies_and_forwards_without_a_server_in_the_run() {
     scenario(&ring(1).await, "openssh", &[]);
 }

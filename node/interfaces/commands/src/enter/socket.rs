@@ -5,6 +5,7 @@ pub(super) use crate::system::standard;
 use crate::Context;
 use crate::client::{Client, encode};
 use crate::exit::{CliError, Exit};
+use crate::task::element::wait_until_submitted;
 use bytes::BytesMut;
 use futures::{SinkExt as _, StreamExt as _};
 use node_api::workspaces::{WorkspaceState, WorkspaceView};
@@ -46,6 +47,8 @@ impl Socket {
     /// Like [`Self::open`], and waits for a task that has not started yet.
     pub async fn open_when_started(context: &Context, task: &str, rank: u32, target: &str) -> Result<Self, CliError> {
         let (client, began, path) = (context.client()?, Instant::now(), format!("/v1/tasks/{}", encode(task)));
+        wait_until_submitted(context, task).await?;
+
         let (mut is_announced, mut was_running) = (false, false);
         loop {
             let error = match Self::open(&client, task, rank, target).await {

@@ -1,6 +1,8 @@
 //! Resolves the names of tasks.
 
 use super::TaskCommand;
+use super::element::wait_until_submitted;
+use super::logs::LogOptions;
 use crate::Context;
 use crate::client::{Extra, encode};
 use crate::exit::CliError;
@@ -15,6 +17,13 @@ pub(super) async fn resolve_id(command: &mut TaskCommand, context: &Context) -> 
     if let TaskCommand::Cancel { id, .. } = command {
         *id = resolve(id, context, Some("stop")).await?;
         return Ok(());
+    }
+
+    if let TaskCommand::Wait { id }
+    | TaskCommand::Status { id, wait: true }
+    | TaskCommand::Logs { id, options: LogOptions { follow: true, .. } } = command
+    {
+        wait_until_submitted(context, id).await?;
     }
 
     let (TaskCommand::Status { id, .. }

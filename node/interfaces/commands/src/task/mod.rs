@@ -6,6 +6,7 @@ pub(crate) mod checkpoint;
 pub mod command;
 mod diff;
 pub(crate) mod document;
+pub(crate) mod element;
 pub(crate) mod env;
 mod environment;
 pub(crate) mod failover;
