@@ -21,6 +21,10 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// How long a thread for blocking work stays idle before it ends. The allocator keeps about 2 MiB of freed memory for each
+/// thread. Tokio uses them in turn, so with its default of 10 s, periodic work keeps alive all threads of the largest burst.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(500);
+
 const COLUMNS: &[Column] = &[
     column("FEDERATION", "federation", Kind::Text),
     column("ID", "federation_id", Kind::Text),
@@ -128,6 +132,7 @@ pub fn node(arguments: &NodeArgs) -> Result<Exit, CliError> {
         tracing::warn!(%error, "failed to disable core dumps");
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    runtime.thread_keep_alive(THREAD_KEEP_ALIVE);
     if config.node.worker_threads > 0 {
         runtime.worker_threads(config.node.worker_threads);
     }
