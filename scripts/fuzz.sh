@@ -26,8 +26,8 @@ build() {
 run() {
   local target=$1 confine=()
   shift
-  # This target calls chroot.
-  [ "$target" != archives ] || [ "$EUID" = 0 ] || confine=(unshare --map-current-user --keep-caps)
+  # These targets call chroot.
+  [[ $target != archives && $target != sftp ]] || [ "$EUID" = 0 ] || confine=(unshare --map-current-user --keep-caps)
   CAUSEWAY_FUZZ_TARGET=$target "${confine[@]}" "$fuzzer" -timeout=20 -rss_limit_mb=1024 "$@"
 }
 
@@ -61,7 +61,7 @@ for target; do
   folder=$data/$target
   corpora=("$folder/corpus")
   [ ! -d "$repo/tests/fuzz/regressions/$target" ] || corpora+=("$repo/tests/fuzz/regressions/$target")
-  printf '%-11s' "$target"
+  printf '%-12s' "$target"
   if run "$target" -max_total_time="$seconds" -max_len=16384 -len_control=100 -dict="$folder/dictionary" -artifact_prefix="$folder/" \
     "${corpora[@]}" >"$folder/log" 2>&1; then
     awk '$2 == "DONE" { print substr($1, 2), "inputs,", $4, "edges covered, no finding" }' "$folder/log"

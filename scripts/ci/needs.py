@@ -29,7 +29,7 @@ NEEDS = [
         "local_sandbox:: durability::disk:: federation::relaying:: jobs::accelerators:: jobs::containers:: "
         "federation::setup:: jobs::hosts::faulty_chips jobs::usage::the_origin_shows entering::a_replica_has "
         # The fuzz targets unpack archives in a chroot.
-        "archives::jail:: every_seed_is_accepted stored_findings_stay_fixed "
+        "jail:: every_seed_is_accepted stored_findings_stay_fixed "
         # These look for a run's PIDs from outside, but an ordinary user's runs have a PID namespace.
         "local_runs::a_cancel_ends_the_whole_tree local_runs::a_run_whose_supervisor local_runs::leftover_children",
         "mix marathon",

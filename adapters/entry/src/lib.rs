@@ -30,6 +30,8 @@ use tokio::io::DuplexStream;
 
 pub use ports::Listeners;
 pub use ranks::Ranks;
+#[doc(hidden)] // for the fuzz targets
+pub use sftp::fuzzing::sftp_responses;
 
 /// The buffer between a stream and the task that serves it.
 const PIPE_BYTES: usize = 64 << 10;

@@ -6,15 +6,18 @@
 mod archives;
 mod chunks;
 mod documents;
+mod experiments;
 mod gateway;
 mod identifiers;
 mod imports;
+mod jail;
 mod messages;
 pub mod numbers;
 mod peers;
 mod receipts;
 mod resources;
 mod settings;
+mod sftp;
 mod texts;
 mod tokens;
 mod wire;
@@ -52,6 +55,8 @@ pub const TARGETS: &[Target] = &[
     tokens::TARGET,
     receipts::TARGET,
     archives::TARGET,
+    sftp::TARGET,
+    experiments::TARGET,
 ];
 
 /// Separates the parts of an input. Unlike a length prefix, it survives insertions and deletions.

@@ -1,5 +1,6 @@
 //! The SFTP subsystem, which `scp` uses too. Each session has a thread, on which it may wait for the disk.
 
+pub(crate) mod fuzzing;
 mod requests;
 mod wire;
 

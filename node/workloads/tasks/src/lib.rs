@@ -38,3 +38,5 @@ pub mod tickets;
 pub use image_pins::serve_image_pins;
 #[doc(hidden)] // for the fuzz targets
 pub use service::deferred::gather::copy_entries;
+#[doc(hidden)] // for the fuzz targets
+pub use table::metrics::parse as parse_metrics;

@@ -11,14 +11,13 @@
 //!
 //! The first four take a `listing`, or in upper case a tar archive.
 
-mod jail;
 mod listing;
 
+use crate::jail::{self, ROOT, confined, tree};
 use crate::{Target, edited, tagged};
 use adapter_files::archive::{self, Limits, UnpackOptions};
 use adapter_files::folder::{ArchivePart, FilePart, Manifest};
 use cpi::ids::ContentDigest;
-use jail::{ROOT, confined, tree};
 use nix::libc::{S_IFDIR, S_IFLNK, S_IFMT, S_IFREG};
 use node_backup::Backup;
 use std::collections::BTreeMap;

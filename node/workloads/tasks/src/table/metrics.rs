@@ -75,7 +75,7 @@ fn from_archive(content: impl Read) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// The numbers of a JSON object. Anything else has none.
-fn parse(json: &[u8]) -> Metrics {
+pub fn parse(json: &[u8]) -> Metrics {
     let text = String::from_utf8_lossy(json);
     let value = serde_json::from_str(&without_non_finite(text.trim_start_matches('\u{feff}'))).unwrap_or_default();
 

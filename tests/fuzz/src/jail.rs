@@ -1,4 +1,4 @@
-//! Confines the unpacking of a hostile archive to a temporary folder, even if the product's guards fail.
+//! Confines the effects of a hostile input to a temporary folder, even if the product's guards fail.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -44,9 +44,8 @@ pub fn tree(folder: &str, except: &str) -> BTreeMap<PathBuf, Entry> {
     found
 }
 
-/// Runs `unpack` on a thread whose root directory is a new temporary folder, and asserts that nothing outside [`ROOT`]
-/// has changed. Then runs `inspect` there.
-pub fn confined<T>(unpack: impl FnOnce() -> T + Send, inspect: impl FnOnce(T) -> bool + Send) -> bool {
+/// Runs `work` on a thread whose root directory is a new temporary folder, which contains only [`ROOT`].
+pub fn jailed<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let work = || {
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_FS)
@@ -54,14 +53,21 @@ pub fn confined<T>(unpack: impl FnOnce() -> T + Send, inspect: impl FnOnce(T) ->
             .and_then(|()| nix::unistd::chdir("/"))
             .expect("this target needs root, or `unshare --map-current-user --keep-caps`");
         fs::create_dir_all(ROOT).expect("an empty folder");
+        work()
+    };
+    std::thread::scope(|scope| scope.spawn(work).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Runs `unpack` in a jail, and asserts that nothing outside [`ROOT`] has changed. Then runs `inspect` there.
+pub fn confined<T>(unpack: impl FnOnce() -> T + Send, inspect: impl FnOnce(T) -> bool + Send) -> bool {
+    jailed(|| {
         fs::write("/runs/secret", "secret").expect("an empty folder");
         fs::set_permissions("/runs/secret", fs::Permissions::from_mode(0o600)).expect("its own file");
         let before = tree("/", ROOT);
         let result = unpack();
         assert_eq!(tree("/", ROOT), before, "the archive reached outside its folder");
         inspect(result)
-    };
-    std::thread::scope(|scope| scope.spawn(work).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 #[cfg(test)]
