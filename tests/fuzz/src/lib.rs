@@ -14,6 +14,7 @@ mod jail;
 mod messages;
 pub mod numbers;
 mod peers;
+mod ranks;
 mod receipts;
 mod resources;
 mod settings;
@@ -51,6 +52,7 @@ pub const TARGETS: &[Target] = &[
     resources::TARGET,
     settings::TARGET,
     chunks::TARGET,
+    ranks::TARGET,
     imports::TARGET,
     tokens::TARGET,
     receipts::TARGET,
