@@ -31,4 +31,5 @@ mod sizing;
 mod storage;
 mod storage_engine;
 mod transfers;
+mod undelivered;
 mod usage;

@@ -87,9 +87,17 @@ impl Finisher {
             }
         }
         let is_executable: Vec<bool> = outcome.outputs.iter().map(|file| executable.contains(&file.path)).collect();
-        match self.retry(|| self.copy_logs(&store)).await {
+        match self.store_logs(&store).await {
             Ok(logs) => outcome.logs = logs,
-            Err(error) => report.note("stdout and stderr", NoteKind::NotReturned, &error.to_string()),
+            Err(reason) => {
+                report.note("stdout and stderr", NoteKind::NotReturned, &reason.detail);
+
+                // If the run's only result went with its machine, the task must run again.
+                let spec = &self.keepers.spec;
+                if reason.code == ReasonCode::RunLost && spec.outputs.is_empty() && spec.job.uploads.is_empty() {
+                    outcome.reason.get_or_insert(reason);
+                }
+            }
         }
         let ranks = self.keepers.spec.ranks;
         match self.retry(|| put_rank_logs(self.key, ranks, self.adapter.as_ref(), &store, self.log_bytes_max)).await {
@@ -198,7 +206,26 @@ impl Finisher {
         }
     }
 
-    /// Stores the logs. If the backend is unreachable, waits for it before failing, so an outage uses up one attempt.
+    /// Stores the logs. Fails with `run_lost` if an outage of the backend has cost them.
+    async fn store_logs(&self, store: &ArtifactStore) -> Result<Vec<FileRef>, Reason> {
+        if let Ok(logs) = self.copy_logs(store).await {
+            return Ok(logs);
+        }
+
+        let logs = self.retry(|| self.copy_logs(store)).await.map_err(failure)?;
+        if !logs.is_empty() {
+            return Ok(logs);
+        }
+
+        // The logs of a lost run look empty.
+        match self.adapter.status(self.key).await {
+            Ok(None) => Err(Reason::new(ReasonCode::RunLost, "the backend does not know the run")),
+            Err(error) if error.reason.code == ReasonCode::RunLost => Err(error.reason),
+            _ => Ok(logs),
+        }
+    }
+
+    /// Copies the logs. If the backend is unreachable, waits for it before failing, so an outage uses up one attempt.
     async fn copy_logs(&self, store: &ArtifactStore) -> Result<Vec<FileRef>, PutError> {
         let logs = put_logs(self.key, self.adapter.as_ref(), store, self.log_bytes_max).await;
         if matches!(logs, Err(PutError::Source(_))) {

@@ -24,13 +24,7 @@ use futures::future::join_all;
 use node_api::workers::WORKERS_BACKEND;
 use node_telemetry::internal::spawn_task;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use tokio::sync::broadcast;
-
-/// How long an offline worker is waited for that still has the files of an ended run.
-const LOST_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// The same for a run that was cancelled, which has only its checkpoint and its log to deliver.
-const ABANDONED_AFTER: Duration = Duration::from_secs(15 * 60);
 
 impl Workers {
     /// The names of the workers that have the run, or that its lease names, by rank.
@@ -80,20 +74,15 @@ impl Workers {
     /// Fails at once if the run's worker is offline. The error is final if the run is not worth a longer wait.
     pub(super) fn reachable(&self, worker: &Worker, key: RunKey) -> Result<(), AdapterError> {
         let name = &worker.record.name;
-        let is_cancelled = self.coordinate(key, |coordinator| coordinator.is_cancelled()) == Some(true);
-        let limit = if is_cancelled { ABANDONED_AFTER } else { LOST_AFTER };
         if self.is_lost(key, name) {
             Err(AdapterError::fatal(ReasonCode::RunLost, format!("the run on worker {name} was given up")))
         } else if worker.adapter.connection().is_some() {
             Ok(())
-        } else if worker.seen_at.elapsed() < limit {
+        } else if worker.seen_at.elapsed() < self.files_wait(key) {
             Err(AdapterError::passing(ReasonCode::AdapterDown, format!("worker {name} is offline")))
         } else {
-            let minutes = worker.seen_at.elapsed().as_secs() / 60;
-            Err(AdapterError::fatal(
-                ReasonCode::RunLost,
-                format!("worker {name} has been offline for {minutes} minutes"),
-            ))
+            let why = format!("worker {name} has been offline for {} s", worker.seen_at.elapsed().as_secs());
+            Err(AdapterError::fatal(ReasonCode::RunLost, why))
         }
     }
 

@@ -142,11 +142,11 @@ async fn outputs_that_exceed_the_whole_store_are_delivered_with_the_log() {
     assert!(outcome.is_success() && outcome.outputs.len() == 2 && !outcome.logs.is_empty(), "{outcome:?}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_log_of_an_ended_run_outlasts_an_outage_of_its_backend() {
+/// Stores a successful run's results through an outage of its backend, which may lose the run.
+async fn finish_through_outage(document: &str, loses_run: bool) -> RunOutcome {
     let mut region = Region::new();
-    let lease = lease(1, PLAIN);
-    region.fake.script(lease.key.task, FakeScript { stdout: "said".into(), ..FakeScript::default() });
+    let lease = lease(1, document);
+    region.fake.script(lease.key.task, writes());
     region.send(RunCommand::Prepare(Box::new(lease.clone()))).await;
     region.send(start(lease.key)).await;
     region.ended().await;
@@ -170,9 +170,27 @@ async fn the_log_of_an_ended_run_outlasts_an_outage_of_its_backend() {
     region.fake.set_down(true);
     let finished = tokio::spawn(async move { finisher.finish(end).await });
     tokio::time::sleep(Duration::from_secs(14 * 60)).await;
+    if loses_run {
+        region.fake.lose(lease.key);
+    }
     region.fake.set_down(false);
-    let outcome = finished.await.unwrap();
+    finished.await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_of_an_ended_run_outlasts_an_outage_of_its_backend() {
+    let outcome = finish_through_outage(PLAIN, false).await;
     assert!(outcome.logs.iter().any(|log| log.digest == ContentDigest::of(b"said")), "{outcome:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_log_costs_the_run_only_if_that_has_no_other_result() {
+    let outcome = finish_through_outage(r#"{"name":"t","command":["x"]}"#, true).await;
+    assert_eq!(outcome.reason.map(|reason| reason.code), Some(ReasonCode::RunLost));
+
+    let outcome = finish_through_outage(PLAIN, true).await;
+    assert!(outcome.is_success() && outcome.outputs.len() == 1, "{outcome:?}");
+    assert_eq!(outcome.logs.len(), 1, "the report names the missing log");
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,6 +7,7 @@ mod driver;
 mod journal;
 mod logs;
 mod outputs;
+mod undelivered;
 
 pub(super) use journal::policy_of;
 
