@@ -378,3 +378,34 @@ fn a_booking_avoids_volumes_and_moves_for_the_tasks_that_wait_for_them() {
         assert!(cluster.started(task_id(n)).is_some(), "{}", cluster.why(1, task_id(n)));
     }
 }
+
+#[test]
+fn a_reboot_does_not_move_a_booking_onto_volumes() {
+    // The buyer is the second region. Its other projects are locked out like the seller's.
+    for owner in [MemberId(1), MemberId(2)] {
+        let mut cluster = Cluster::new(&[2, 0]);
+        cluster.wait(MINUTE);
+
+        let workers = [0, 1].map(|server| (format!("w{server}"), ("p".to_owned(), "s".to_owned(), server)));
+        let now = cluster.0.nodes[0].clock.now(cluster.0.now_ms * 1000);
+        let seller = cluster.0.nodes[0].machine.as_mut().unwrap();
+        seller.handle_host(now, HostInput::Workers(workers.into()));
+        seller.handle_host(now, HostInput::Volumes([("w0".to_owned(), [owner].into())].into()));
+        assert_eq!(Vec::from_iter(cluster.book(1, 1, 0, 14 * DAY).unwrap().servers), [1]);
+
+        let mut moves_within = |minutes: u64, closed: &[u32]| {
+            let closed_servers = [(("p".to_owned(), "s".to_owned()), closed.iter().copied().collect())].into();
+            cluster.0.feed(0, Input::Restrict(Restrictions { closed_servers, ..Restrictions::default() }));
+            (0..minutes).any(|_| {
+                cluster.wait(MINUTE);
+                let now = cluster.0.nodes[0].clock.now(cluster.0.now_ms * 1000);
+                !cluster.0.nodes[0].machine.as_mut().unwrap().repair_bookings(now).is_empty()
+            })
+        };
+        for _reboot in 0..2 {
+            assert!(!moves_within(10, &[1]));
+            assert!(!moves_within(10, &[]));
+        }
+        assert!(moves_within(20, &[1]), "a dead server is replaced");
+    }
+}

@@ -155,6 +155,8 @@ pub(in crate::negotiation) struct Calendar {
     /// The sold bookings that are not over, and when the node last set them. It stores them.
     bookings: BTreeMap<TaskId, Booking>,
     bookings_at: Timestamp,
+    /// Since when the servers of bookings have been out of service, by booking and server.
+    booked_outages: BTreeMap<(TaskId, u32), Monotonic>,
     /// The terms of the pools that have none of their own.
     default_terms: crate::internal::BookingTerms,
     growths: growth::Growths,

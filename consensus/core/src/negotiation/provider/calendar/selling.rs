@@ -10,7 +10,7 @@ use crate::time::{Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Firmness;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How far ahead a booking may begin, in ms.
 const AHEAD_MS_MAX: u64 = 366 * 86_400_000;
@@ -21,6 +21,8 @@ const PERIODS_MAX: usize = 100;
 const STARTS_MAX: usize = 256;
 /// An offer that follows a run begins at a multiple of this, in ms, so that it stays valid for a while.
 const STEP_MS: u64 = 300_000;
+/// A server that has been out of service for less than this may only be rebooting.
+const REBOOT_MS: u64 = 15 * 60_000;
 
 /// When each open server of a class is free of runs, and the spans for which it is sold.
 struct Availability(Vec<(u32, Timestamp, Periods)>);
@@ -287,6 +289,8 @@ impl Provider {
     }
 
     pub(in crate::negotiation) fn repair_bookings(&mut self, now: Now) -> Vec<Booking> {
+        self.note_booked_outages(now);
+
         let mut repaired = Vec::new();
         for mut booking in self.calendar.bookings.values().cloned().collect::<Vec<_>>() {
             let Some(place) = self.place_of(&booking.pool, &booking.class) else { continue };
@@ -300,6 +304,18 @@ impl Provider {
             }
         }
         repaired
+    }
+
+    fn note_booked_outages(&mut self, now: Now) {
+        let mut outages = BTreeMap::new();
+        for booking in self.calendar.bookings.values() {
+            let Some(place) = self.place_of(&booking.pool, &booking.class) else { continue };
+            for server in booking.servers.iter().filter(|server| !self.is_in_service(place, **server)) {
+                let key = (booking.id, *server);
+                outages.insert(key, self.calendar.booked_outages.get(&key).copied().unwrap_or(now.mono));
+            }
+        }
+        self.calendar.booked_outages = outages;
     }
 
     /// A booking's servers, after exchanging idle ones for free ones that suit it better.
@@ -334,11 +350,16 @@ impl Provider {
         let spares = self.spare_servers(now, booking);
         let domains = self.domains(place, booking.servers.len() as u32).unwrap_or_default();
         for (current, old) in held.into_iter().rev() {
+            // A booked run would lock others out of a spare's volumes for weeks, which a reboot does not justify.
+            let outage = self.calendar.booked_outages.get(&(booking.id, old));
+            let may_return = outage.is_some_and(|since| now.mono.since_ms(*since) < REBOOT_MS);
+
             let is_far = |new: u32| domains.iter().any(|domain| domain.contains(&old) != domain.contains(&new));
             let better = spares
                 .iter()
                 .copied()
                 .filter(|new| !servers.contains(new) && suitability(*new) < current)
+                .filter(|new| !may_return || suitability(*new) <= Suitability::Plain)
                 .filter(|new| current == Suitability::OutOfService || !is_far(*new))
                 .min_by_key(|new| (is_far(*new), !kept.contains(new), suitability(*new)));
 
