@@ -70,8 +70,11 @@ impl Finisher {
                     }
                 }
                 Err(reason) => {
-                    // If the output went with its machine, the task must run again.
-                    let code = if reason.code == ReasonCode::RunLost { reason.code } else { ReasonCode::OutputMissing };
+                    // An output that went with its machine is the provider's loss, also if a stop cut the wait short.
+                    let code = match reason.code {
+                        ReasonCode::RunLost | ReasonCode::AdapterDown => ReasonCode::RunLost,
+                        _ => ReasonCode::OutputMissing,
+                    };
                     let why = format!("the provider failed to store it: {}", reason.detail);
                     report.note(&output.path, NoteKind::NotReturned, &why);
                     outcome.reason.get_or_insert(Reason::new(code, format!("{}: {why}", output.path)));
