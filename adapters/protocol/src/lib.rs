@@ -12,12 +12,12 @@ pub use generated::run::v1 as run;
 mod generated {
     pub mod adapter {
         pub mod v1 {
-            tonic::include_proto!("causeway.adapter.v1");
+            include!("../generated/causeway.adapter.v1.rs");
         }
     }
     pub mod run {
         pub mod v1 {
-            tonic::include_proto!("causeway.run.v1");
+            include!("../generated/causeway.run.v1.rs");
         }
     }
 }

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo:rerun-if-changed=../proto");
+    println!("cargo:rerun-if-changed=../../adapters/proto");
     let mut files = Vec::new();
-    protocols(Path::new("../proto"), &mut files)?;
+    protocols(Path::new("../../adapters/proto"), &mut files)?;
     files.sort();
-    let files = protox::compile(files, ["../proto"])?;
+    let files = protox::compile(files, ["../../adapters/proto"])?;
     tonic_prost_build::configure().compile_fds(files)?;
     Ok(())
 }
