@@ -1,11 +1,10 @@
 //! A run's cgroup, on v1 or v2: limits, the OOM kill count, and the list of the run's processes.
 
+mod cgroupfs;
+
 use super::Warning;
 use adapter_machine::internal::{Grant, cgroup as devices};
-use cgroups_rs::CgroupPid;
-use cgroups_rs::fs::hierarchies;
-use cgroups_rs::fs::{Cgroup, Controller, MaxValue};
-use cgroups_rs::fs::{cpu::CpuController, freezer::FreezerController, memory::MemController, pid::PidController};
+use cgroupfs::{Cgroup, FREEZER};
 use cpi::resource::Quantity;
 use std::io;
 use std::path::PathBuf;
@@ -24,33 +23,23 @@ pub struct Controllers {
     names: Vec<String>,
 }
 
-fn io_error(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
-    io::Error::other(error)
-}
-
 impl Controllers {
     /// Detects which of memory, cpu and pids are usable under `parent`, by creating a trial cgroup for each.
     pub fn detect(parent: &str) -> Self {
-        let v2 = hierarchies::auto().v2();
-        let names = ["memory", "cpu", "pids"]
-            .iter()
-            .map(|name| (*name).to_owned())
-            .filter(|name| {
-                let trial = format!("{parent}/.trial-{}", std::process::id());
-                let made =
-                    Cgroup::new_with_specified_controllers(hierarchies::auto(), &trial, Some(vec![name.clone()]));
-                // v1 silently omits a controller that is not mounted; v2 may not delegate it.
-                made.is_ok_and(|group| {
-                    let usable = group.exists()
-                        && group.subsystems().iter().all(|sub| {
-                            let path = sub.to_controller().path().to_owned();
-                            path.join(if v2 { format!("{name}.max") } else { "cgroup.procs".to_owned() }).exists()
-                        });
-                    let _ = group.delete();
-                    usable
-                })
-            })
-            .collect();
+        let v2 = cgroupfs::is_v2();
+        let trial_path = format!("{parent}/.trial-{}", std::process::id());
+
+        let mut names = Vec::new();
+        for name in ["memory", "cpu", "pids"] {
+            let trial = Cgroup::locate(v2, &trial_path, &[name]);
+
+            // On v2 the folder can be created even if the controller is not delegated.
+            let file = if v2 { format!("{name}.max") } else { "cgroup.procs".to_owned() };
+            if trial.create().is_ok() && trial.folder(name).is_some_and(|folder| folder.path.join(file).exists()) {
+                names.push(name.to_owned());
+            }
+            trial.remove();
+        }
         Self { parent: parent.to_owned(), v2, names }
     }
 
@@ -125,52 +114,59 @@ pub struct RunGroup {
 impl RunGroup {
     fn load(controllers: &Controllers, run: &str) -> Self {
         let path = format!("{}/{run}", controllers.parent);
-        let mut names = controllers.names.clone();
+        let mut names: Vec<&str> = controllers.names.iter().map(String::as_str).collect();
         if controllers.v2 {
-            names.push("freezer".to_owned());
+            names.push(FREEZER);
         }
-        let group = Cgroup::load_with_specified_controllers(hierarchies::auto(), &path, names);
+        let group = Cgroup::locate(controllers.v2, &path, &names);
         Self { path, v2: controllers.v2, group, freezer: None }
     }
 
     /// Makes the group and sets its limits. A group left by a dead supervisor is taken over.
     pub fn create(&self, controllers: &Controllers, need: &Quantity, processes_max: u32) -> io::Result<()> {
-        // A hierarchy that was unmounted after its detection is left out without an error.
-        if self.group.subsystems().len() < controllers.names.len() {
-            return Err(io::Error::other(format!("a controller is no longer mounted ({})", controllers.describe())));
-        }
         self.create_unlimited(controllers)?;
-        if let Some(memory) = self.group.controller_of::<MemController>() {
-            let bytes = i64::try_from(need.memory_bytes.max(1 << 20)).unwrap_or(i64::MAX);
-            memory.set_limit(bytes).map_err(io_error)?;
+
+        if let Some(memory) = self.group.folder("memory") {
+            let bytes = need.memory_bytes.clamp(1 << 20, i64::MAX.unsigned_abs()).to_string();
+            memory.write(if self.v2 { "memory.max" } else { "memory.limit_in_bytes" }, &bytes)?;
+
             // The file is missing if swap accounting is off; then only memory is limited.
-            let _ = memory.set_memswap_limit(if self.v2 { 0 } else { bytes });
+            let _ = if self.v2 {
+                memory.write("memory.swap.max", "0")
+            } else {
+                memory.write("memory.memsw.limit_in_bytes", &bytes)
+            };
         }
-        if let Some(cpu) = self.group.controller_of::<CpuController>() {
+
+        if let Some(cpu) = self.group.folder("cpu") {
             let quota = (need.cpu_milli.saturating_mul(CPU_PERIOD_US) / 1000).max(CPU_QUOTA_US_MIN);
-            let quota = i64::try_from(quota).unwrap_or(i64::MAX / 1000);
-            cpu.set_cfs_quota_and_period(Some(quota), Some(CPU_PERIOD_US)).map_err(io_error)?;
+            if self.v2 {
+                cpu.write("cpu.max", &format!("{quota} {CPU_PERIOD_US}"))?;
+            } else {
+                cpu.write("cpu.cfs_quota_us", &quota.to_string())?;
+                cpu.write("cpu.cfs_period_us", &CPU_PERIOD_US.to_string())?;
+            }
         }
-        if let Some(pids) = self.group.controller_of::<PidController>() {
-            pids.set_pid_max(MaxValue::Value(i64::from(processes_max))).map_err(io_error)?;
-        }
-        Ok(())
+
+        self.limit_processes(processes_max)
     }
 
     /// Makes the group without limits.
     pub fn create_unlimited(&self, controllers: &Controllers) -> io::Result<()> {
-        if !self.v2 {
-            return self.group.create().map_err(io_error);
+        // A hierarchy that was unmounted after its detection has no folder.
+        if controllers.names.iter().any(|name| self.group.folder(name).is_none()) {
+            return Err(io::Error::other(format!("a controller is no longer mounted ({})", controllers.describe())));
         }
-        // `freezer` is not a controller in v2 and must not be requested.
-        Cgroup::new_with_specified_controllers(hierarchies::auto(), &self.path, Some(controllers.names.clone()))
-            .map(drop)
-            .map_err(io_error)
+        self.group.create()
+    }
+
+    fn limit_processes(&self, processes_max: u32) -> io::Result<()> {
+        self.group.folder("pids").map_or(Ok(()), |pids| pids.write("pids.max", &processes_max.to_string()))
     }
 
     /// Moves a process into the group.
     pub fn add(&self, pid: i32) -> io::Result<()> {
-        self.group.add_task_by_tgid(CgroupPid::from(u64::from(pid.unsigned_abs()))).map_err(io_error)
+        self.group.add(pid)
     }
 
     /// Moves this process, which must have one thread, into the group.
@@ -179,8 +175,7 @@ impl RunGroup {
             return self.add(nix::unistd::getpid().as_raw());
         }
         // A thread that moves only itself needs no lock against all forks on the machine, which waits for RCU.
-        let mut folders = self.group.subsystems().iter().map(|sub| sub.to_controller().path());
-        folders.try_for_each(|folder| std::fs::write(folder.join("tasks"), "0"))
+        self.group.folders.iter().try_for_each(|folder| folder.write("tasks", "0"))
     }
 
     /// Keeps this process and its children from the accelerators that `grant` lacks, where cgroup v1 can.
@@ -190,40 +185,35 @@ impl RunGroup {
 
     /// Files into which a process writes its id to enter the group.
     pub fn procs_files(&self) -> Vec<PathBuf> {
-        self.group.subsystems().iter().map(|sub| sub.to_controller().path().join("cgroup.procs")).collect()
+        self.group.folders.iter().map(|folder| folder.path.join("cgroup.procs")).collect()
     }
 
     /// The processes in the group.
     pub fn pids(&self) -> Vec<i32> {
-        let Some(sub) = self.group.subsystems().first() else { return Vec::new() };
-        sub.to_controller().procs().iter().filter_map(|pid| i32::try_from(pid.pid).ok()).collect()
+        let listed = self.group.folders.first().and_then(|folder| folder.read("cgroup.procs").ok());
+        listed.unwrap_or_default().lines().filter_map(|line| line.parse().ok()).collect()
     }
 
     /// Allows no new process, so that a kill is final.
     pub fn close(&self) {
-        if let Some(pids) = self.group.controller_of::<PidController>() {
-            let _ = pids.set_pid_max(MaxValue::Value(0));
-        }
+        let _ = self.limit_processes(0);
     }
 
     /// Undoes [`Self::close`].
     pub fn reopen(&self, processes_max: u32) {
-        if let Some(pids) = self.group.controller_of::<PidController>() {
-            let _ = pids.set_pid_max(MaxValue::Value(i64::from(processes_max)));
-        }
+        let _ = self.limit_processes(processes_max);
     }
 
     /// The number of processes and threads that the group's limit has refused.
     pub fn refused_forks(&self) -> u64 {
-        self.group.controller_of::<PidController>().and_then(|pids| pids.get_pid_events().ok()).unwrap_or(0)
+        let events = self.group.folder("pids").and_then(|pids| pids.read("pids.events").ok());
+        events.and_then(|text| counter(&text, "max")).unwrap_or(0)
     }
 
     /// The group's folder in each hierarchy, with that hierarchy's mount point.
     pub(crate) fn folders(&self) -> Vec<(PathBuf, PathBuf)> {
-        let depth = std::path::Path::new(self.path.trim_start_matches('/')).components().count();
-        let folders = self.group.subsystems().iter().map(|sub| sub.to_controller().path());
         let mut folders: Vec<_> =
-            folders.filter_map(|folder| Some((folder.to_owned(), folder.ancestors().nth(depth)?.to_owned()))).collect();
+            self.group.folders.iter().map(|folder| (folder.path.clone(), folder.root.clone())).collect();
         folders.sort();
         folders.dedup();
         folders
@@ -231,22 +221,23 @@ impl RunGroup {
 
     /// Atomically kills all processes in the group. Does nothing on v1.
     pub fn kill(&self) {
-        if self.v2 {
-            let _ = self.group.kill();
+        if self.v2
+            && let Some(folder) = self.group.folders.first()
+        {
+            let _ = folder.write("cgroup.kill", "1");
         }
     }
 
     /// Stops everything in the group. On v1 the run's processes are moved into a frozen group, until none is left outside.
     pub fn freeze(&mut self) -> io::Result<()> {
         if self.v2 {
-            let freezer = self.group.controller_of::<FreezerController>().ok_or(io::ErrorKind::Unsupported)?;
-            return freezer.freeze().map_err(io_error);
+            return self.group.folder(FREEZER).ok_or(io::ErrorKind::Unsupported)?.write("cgroup.freeze", "1");
         }
-        let cgroup =
-            Cgroup::new_with_specified_controllers(hierarchies::auto(), &self.path, Some(vec!["freezer".to_owned()]))
-                .map_err(io_error)?;
-        let freezer = cgroup.controller_of::<FreezerController>().ok_or(io::ErrorKind::Unsupported)?;
-        freezer.freeze().map_err(io_error)?;
+
+        let cgroup = Cgroup::locate(false, &self.path, &[FREEZER]);
+        cgroup.create()?;
+        cgroup.folder(FREEZER).ok_or(io::ErrorKind::Unsupported)?.write("freezer.state", "FROZEN")?;
+
         let mut moved = std::collections::BTreeSet::new();
         loop {
             let fresh: Vec<i32> = self.pids().into_iter().filter(|pid| moved.insert(*pid)).collect();
@@ -255,7 +246,7 @@ impl RunGroup {
             }
             for pid in fresh {
                 // it may have ended meanwhile
-                let _ = cgroup.add_task_by_tgid(CgroupPid::from(u64::from(pid.unsigned_abs())));
+                let _ = cgroup.add(pid);
             }
         }
         self.freezer = Some(cgroup);
@@ -265,33 +256,26 @@ impl RunGroup {
     /// Resumes all processes in the group.
     pub fn thaw(&self) {
         let cgroup = self.freezer.as_ref().unwrap_or(&self.group);
-        if let Some(freezer) = cgroup.controller_of::<FreezerController>() {
-            let _ = freezer.thaw();
+        if let Some(freezer) = cgroup.folder(FREEZER) {
+            let _ =
+                if self.v2 { freezer.write("cgroup.freeze", "0") } else { freezer.write("freezer.state", "THAWED") };
         }
     }
 
     fn memory_file(&self, name: &str) -> Option<String> {
-        let memory = self.group.controller_of::<MemController>()?;
-        std::fs::read_to_string(Controller::path(memory).join(name)).ok()
+        self.group.folder("memory")?.read(name).ok()
     }
 
     /// The number of OOM kills in the group.
     pub fn oom_kills(&self) -> u64 {
-        let Some(text) = self.memory_file(if self.v2 { "memory.events" } else { "memory.oom_control" }) else {
-            return 0;
-        };
-        text.lines()
-            .filter_map(|line| line.split_once(' '))
-            .find(|(key, _)| *key == "oom_kill")
-            .and_then(|(_, count)| count.trim().parse().ok())
-            .unwrap_or(0)
+        let events = self.memory_file(if self.v2 { "memory.events" } else { "memory.oom_control" });
+        events.and_then(|text| counter(&text, "oom_kill")).unwrap_or(0)
     }
 
     /// The memory in use, without cached files.
     pub(crate) fn memory_held(&self) -> Option<u64> {
         let text = self.memory_file("memory.stat")?;
-        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
-        Some(field(if self.v2 { "anon " } else { "rss " })? + field("shmem ").unwrap_or(0))
+        Some(counter(&text, if self.v2 { "anon" } else { "rss" })? + counter(&text, "shmem").unwrap_or(0))
     }
 
     /// Peak memory use, in bytes.
@@ -303,13 +287,7 @@ impl RunGroup {
     pub fn delete(&self) {
         for cgroup in self.freezer.iter().chain([&self.group]) {
             for _ in 0..50 {
-                let gone: Vec<PathBuf> = cgroup
-                    .subsystems()
-                    .iter()
-                    .map(|sub| sub.to_controller().path().to_owned())
-                    .filter(|path| path.exists() && std::fs::remove_dir(path).is_err() && path.exists())
-                    .collect();
-                if gone.is_empty() {
+                if cgroup.remove() {
                     break;
                 }
                 std::thread::sleep(Duration::from_millis(2));
@@ -321,13 +299,17 @@ impl RunGroup {
     /// Adopts a freezer group created by an earlier process, so that it is also thawed and removed.
     pub fn adopt_freezer(&mut self) {
         if !self.v2 {
-            let cgroup =
-                Cgroup::load_with_specified_controllers(hierarchies::auto(), &self.path, vec!["freezer".to_owned()]);
-            if cgroup.exists() {
+            let cgroup = Cgroup::locate(false, &self.path, &[FREEZER]);
+            if cgroup.folder(FREEZER).is_some_and(|folder| folder.path.exists()) {
                 self.freezer = Some(cgroup);
             }
         }
     }
+}
+
+/// The value of `key` in a file whose lines are `KEY VALUE`.
+fn counter(text: &str, key: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.parse().ok())
 }
 
 #[cfg(test)]
