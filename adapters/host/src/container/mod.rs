@@ -4,34 +4,24 @@
 //! container's standard input open, so however the node exits, the plugin sees end of file and exits too. Leftover
 //! containers are removed after the node restarts.
 
+mod docker;
+
 use crate::config::{ImageSpec, Limits};
 use crate::engine::Containers;
 use crate::life::{Lifecycle, StartFailed};
 use crate::setting::Setting;
 use adapter_protocol::wire::SOCKET_VARIABLE;
-use bollard::container::{AttachContainerResults, LogOutput};
-use bollard::errors::Error;
-use bollard::models::{
-    ContainerCreateBody, HostConfig, HostConfigLogConfig, ImageInspect, ResourcesUlimits, SystemInfo,
-};
-use bollard::query_parameters::{
-    AttachContainerOptions, CreateContainerOptions, KillContainerOptions, ListContainersOptions,
-    RemoveContainerOptions, StartContainerOptions, StopContainerOptions, WaitContainerOptions,
-};
-use bollard::{API_DEFAULT_VERSION, Docker};
-use futures::StreamExt as _;
+use docker::{Docker, Error, Image};
 use nix::sys::resource::{Resource, getrlimit};
-use std::collections::HashMap;
+use reqwest::Upgraded;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncWrite, AsyncWriteExt as _, DuplexStream};
+use tokio::io::{AsyncWriteExt as _, WriteHalf};
 
-/// Timeout for an engine request, in seconds.
-const ANSWER_S: u64 = 30;
-/// Seconds between SIGTERM and SIGKILL.
-const STOP_GRACE_S: i32 = 3;
+/// The time between SIGTERM and SIGKILL.
+const STOP_GRACE: Duration = Duration::from_secs(3);
 /// Timeout for a killed container to exit, and for its removal.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The exit status of a process that was ended by SIGKILL.
@@ -53,8 +43,7 @@ impl Containers {
         let failed = |error: Error| {
             StartFailed::passing(format!("the container engine at {socket} does not answer: {}", error_line(&error)))
         };
-        let docker = Docker::connect_with_socket(&socket, ANSWER_S, API_DEFAULT_VERSION).map_err(failed)?;
-        let docker = docker.negotiate_version().await.map_err(failed)?;
+        let docker = Docker::connect(&self.config.socket).await.map_err(failed)?;
         let mut swept = self.swept.lock().await;
         if !*swept {
             self.sweep(&docker).await.map_err(failed)?;
@@ -65,9 +54,7 @@ impl Containers {
 
     /// Removes containers left by an earlier process of this node.
     async fn sweep(&self, docker: &Docker) -> Result<(), Error> {
-        let filters = HashMap::from([("label".to_owned(), vec![format!("{LABEL}={}", self.owner)])]);
-        let all = ListContainersOptions { all: true, filters: Some(filters), ..Default::default() };
-        for id in docker.list_containers(Some(all)).await?.into_iter().filter_map(|left| left.id) {
+        for id in docker.containers(&format!("{LABEL}={}", self.owner)).await? {
             tracing::info!(container = %short(&id), "removing a container left by an earlier node process");
             remove(docker, &id).await;
         }
@@ -86,8 +73,8 @@ pub(super) async fn start(
     })?;
     let docker = engine.connect().await?;
     let name = &image.image;
-    let found = docker.inspect_image(name).await.map_err(|error| match error {
-        Error::DockerResponseServerError { status_code: 404, .. } => {
+    let found = docker.image(name).await.map_err(|error| match error {
+        Error::NotFound(_) => {
             StartFailed::permanent(format!("the container engine has no image {name}: pull or load it there"))
         }
         error => StartFailed::passing(format!("image {name}: {}", error_line(&error))),
@@ -96,16 +83,14 @@ pub(super) async fn start(
     let folder = setting.sockets_dir.join(format!("{}-{number}.d", setting.spec.name));
     std::fs::create_dir(&folder)
         .map_err(|error| StartFailed::passing(format!("failed to create {}: {error}", folder.display())))?;
-    let info = docker.info().await.unwrap_or_default();
-    let body = body(setting, engine, image, id, &folder, &info);
+    let is_rootless = docker.is_rootless().await.unwrap_or(false);
+    let body = body(setting, engine, image, &id, &folder, is_rootless);
     let failed =
         |what: &'static str| move |error: Error| StartFailed::passing(format!("{what}: {}", error_line(&error)));
-    let options = CreateContainerOptions {
-        // Unique in the engine, and recognizable to operators.
-        name: Some(format!("causeway-{}-{number}-{:08x}", setting.spec.name, rand::random::<u32>())),
-        ..Default::default()
-    };
-    let made = match docker.create_container(Some(options), body).await {
+
+    // Unique in the engine, and recognizable to operators.
+    let container_name = format!("causeway-{}-{number}-{:08x}", setting.spec.name, rand::random::<u32>());
+    let made = match docker.create(&container_name, &body).await {
         Ok(made) => made,
         Err(error) => {
             let _ = std::fs::remove_dir(&folder);
@@ -113,18 +98,14 @@ pub(super) async fn start(
         }
     };
     let begun = async {
-        let all =
-            AttachContainerOptions { stream: true, stdin: true, stdout: true, stderr: true, ..Default::default() };
-        let attached =
-            docker.attach_container(&made.id, Some(all)).await.map_err(failed("failed to attach to the container"))?;
-        let start = docker.start_container(&made.id, None::<StartContainerOptions>);
-        start.await.map_err(failed("its container cannot be started"))?;
+        let attached = docker.attach(&made).await.map_err(failed("failed to attach to the container"))?;
+        docker.start(&made).await.map_err(failed("its container cannot be started"))?;
         Ok(attached)
     };
-    let AttachContainerResults { output, input } = match begun.await {
-        Ok(attached) => attached,
+    let (output, input) = match begun.await {
+        Ok(attached) => tokio::io::split(attached),
         Err(failure) => {
-            remove(&docker, &made.id).await;
+            remove(&docker, &made).await;
             let _ = std::fs::remove_dir_all(&folder);
             return Err(failure);
         }
@@ -133,16 +114,16 @@ pub(super) async fn start(
     let (err, stderr) = tokio::io::duplex(PIPE_BYTES);
     tokio::spawn(Arc::clone(&setting.output).follow(format!("#{number} stdout"), stdout));
     tokio::spawn(Arc::clone(&setting.output).follow(format!("#{number} stderr"), stderr));
-    tokio::spawn(part(output, out, err));
+    tokio::spawn(docker::demultiplex(output, out, err));
     let lifecycle = Lifecycle::new();
-    let container = Container { docker, id: made.id.clone(), limits: setting.spec.limits, folder: folder.clone() };
+    let container = Container { docker, id: made.clone(), limits: setting.spec.limits, folder: folder.clone() };
     tokio::spawn(container.reap(Arc::clone(&lifecycle), input));
-    Ok((short(&made.id).to_owned(), folder.join("plugin"), lifecycle))
+    Ok((short(&made).to_owned(), folder.join("plugin"), lifecycle))
 }
 
 /// Returns the image's id if the id or a registry digest matches the configured `sha256`.
-fn identity(found: &ImageInspect, wanted: &ImageSpec) -> Result<String, String> {
-    let id = found.id.clone().unwrap_or_default();
+fn identity(found: &Image, wanted: &ImageSpec) -> Result<String, String> {
+    let id = found.id.clone();
     let hex = wanted.sha256.hex();
     let by_digest = found.repo_digests.iter().flatten().any(|digest| digest.ends_with(&format!("@sha256:{hex}")));
     if id.trim_start_matches("sha256:") == hex || by_digest {
@@ -154,79 +135,66 @@ fn identity(found: &ImageInspect, wanted: &ImageSpec) -> Result<String, String> 
     ))
 }
 
+/// The request that creates the container.
 fn body(
     setting: &Setting,
     engine: &Containers,
     image: &ImageSpec,
-    id: String,
+    id: &str,
     folder: &Path,
-    info: &SystemInfo,
-) -> ContainerCreateBody {
+    is_rootless: bool,
+) -> Value {
     let Limits { memory_bytes, cpu_milli, files } = setting.spec.limits;
     let bounded = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     let some = |value: u64| (value > 0).then(|| bounded(value));
-    let ulimit =
-        |name: &str, limit: i64| ResourcesUlimits { name: Some(name.to_owned()), soft: Some(limit), hard: Some(limit) };
+    let ulimit = |name: &str, limit: i64| json!({ "Name": name, "Soft": limit, "Hard": limit });
+
     // Disable core dumps, which would hold credentials. Set nproc because podman's default of a million fails on some
     // hosts. Stay within this process's hard limits, which a rootless engine cannot raise.
     let own = |resource| getrlimit(resource).map_or(i64::MAX, |(_, hard)| bounded(hard));
     let (core, processes) = (own(Resource::RLIMIT_CORE).min(1), own(Resource::RLIMIT_NPROC).min(32_768));
     let mut ulimits = vec![ulimit("core", core), ulimit("nproc", processes)];
     ulimits.extend(some(files).map(|files| ulimit("nofile", files)));
+
     let mut binds = vec![format!("{}:{INSIDE}", folder.display())];
     for mount in &image.mounts {
         let (path, mode) = mount.strip_suffix(":ro").map_or((mount.as_str(), ""), |path| (path, ":ro"));
         binds.push(format!("{path}:{path}{mode}"));
     }
-    // With a rootless engine, root in the container already maps to the node's user.
-    let rootless = info.security_options.iter().flatten().any(|option| option.contains("rootless"));
-    let user = format!("{}:{}", nix::unistd::geteuid(), nix::unistd::getegid());
-    ContainerCreateBody {
-        image: Some(id),
-        cmd: (!image.args.is_empty()).then(|| image.args.clone()),
-        env: Some(vec![format!("{SOCKET_VARIABLE}={INSIDE}/plugin"), "LANG=C.UTF-8".to_owned()]),
-        user: (!rootless).then_some(user),
-        labels: Some(HashMap::from([
-            (LABEL.to_owned(), engine.owner.clone()),
-            ("network.causeway.plugin".to_owned(), setting.spec.name.clone()),
-        ])),
-        attach_stdin: Some(true),
-        attach_stdout: Some(true),
-        attach_stderr: Some(true),
-        open_stdin: Some(true),
-        // Close standard input when the attached connection closes.
-        stdin_once: Some(true),
-        host_config: Some(HostConfig {
-            binds: Some(binds),
-            memory: some(memory_bytes),
-            memory_swap: some(memory_bytes),
-            nano_cpus: some(cpu_milli.saturating_mul(1_000_000)),
-            pids_limit: Some(PROCESSES_MAX),
-            ulimits: Some(ulimits),
-            network_mode: (!engine.config.network.is_empty()).then(|| engine.config.network.clone()),
-            cap_drop: Some(vec!["ALL".to_owned()]),
-            // Without `label=disable`, SELinux denies the node access to the socket.
-            security_opt: Some(vec!["no-new-privileges".to_owned(), "label=disable".to_owned()]),
-            // The node stores the plugin's output itself.
-            log_config: Some(HostConfigLogConfig { typ: Some("none".to_owned()), config: None }),
-            ..Default::default()
-        }),
-        ..Default::default()
-    }
-}
 
-/// Splits the output into stdout and stderr. A slow reader applies backpressure to the plugin.
-async fn part(
-    mut output: Pin<Box<dyn futures::Stream<Item = Result<LogOutput, Error>> + Send>>,
-    mut out: DuplexStream,
-    mut err: DuplexStream,
-) {
-    while let Some(Ok(piece)) = output.next().await {
-        let to = if matches!(piece, LogOutput::StdErr { .. }) { &mut err } else { &mut out };
-        if to.write_all(piece.as_ref()).await.is_err() {
-            return;
-        }
-    }
+    // With a rootless engine, root in the container already maps to the node's user.
+    let user = (!is_rootless).then(|| format!("{}:{}", nix::unistd::geteuid(), nix::unistd::getegid()));
+
+    // The engines take null as an absent field.
+    let host_config = json!({
+        "Binds": binds,
+        "Memory": some(memory_bytes),
+        "MemorySwap": some(memory_bytes),
+        "NanoCpus": some(cpu_milli.saturating_mul(1_000_000)),
+        "PidsLimit": PROCESSES_MAX,
+        "Ulimits": ulimits,
+        "NetworkMode": (!engine.config.network.is_empty()).then_some(&engine.config.network),
+        "CapDrop": ["ALL"],
+        // Without `label=disable`, SELinux denies the node access to the socket.
+        "SecurityOpt": ["no-new-privileges", "label=disable"],
+        // The node stores the plugin's output itself.
+        "LogConfig": { "Type": "none" },
+    });
+
+    json!({
+        "Image": id,
+        "Cmd": (!image.args.is_empty()).then_some(&image.args),
+        "Env": [format!("{SOCKET_VARIABLE}={INSIDE}/plugin"), "LANG=C.UTF-8"],
+        "User": user,
+        "Labels": { LABEL: engine.owner, "network.causeway.plugin": setting.spec.name },
+        "AttachStdin": true,
+        "AttachStdout": true,
+        "AttachStderr": true,
+        "OpenStdin": true,
+        // Close standard input when the attached connection closes.
+        "StdinOnce": true,
+        "HostConfig": host_config,
+    })
 }
 
 struct Container {
@@ -238,19 +206,17 @@ struct Container {
 
 impl Container {
     /// Waits for the container to exit, or stops it on request, then removes it.
-    async fn reap(self, lifecycle: Arc<Lifecycle>, mut lifeline: Pin<Box<dyn AsyncWrite + Send>>) {
+    async fn reap(self, lifecycle: Arc<Lifecycle>, mut lifeline: WriteHalf<Upgraded>) {
         let ended = tokio::select! {
             biased;
             ended = self.over(false) => ended,
             () = lifecycle.kill.cancelled() => {
-                let kill = KillContainerOptions { signal: "SIGKILL".to_owned() };
-                let _ = self.docker.kill_container(&self.id, Some(kill)).await;
+                let _ = self.docker.kill(&self.id).await;
                 self.await_exit_reason().await
             }
             () = lifecycle.stop.cancelled() => {
                 let _ = lifeline.shutdown().await;
-                let politely = StopContainerOptions { t: Some(STOP_GRACE_S), ..Default::default() };
-                let _ = self.docker.stop_container(&self.id, Some(politely)).await;
+                let _ = self.docker.stop(&self.id, STOP_GRACE).await;
                 self.await_exit_reason().await
             }
         };
@@ -270,24 +236,14 @@ impl Container {
     /// Waits for the exit and describes it. `asked` means that this process requested the exit.
     async fn over(&self, asked: bool) -> String {
         loop {
-            let mut end = std::pin::pin!(self.docker.wait_container(&self.id, None::<WaitContainerOptions>));
             // Use the wait call only as a wake-up, because its result differs between engines.
-            let _ = end.next().await;
-            match self.docker.inspect_container(&self.id, None).await {
-                Ok(found) => {
-                    let state = found.state.unwrap_or_default();
-                    if state.running != Some(true) {
-                        let code = state.exit_code.unwrap_or_default();
-                        return if state.oom_killed == Some(true) {
-                            out_of_memory(self.limits)
-                        } else {
-                            ended(code, asked, self.limits)
-                        };
-                    }
-                }
-                Err(Error::DockerResponseServerError { status_code: 404, .. }) => {
-                    return "the container was removed externally".to_owned();
-                }
+            self.docker.wait(&self.id).await;
+
+            match self.docker.state(&self.id).await {
+                Ok(state) if state.running => {}
+                Ok(state) if state.oom_killed => return out_of_memory(self.limits),
+                Ok(state) => return ended(state.exit_code, asked, self.limits),
+                Err(Error::NotFound(_)) => return "the container was removed externally".to_owned(),
                 // The engine may restart while its containers keep running.
                 Err(error) => tracing::debug!(container = %short(&self.id), %error, "failed to inspect the container"),
             }
@@ -317,10 +273,8 @@ pub(super) fn out_of_memory(limits: Limits) -> String {
 }
 
 async fn remove(docker: &Docker, id: &str) {
-    let by_force = RemoveContainerOptions { force: true, v: true, ..Default::default() };
-    let removed = tokio::time::timeout(CLEANUP_TIMEOUT, docker.remove_container(id, Some(by_force))).await;
-    match removed {
-        Ok(Ok(()) | Err(Error::DockerResponseServerError { status_code: 404, .. })) => {}
+    match tokio::time::timeout(CLEANUP_TIMEOUT, docker.remove(id)).await {
+        Ok(Ok(()) | Err(Error::NotFound(_))) => {}
         Ok(Err(error)) => tracing::warn!(container = %short(id), %error, "failed to remove a container"),
         Err(_) => tracing::warn!(container = %short(id), "timed out removing a container"),
     }
@@ -332,11 +286,7 @@ fn short(id: &str) -> &str {
 
 /// Formats an engine error as one line.
 fn error_line(error: &Error) -> String {
-    let text = match error {
-        Error::DockerResponseServerError { message, .. } => message.clone(),
-        error => error.to_string(),
-    };
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(300).collect()
+    error.to_string().chars().map(|c| if c.is_control() { ' ' } else { c }).take(300).collect()
 }
 
 #[cfg(test)]
@@ -362,10 +312,9 @@ mod tests {
     fn an_image_is_known_by_its_id_or_by_its_digest_in_a_registry() {
         let (ours, other) = (ContentDigest::of(b"ours"), ContentDigest::of(b"other"));
         let wanted = ImageSpec { image: "slurm:1".to_owned(), args: Vec::new(), sha256: ours, mounts: Vec::new() };
-        let image = |id: ContentDigest, digest: ContentDigest| ImageInspect {
-            id: Some(format!("sha256:{}", id.hex())),
+        let image = |id: ContentDigest, digest: ContentDigest| Image {
+            id: format!("sha256:{}", id.hex()),
             repo_digests: Some(vec![format!("registry.example/slurm@sha256:{}", digest.hex())]),
-            ..Default::default()
         };
         assert_eq!(identity(&image(ours, other), &wanted), Ok(format!("sha256:{}", ours.hex())));
         assert_eq!(identity(&image(other, ours), &wanted), Ok(format!("sha256:{}", other.hex())));
