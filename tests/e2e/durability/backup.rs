@@ -1,5 +1,6 @@
 //! Runs the procedures of `docs/operate/backup.md` on real processes.
 
+use super::custody::freeze;
 use e2e::registry::{arrives, commit, status, voters};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until};
 use serde_json::{Value, json};
@@ -241,22 +242,35 @@ async fn the_only_voter_of_two_members_is_restored() {
     let folder = ring.folder().join("corpus");
     std::fs::create_dir(&folder).unwrap();
 
-    // The second restore is from an earlier epoch. Neither issues a version again.
-    for version in 1..=3 {
-        if version > 1 {
-            lose(&mut ring, 0);
-            assert!(restore(&ring, 0, &file).contains("one voter"));
-            succeed(&ring, 0, &recover);
-            start(&mut ring, 0).await;
-            arrives(&ring, 0, &later).await.unwrap();
-            assert_eq!(status(&ring, 0).await["epoch"], version - 1);
-            // The other member restarts in the new epoch, and takes no deposit meanwhile.
-            shown(&ring, 1, "/v1/registry", |registry| registry["epoch"] == version - 1).await;
-        }
+    let mut last_version = 0;
+    let mut issue_version = |ring: &Ring| {
+        std::fs::write(folder.join("text"), last_version.to_string()).unwrap();
+        let put = run(ring, 0, &["data", "put", "corpus", text(&folder), "-o", "json"]);
+        assert_eq!(put.0, 0, "{}", put.2);
 
-        std::fs::write(folder.join("text"), version.to_string()).unwrap();
-        succeed(&ring, 0, &["data", "put", "corpus", text(&folder)]);
-        assert_eq!(shown(&ring, 0, "/v1/datasets/corpus", |_| true).await["version"], version);
+        let version = serde_json::from_str::<Value>(&put.1).unwrap()["version"].as_u64().unwrap();
+        assert!(version > last_version, "version {version} was issued after version {last_version}");
+        last_version = version;
+    };
+    issue_version(&ring);
+
+    // The escrow's holder keeps running, but misses a version.
+    freeze(&ring, 1, true);
+    ring.wait_for(0, "/v1/members/r1", |member| member["connection"] == "away").await;
+    issue_version(&ring);
+
+    // The second restore is from an earlier epoch. The holder may miss the version before it too, because it restarts.
+    for epoch in 1..=2 {
+        lose(&mut ring, 0);
+        freeze(&ring, 1, false);
+        assert!(restore(&ring, 0, &file).contains("one voter"));
+        succeed(&ring, 0, &recover);
+        start(&mut ring, 0).await;
+        arrives(&ring, 0, &later).await.unwrap();
+        assert_eq!(status(&ring, 0).await["epoch"], epoch);
+
+        ring.wait_for(0, "/v1/restore", |report| report["objects"] == "recovered").await;
+        issue_version(&ring);
     }
 }
 

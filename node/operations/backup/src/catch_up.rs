@@ -135,15 +135,14 @@ impl CatchUp {
         }
     }
 
-    /// Merges the escrow if a member returns it. Unless that is the latest, version numbers may have been issued since.
+    /// Merges the escrow if a member returns it. Version numbers are skipped in any case, because some may have been issued
+    /// while no holder could be reached.
     async fn merge_escrow(&self, data_dir: Option<PathBuf>) -> Result<(), Failure> {
-        let mut knows_versions = self.report().is_some_and(|report| report.objects == ObjectsState::Recovered);
         match data_dir.filter(|_| self.awaits_escrow()) {
             None => self.give_up_escrow()?,
             Some(data_dir) => {
                 let search = self.search_at_start().await?;
                 if let Some(deposit) = search.newest {
-                    knows_versions = deposit.is_latest;
                     let tasks = self.tasks.clone();
                     let me = self.mesh.me();
                     let merge = move || -> Result<u64, Failure> {
@@ -162,7 +161,7 @@ impl CatchUp {
 
         let records = self.tasks.records();
         let has_skipped = self.report().is_some_and(|report| report.skipped_versions > 0);
-        if let Some(restore) = restore::last(records)?.filter(|_| !knows_versions && !has_skipped) {
+        if let Some(restore) = restore::last(records)?.filter(|_| !has_skipped) {
             let mut batch = RecordBatch::default();
             let count = restore.skip_versions(records, &mut batch)?;
             records.commit(batch).await?;

@@ -15,22 +15,13 @@ use std::time::Duration;
 
 /// Keeps the other members' deposits.
 pub(super) async fn escrow(app: &mut App) -> anyhow::Result<()> {
-    let holder = Holder::start(app.records.clone(), &app.mesh).context("reading the escrow")?;
+    let holder = Holder::start(app.records.clone(), &app.mesh);
 
-    let state = (holder.clone(), app.get::<Members>()?);
+    let state = (holder, app.get::<Members>()?);
     background::every("escrow_expiry", Duration::from_secs(60), &app.stop, state, |(holder, members)| async move {
         let records = members.borrow().clone();
         let mut expelled = records.iter().filter(|record| record.standing == Standing::Expelled);
         expelled.try_for_each(|record| holder.forget(record.member))
-    });
-
-    let restart = app.restart.clone();
-    app.before_stop(async move {
-        if restart.is_cancelled()
-            && let Err(error) = holder.prepare_restart().await
-        {
-            tracing::warn!(%error, "failed to store the state of the escrow");
-        }
     });
     Ok(())
 }

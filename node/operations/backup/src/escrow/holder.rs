@@ -16,43 +16,31 @@ use std::sync::{Arc, Mutex};
 const INDEXES: Table<MemberId, Index> = Table::versioned::<1>(tables::ESCROW).under(b"index/");
 const PIECES: Table<(MemberId, ContentDigest), Vec<u8>> = Table::plain(tables::ESCROW).under(b"piece/");
 const SIZES: Table<(MemberId, ContentDigest), u64> = Table::plain(tables::ESCROW).under(b"size/");
-/// Carries `Holder::latest` through a restart in place.
-const LATEST: Table<(), BTreeSet<MemberId>> = Table::versioned::<1>(tables::ESCROW).under(b"latest");
 
 /// The deposits at this node. Clones share them.
 #[derive(Clone)]
 pub struct Holder {
     records: Records,
-    /// The members whose last deposit was completed while this node has been running. The lock serialises changes.
-    latest: Arc<Mutex<BTreeSet<MemberId>>>,
+    /// Serialises changes.
+    changing: Arc<Mutex<()>>,
 }
 
 impl Holder {
     /// Serves the other members.
-    pub fn start(records: Records, mesh: &MeshHandle) -> Result<Self, StoreError> {
-        let latest = LATEST.get(&records, &())?;
-        if latest.is_some() {
-            drop(LATEST.remove(&records, &()));
-        }
-        let this = Self { records, latest: Arc::new(Mutex::new(latest.unwrap_or_default())) };
+    pub fn start(records: Records, mesh: &MeshHandle) -> Self {
+        let this = Self { records, changing: Arc::default() };
 
         mesh.serve(DEPOSIT, this.clone(), |this, from, deposit| respond(move || this.accept(from, &deposit)));
         mesh.serve(FIND, this.clone(), |this, from, ()| respond(move || this.find(from)));
         mesh.serve(FETCH, this.clone(), |this, from, digests: Vec<ContentDigest>| {
             respond(move || this.fetch(from, &digests))
         });
-        Ok(this)
-    }
-
-    /// Call it before a restart in place, such as the one by which this node follows a restored member into a new epoch.
-    pub async fn prepare_restart(&self) -> Result<(), StoreError> {
-        let latest = lock(&self.latest).clone();
-        LATEST.store(&self.records, &(), &latest).await
+        this
     }
 
     /// Deletes the deposit of a member that has left.
     pub fn forget(&self, member: MemberId) -> Result<(), StoreError> {
-        let _changing = lock(&self.latest);
+        let _changing = lock(&self.changing);
         if SIZES.rows(&self.records).within(&member).next().is_none() {
             return Ok(());
         }
@@ -65,8 +53,7 @@ impl Holder {
     }
 
     fn accept(&self, from: MemberId, deposit: &Deposit) -> Result<Vec<ContentDigest>, EscrowError> {
-        let mut latest = lock(&self.latest);
-        latest.remove(&from);
+        let _changing = lock(&self.changing);
 
         let mut wanted: BTreeSet<ContentDigest> = deposit.index.pieces.iter().copied().collect();
         let mut sizes = BTreeMap::new();
@@ -103,15 +90,11 @@ impl Holder {
         }
 
         self.records.write_unsynced(batch)?;
-        if missing.is_empty() {
-            latest.insert(from);
-        }
         Ok(missing)
     }
 
     fn find(&self, from: MemberId) -> Result<Option<Found>, EscrowError> {
-        let latest = lock(&self.latest);
-        Ok(INDEXES.get(&self.records, &from)?.map(|index| Found { index, is_latest: latest.contains(&from) }))
+        Ok(INDEXES.get(&self.records, &from)?.map(|index| Found { index, is_latest: false }))
     }
 
     fn fetch(&self, from: MemberId, digests: &[ContentDigest]) -> Result<Vec<Piece>, EscrowError> {
@@ -134,3 +117,6 @@ async fn respond<T: Send + 'static>(
 ) -> Result<T, String> {
     spawn_blocking(work).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
+
+#[cfg(test)]
+golden::tables!(json: INDEXES; binary: PIECES, SIZES);

@@ -80,7 +80,8 @@ struct Deposit {
 #[derive(Serialize, Deserialize)]
 struct Found {
     index: Index,
-    /// Whether the holder has been running ever since. If not, it may have missed a later deposit.
+    /// Always false, and read only by 0.4.0, which skips no version numbers if it is true. A holder cannot know that it
+    /// has the latest deposit: the depositor may have been cut off before it was lost.
     is_latest: bool,
 }
 
@@ -92,3 +93,9 @@ pub(crate) fn begin_history(records: &Records) -> Result<(), StoreError> {
     rows::forget_baseline(records, &mut batch)?;
     records.write_unsynced(batch)
 }
+
+#[cfg(test)]
+golden::tables!(json: OWN);
+
+#[cfg(test)]
+golden::calls!(DEPOSIT, FIND, FETCH);

@@ -12,8 +12,6 @@ use std::path::Path;
 
 /// A verified deposit.
 pub(crate) struct Retrieved {
-    /// Whether its holder cannot have missed a later one by being down.
-    pub is_latest: bool,
     own: Own,
     index: Index,
     rows: Rows,
@@ -63,9 +61,9 @@ impl Search {
         member: MemberId,
         found: Found,
     ) -> Result<(), EscrowError> {
-        let Found { index, is_latest } = found;
-        let best = self.newest.as_ref().map(|newest| (newest.index.sequence, newest.is_latest));
-        if !own.key.has_made(&index) || index.sections.is_empty() || best >= Some((index.sequence, is_latest)) {
+        let index = found.index;
+        let best = self.newest.as_ref().map(|newest| newest.index.sequence);
+        if !own.key.has_made(&index) || index.sections.is_empty() || best >= Some(index.sequence) {
             return Ok(());
         }
 
@@ -81,7 +79,7 @@ impl Search {
         }
 
         let rows = own.key.decrypt(&index, &pieces).ok_or(EscrowError::Damaged)?;
-        self.newest = Some(Retrieved { is_latest, own, index, rows });
+        self.newest = Some(Retrieved { own, index, rows });
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use super::pieces::{Key, Piece};
 use super::rows::{self, Rows};
-use super::{Depositor, Holder, Search, begin_history, note_baseline};
+use super::{Depositor, FIND, Holder, Search, begin_history, note_baseline};
 use consensus_store::{RecordBatch, Records};
 use node_config::internal::Config;
 use node_storage::tables::VOLUMES;
@@ -33,7 +33,7 @@ impl Regions {
         let network = Network::default();
         let home = Node::start(&network, HOME).await;
         let host = Node::start(&network, HOST).await;
-        Holder::start(host.records.clone(), &host.mesh).unwrap();
+        Holder::start(host.records.clone(), &host.mesh);
 
         let mut config = Config::default();
         config.data.dir = home.dir().to_owned();
@@ -55,14 +55,14 @@ impl Regions {
         backup
     }
 
-    /// If there is a deposit, returns whether it is known to be the latest.
-    async fn catch_up(&self, backup: &Records) -> Option<bool> {
+    /// Returns whether there was a deposit.
+    async fn catch_up(&self, backup: &Records) -> bool {
         let mut search = Search::default();
         assert!(search.ask(backup, &self.home.mesh, vec![HOST]).await.unwrap().is_empty());
 
-        let deposit = search.newest?;
+        let Some(deposit) = search.newest else { return false };
         deposit.merge(backup, self.home.dir()).unwrap();
-        Some(deposit.is_latest)
+        true
     }
 }
 
@@ -85,7 +85,7 @@ async fn every_backup_catches_up_with_random_changes() {
     assert_eq!(regions.depositor.status().regions, ["host"]);
 
     for backup in backups {
-        assert_eq!(regions.catch_up(&backup).await, Some(true));
+        assert!(regions.catch_up(&backup).await);
         assert!(volumes(&backup) == volumes(&regions.home.records));
     }
 }
@@ -101,7 +101,7 @@ async fn a_late_deposit_leaves_what_has_changed_since_the_restore() {
 
     set(&backup, 1, None);
     set(&backup, 2, Some(b"local"));
-    regions.catch_up(&backup).await.unwrap();
+    assert!(regions.catch_up(&backup).await);
     assert_eq!(Vec::from_iter(volumes(&backup).into_values()), [b"local".to_vec(), b"deposited".to_vec()]);
 }
 
@@ -115,13 +115,28 @@ async fn a_deposit_from_before_the_backup_or_from_another_history_changes_nothin
 
     regions.home = regions.home.restart_after(MINUTE).await;
     regions.host = regions.host.restart_after(MINUTE).await;
-    Holder::start(regions.host.records.clone(), &regions.host.mesh).unwrap();
+    Holder::start(regions.host.records.clone(), &regions.host.mesh);
     regions.home.network.reconnect(HOST);
-    assert_eq!(regions.catch_up(&backup).await, Some(false));
+    assert!(regions.catch_up(&backup).await);
     assert_eq!(Vec::from_iter(volumes(&backup).into_values()), [b"new"]);
 
     begin_history(&backup).unwrap();
-    assert_eq!(regions.catch_up(&backup).await, None);
+    assert!(!regions.catch_up(&backup).await);
+}
+
+/// A restored node of 0.4.0 would believe the claim, and issue the missed deposit's version numbers again.
+#[tokio::test(start_paused = true)]
+async fn a_running_holder_that_missed_a_deposit_does_not_claim_to_have_the_latest() {
+    let regions = Regions::start().await;
+    regions.set(1, Some(b"deposited")).await;
+
+    regions.home.network.cut_off(HOST);
+    regions.set(1, Some(b"missed")).await;
+    regions.home.stop.cancel();
+    regions.home.network.reconnect(HOST);
+
+    let found = regions.home.mesh.call(FIND, HOST, &()).await.unwrap();
+    assert!(!found.unwrap().is_latest);
 }
 
 #[test]
