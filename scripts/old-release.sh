@@ -2,6 +2,7 @@
 # Builds `causeway` from an earlier commit, once, and prints the program's path.
 #
 #   scripts/old-release.sh COMMIT
+#   WITH_API=1           also list its public Rust items, in api.txt.xz beside the program
 #   CAUSEWAY_CACHE=DIR   the cache folder (default: ~/.cache/causeway)
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -16,12 +17,15 @@ cache=$(realpath -m "${CAUSEWAY_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/causeway}
 folder=$cache/release-$commit
 program=$folder/causeway
 
-if [ ! -x "$program" ]; then
+api=$folder/api.txt.xz
+
+if [[ ! -x $program || (-n ${WITH_API:-} && ! -f $api) ]]; then
   say "building $1 in $folder, once"
   mkdir -p "$folder/source"
   git archive "$commit" | tar -xm -C "$folder/source"
   # With today's light profile and build folder, the dependencies are compiled already. Crates of one version would collide there.
-  sed -n '/^\[profile.dev\]/,/^\[profile.release\]/p' Cargo.toml >"$folder/profile.toml"
+  # The state machines stay unoptimised, because only the simulator needs their speed.
+  sed -n '/^\[profile.dev\]/,/^\[profile.release\]/{/^consensus-\|^netsim/!p}' Cargo.toml >"$folder/profile.toml"
   # Other variables for build scripts would rebuild their crates, now and again in the next build of this clone.
   sed -n '/^\[env\]/,$p' .cargo/config.toml >>"$folder/profile.toml"
   # Cargo would merge the commit's own profile into it.
@@ -38,7 +42,14 @@ if [ ! -x "$program" ]; then
   else
     say "no prebuilt RocksDB fits this commit, so it is compiled too"
   fi
-  (cd "$folder/source" && CARGO_TARGET_DIR=$folder/target CARGO_INCREMENTAL=0 cargo build "${options[@]}" --workspace --bin causeway >&2)
+
+  check_api=$PWD/scripts/api/check.py
+  (
+    cd "$folder/source"
+    export CARGO_TARGET_DIR=$folder/target CARGO_INCREMENTAL=0
+    cargo build "${options[@]}" --workspace --bin causeway
+    [[ -z ${WITH_API:-} || -f $api ]] || CARGO="cargo ${options[*]@Q}" python3 -B "$check_api" --record "$api"
+  ) >&2
   mv "$folder/target/debug/causeway" "$program"
   rm -rf "$folder/source" "$folder/target"
 fi

@@ -26,7 +26,7 @@ pub fn is_first_release() -> bool {
     !std::process::Command::new(old_program()).args(["ledger", "--help"]).output().unwrap().status.success()
 }
 
-/// Release 0.3.0 supports version 7, but only a region with a standby raises the ring to it.
+/// Releases from 0.3.0 on support version 7, but only a region with a standby raises the ring to it.
 fn old_ring_version() -> u32 {
     if is_first_release() { 5 } else { 6 }
 }
