@@ -20,6 +20,12 @@ def covers(entry: str, path: str) -> bool:
     return path == entry
 
 
+def is_too_wide(entry: str, released_paths: set[str]) -> bool:
+    """A wildcard on a crate, or on a released module or type, would also admit whatever is added there later."""
+    root = entry.removesuffix("::*")
+    return root != entry and ("::" not in root or any(covers(entry, path) for path in released_paths))
+
+
 def identity(api: Api, path: str) -> str:
     """A field, variant or method is one item under all paths of its type. Any other path is an item of its own."""
     owner = path
@@ -32,6 +38,9 @@ def identity(api: Api, path: str) -> str:
 
 def problems(api: Api, current: set[str], released: set[str], entries: list[str]) -> list[str]:
     released_paths = paths_of(released)
+    if too_wide := [entry for entry in entries if is_too_wide(entry, released_paths)]:
+        return [f"a wildcard may cover only one new module or type, never a crate: {entry}" for entry in too_wide]
+
     added = paths_of(current) - released_paths
     listed = {path for path in added if any(covers(entry, path) for entry in entries)}
 

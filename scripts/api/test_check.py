@@ -69,6 +69,13 @@ class ApiCheck(unittest.TestCase):
         self.write({"outer/list": "# A comment.\nouter::a::*\n\nouter::ab"})
         self.check("api.txt.xz", "--additions=list", status=0)
 
+    def test_a_wildcard_may_not_cover_a_crate_or_a_released_item(self) -> None:
+        self.release_and_change(package("outer", "pub mod old { pub struct S; [[|pub fn planted() {}]] }"))
+
+        for entry in ("outer::*", "outer::old::*", "new_crate::*"):
+            self.write({"outer/list": entry})
+            self.assertIn(f"never a crate: {entry}\n", self.check("api.txt.xz", "--additions=list", status=1))
+
     def test_a_listing_of_the_first_format_is_checked_in_the_same_run(self) -> None:
         self.release_and_change(package("outer", "pub struct S; pub fn f(_: Vec<S>) {} pub fn g(_: u8) {}"))
         first = b"outer::f: fn<>(Vec<S>) -> ()\nouter::g: fn<>(S) -> ()"
