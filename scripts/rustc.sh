@@ -7,6 +7,18 @@ set -euo pipefail
 
 [[ " $* " == *" --out-dir ${CARGO_TARGET_DIR:-}/debug/"* ]] || exec "$@"
 
+# Writing an incremental cache adds a fifth to a crate's time, and most crates are never edited. So a crate gets its cache
+# when it is compiled again, which the dependency file of its first build shows.
+[[ " $* " =~ " --crate-name "([^ ]+)" ".*" extra-filename="([^ ]+) ]] || exec "$@"
+if [[ ! -e $CARGO_TARGET_DIR/debug/deps/${BASH_REMATCH[1]}${BASH_REMATCH[2]}.d ]]; then
+  arguments=()
+  for argument in "$@"; do
+    # The option's `-C` is already in the list.
+    if [[ $argument == incremental=* ]]; then unset 'arguments[-1]'; else arguments+=("$argument"); fi
+  done
+  set -- "${arguments[@]}"
+fi
+
 # LTO within a crate costs the build more time than it saves the tests. Cargo.toml says why it is not turned off there.
 set -- "$@" -C lto=off
 [[ " $* " != *" --crate-type lib "* ]] || exec "$@"

@@ -74,6 +74,16 @@ class Clones(unittest.TestCase):
         (self.folder / "a/docs/page.md").write_text("edited")
         self.assertEqual(self.run_program("a"), ("a first edited", ["bin"]))
 
+    def test_a_crate_gets_an_incremental_cache_only_when_it_is_compiled_again(self):
+        caches = self.folder / "target/debug/incremental"
+        self.clone("a")
+        self.run_program("a")
+        self.assertEqual(list(caches.glob("part-*")), [])
+
+        (self.folder / "a/outside.txt").write_text("edited")
+        self.assertEqual(self.run_program("a")[0], "a edited page")
+        self.assertNotEqual(list(caches.glob("part-*")), [])
+
     def test_a_finding_in_a_library_without_tests_fails_in_every_clone(self):
         library = 'pub const TEXT: &str = ""; pub fn is_blank(text: &str) -> bool { text.len() == 0 }'
         for name in "ab":
