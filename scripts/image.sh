@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Builds the OCI image that the Helm chart runs, without a daemon or a base image, and prints the path of its archive.
-# BusyBox, curl, the shared libraries and the public CA certificates are copied from this machine.
+# BusyBox, curl, the shared libraries and the public CA certificates are copied from this machine, with the licences of
+# their Debian packages.
 #
-#   PROGRAMS=FOLDER     use the programs in this folder as they are, and build nothing
+#   PROGRAMS=FOLDER     use the programs in this folder as they are, and build nothing; they must be built from this commit
 #   PROFILE=dev         build lightly optimised programs
 #   IMAGE=NAME:TAG      the name in the archive (default: localhost/causeway:VERSION)
 #   DIST=FOLDER         where to write the archive (default: dist)
@@ -30,13 +31,14 @@ mkdir -p "$base"/{bin,etc/ssl/certs,tmp,var/lib/causeway} "$own/usr/bin" "$blobs
 
 programs=(causeway causeway-run-supervisor causeway-adapter-{slurm,kubernetes,openstack,vmware,rest})
 if [ -n "$ready" ]; then
+  runner_glibc=
   for program in "${programs[@]}" causeway-runner; do strip -o "$own/usr/bin/$program" "$ready/$program"; done
 else
+  runner_glibc=$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)
   GLIBC=system scripts/package-programs.sh "$own/usr/bin" "${programs[@]}"
   strip "$own"/usr/bin/*
 fi
 install packaging/causeway-pod "$own/usr/bin"
-install -D -m 644 -t "$own/usr/share/doc/causeway" LICENSE
 version=$("$own/usr/bin/causeway" --version | cut -d' ' -f2)
 
 tools=("$(command -v busybox)" "$(command -v curl)")
@@ -45,13 +47,6 @@ for applet in $(busybox --list); do [ -e "$base/bin/$applet" ] || ln -s busybox 
 # ldd fails for a static program.
 mapfile -t libraries < <({ ldd "${tools[@]}" "$own"/usr/bin/causeway* 2>/dev/null || true; } | grep -o '/[^ ]* (0x' | cut -d' ' -f1 | sort -u)
 for library in "${libraries[@]}"; do install -D "$library" "$base$library"; done
-# Scanners find the packages' versions in status.d.
-mkdir -p "$base/var/lib/dpkg/status.d"
-for package in $({ dpkg-query --search "${tools[@]}" "${libraries[@]}" "${libraries[@]/#//usr}" 2>/dev/null || true; } \
-  | grep -v '^diversion' | cut -d' ' -f1 | sed 's/:$//' | sort -u); do
-  dpkg-query --status "$package" >"$base/var/lib/dpkg/status.d/${package%:*}"
-  install -D -m 644 -t "$base/usr/share/doc/${package%:*}" "/usr/share/doc/${package%:*}/copyright" 2>/dev/null || true
-done
 install -m 644 /etc/os-release "$base/etc"
 # The machine's own bundle may hold private authorities.
 awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$base/etc/ssl/certs/ca-certificates.crt"
@@ -59,6 +54,30 @@ echo 'causeway:x:65532:65532::/tmp:/bin/sh' >"$base/etc/passwd"
 echo 'causeway:x:65532:' >"$base/etc/group"
 echo 'hosts: files dns' >"$base/etc/nsswitch.conf"
 chmod 1777 "$base/tmp" "$base/var/lib/causeway"
+
+# Prints the Debian package that a file belongs to. Its database may have the path with or without /usr.
+package_of() {
+  local owners
+  owners=$(dpkg-query --search "${1#/usr}" "/usr${1#/usr}" 2>/dev/null | grep -v '^diversion' || true)
+  [ -n "$owners" ] || die "$1 belongs to no Debian package, so its licence is unknown"
+  echo "${owners%%: *}"
+}
+
+# Each copied file brings its package's licence. Syft and other scanners find the packages' versions in status.d.
+packages=$(for file in "${tools[@]}" "${libraries[@]}" /usr/share/ca-certificates/mozilla; do package_of "$file"; done | sort -u)
+mkdir -p "$base/var/lib/dpkg/status.d"
+for package in $packages; do
+  copyright=/usr/share/doc/${package%:*}/copyright
+  [ -s "$copyright" ] || die "$package has no licence text: reinstall it, so that $copyright exists"
+  install -D -m 644 "$copyright" "$base$copyright"
+  dpkg-query --status "$package" >"$base/var/lib/dpkg/status.d/${package%:*}"
+done
+# Debian's copyright files refer to these for the full texts.
+cp -r /usr/share/common-licenses "$base/usr/share"
+
+scripts/licenses/collect.py causeway "$staging/legal" --glibc "$runner_glibc" --image "$base"
+install -D -m 644 -t "$own/usr/share/licenses/causeway" "$staging"/legal/LICENSE*
+install -D -m 644 -t "$own/usr/share/causeway" "$staging/legal/sbom.cdx.json"
 
 digest() { sha256sum | cut -c1-64; }
 # blob TYPE [FIELDS]: stores standard input, and prints its descriptor.

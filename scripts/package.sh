@@ -5,7 +5,7 @@
 #   FORMATS="deb tar"   only these, of deb, rpm and tar
 #   GLIBC=system        use this machine's compiler and glibc, and not those of conda-forge
 #   PROFILE=dev         package lightly optimised programs
-#   PROGRAMS=FOLDER     package the programs in this folder as they are, and build nothing
+#   PROGRAMS=FOLDER     package the programs in this folder as they are, and build nothing; they must be built from this commit
 #   DIST=FOLDER         where to write the packages (default: dist)
 set -euo pipefail
 ready=${PROGRAMS:+$(realpath -e "$PROGRAMS")}
@@ -35,6 +35,19 @@ trap 'rm -rf "$staging"' EXIT
 
 # The tree that every package installs below a prefix: /usr, or /usr/local for the tarball.
 tree=$staging/tree
+
+# This comes first, so that a missing licence text does not wait for the build.
+if [ -n "$ready" ]; then
+  runner_glibc=
+elif [ "${GLIBC:-}" = system ]; then
+  runner_glibc=$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)
+else
+  runner_glibc=2.$(awk '$2 == "__GLIBC_MINOR__" { print $3 }' "$(scripts/toolchain.sh)/static-sysroot/usr/include/features.h")
+fi
+scripts/licenses/collect.py causeway "$staging/legal" --glibc "$runner_glibc"
+install -D -m 644 -t "$tree/share/licenses/causeway" "$staging"/legal/LICENSE*
+install -D -m 644 -t "$tree/share/causeway" "$staging/legal/sbom.cdx.json"
+
 programs=(causeway causeway-demo causeway-run-supervisor causeway-adapter-{local,slurm,kubernetes,openstack,vmware,rest})
 if [ -n "$ready" ]; then
   install -D -t "$tree/bin" "${programs[@]/#/$ready/}" "$ready/causeway-runner"
@@ -60,7 +73,8 @@ completion zsh zsh/site-functions/_causeway
 completion fish fish/vendor_completions.d/causeway.fish
 "$causeway" man "$tree/share/man/man1" >&2
 gzip -9n "$tree"/share/man/man1/*.1
-install -D -m 644 -t "$tree/share/doc/causeway" README.md README.zh.md ARCHITECTURE.md BENCHMARKS.md CHANGELOG.md LICENSE
+install -D -m 644 -t "$tree/share/doc/causeway" README.md README.zh.md ARCHITECTURE.md BENCHMARKS.md CHANGELOG.md LICENSE \
+  CONTRIBUTING.md SECURITY.md
 cp -r docs configs "$tree/share/doc/causeway"
 install -D -m 644 -t "$tree/share/causeway" packaging/apparmor
 summary="joins regional data centres into one computing network"
@@ -79,7 +93,9 @@ write_deb() {
   local root=$staging/deb/root control=$staging/deb/control file=$dist/causeway_${version}_$debian_machine.deb
   stage "$root/usr" "$root"
   mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
-  cp LICENSE "$root/usr/share/doc/causeway/copyright"
+  # Minimal systems drop every other file in /usr/share/doc.
+  { echo "The licences of the third-party software in this package are in /usr/share/licenses/causeway."; cat LICENSE; } \
+    > "$root/usr/share/doc/causeway/copyright"
   install -D -t "$control" packaging/{postinst,prerm,postrm}
   cat > "$control/control" <<CONTROL
 Package: causeway
@@ -138,6 +154,7 @@ $(< packaging/postrm)
 /usr/share/bash-completion/completions/*
 /usr/share/zsh/site-functions/*
 /usr/share/fish/vendor_completions.d/*
+%license /usr/share/licenses/causeway
 %doc /usr/share/doc/causeway
 %doc /usr/share/man/man1/*
 SPEC

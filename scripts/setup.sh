@@ -72,6 +72,11 @@ case ${1:-} in
                   [[ ${FORMATS:-rpm} != *rpm* ]] || want rpm "builds the RPM" command -v rpmbuild ;;
 esac
 case ${1:-} in
+  package | host | image | helm)
+                  want nodejs "runs npm"                          command -v node
+                  want npm "fetches the portal's packages, for their licences" command -v npm ;;
+esac
+case ${1:-} in
   image | helm) want binutils "strips the programs"               command -v strip
                 want busybox-static "the image's shell"           command -v busybox
                 want curl "the image's client of the Kubernetes API" command -v curl

@@ -53,7 +53,7 @@ case $(uname -s) in
   *) host=$(uname -m)-unknown-linux-gnu ;;
 esac
 program=causeway
-need cargo "install Rust from https://rustup.rs"
+command -v cargo >/dev/null || die "cargo is missing: install Rust from https://rustup.rs"
 
 case ${TARGET:=$host} in
   x86_64-pc-windows-gnu)
@@ -82,9 +82,13 @@ case ${TARGET:=$host} in
   *) die "TARGET: $TARGET is not $host, x86_64-pc-windows-gnu, aarch64-apple-darwin or x86_64-apple-darwin" ;;
 esac
 
+# Hatchling takes the files named LICENSE* from the project's folder, so it works on a copy.
+cp -R sdk/python "$staging/project"
+scripts/licenses/collect.py causeway-client "$staging/project" --target "$TARGET"
+
 python3 -m venv "$staging/tools"
 "$staging/tools/bin/pip" install --quiet --disable-pip-version-check --constraint sdk/python/requirements-dev.txt hatchling >&2
-(cd sdk/python && CAUSEWAY_CLIENT=$staging/$program CAUSEWAY_PLATFORM=$platform \
+(cd "$staging/project" && CAUSEWAY_CLIENT=$staging/$program CAUSEWAY_PLATFORM=$platform \
   "$staging/tools/bin/hatchling" build --target wheel --directory "$staging" >/dev/null)
 
 wheel=$(basename "$staging"/*.whl)
