@@ -11,8 +11,17 @@ permissions:
 
 env:
   RUSTUP_TOOLCHAIN: "1.95"
+  CAUSEWAY_ADVISORIES: required
 
 jobs:
+  audit:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: scripts/deny.sh
+
   linux:
     strategy:
       fail-fast: false
@@ -53,6 +62,7 @@ jobs:
       TARGET: ${{ matrix.target }}
     steps:
       - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$TARGET"
       - if: contains(matrix.target, 'windows')
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends gcc-mingw-w64-x86-64-win32
@@ -92,7 +102,7 @@ jobs:
 
   publish:
     if: github.ref_type == 'tag'
-    needs: start
+    needs: [audit, start]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
