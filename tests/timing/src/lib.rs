@@ -1,7 +1,12 @@
 //! Time in tests.
 //!
-//! A test never asserts that something was fast, because a busy machine would fail it. It calls [`record`]
-//! instead, and `make bench-timings` compares the figures with their targets on an idle machine.
+//! A test must pass on a busy machine, so it neither sleeps until something has probably happened nor asserts that
+//! something was fast. It waits for a condition with [`until!`]. It reports a speed with [`record`], and
+//! `make bench-timings` compares the figures with their targets on an idle machine.
+
+mod wait;
+
+pub use wait::{DEADLINE, Outcome, Wait};
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
