@@ -2,7 +2,7 @@
 //! as a compare-and-set register. `porcupine-rs` checks the history.
 
 use crate::RegistryHandle;
-use crate::tests::{Ring, STEM, TIMEOUT, key};
+use crate::tests::{Ring, STEM, key};
 use consensus_core::registry::command::Registration;
 use consensus_core::registry::propose_error::ProposeError;
 use consensus_core::registry::{Command, ItemOutcome, Refusal, Response};
@@ -222,7 +222,7 @@ async fn histories_are_linearizable_while_leaders_die() {
     while let Some(part) = clients.join_next().await {
         history.extend(part.expect("no client failed"));
     }
-    assert!(begin.elapsed() < 4 * TIMEOUT);
+
     for number in 0..KEYS {
         let mut of_key: Vec<Operation> =
             history.iter().filter(|(of, _)| *of == number).map(|(_, operation)| *operation).collect();

@@ -9,7 +9,6 @@ use consensus_core::registry::{Command, Proposal, Recovery, Refusal, Vote};
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 fn recovery(ring: &Ring, founder: u64, voters: &[u64]) -> Recovery {
     let proposal = Proposal::Recover { epoch: ring.federation.epoch + 1, founder: MemberId(founder) };
@@ -23,15 +22,14 @@ fn recovery(ring: &Ring, founder: u64, voters: &[u64]) -> Recovery {
 
 /// Recovers a member that was stopped a moment ago and may still hold its files.
 async fn recovered(ring: &Ring, next: &Path, recovery: &Recovery) -> Result<Recovered, RecoverError> {
-    let end = Instant::now() + TIMEOUT;
-    loop {
-        let tried = recover(&ring.path(recovery.founder.0), next, recovery).await;
-        if !matches!(tried, Err(RecoverError::Store(_))) || Instant::now() > end {
-            return tried;
+    let attempt = async || match recover(&ring.path(recovery.founder.0), next, recovery).await {
+        Err(error @ RecoverError::Store(_)) => {
+            let _ = std::fs::remove_dir_all(next);
+            Err(error)
         }
-        let _ = std::fs::remove_dir_all(next);
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        outcome => Ok(outcome),
+    };
+    timing::until!(attempt().await, "the store opens")
 }
 
 /// Replaces the member's registry with the recovered one and starts it.
@@ -88,6 +86,6 @@ async fn one_replica_recovers_and_the_others_rejoin_under_new_ids() {
     ring.stop(3).await;
     ring.until("another leader", |ring| ring.leader(&[1, 2]).is_some()).await;
     let (last, _) = ring.registration(4);
-    ring.handle(1).propose(last, Duration::from_secs(20)).await.unwrap();
+    ring.handle(1).propose(last, TIMEOUT).await.unwrap();
     assert!([Role::Leader, Role::Voter].contains(&ring.handle(1).freshness().role));
 }

@@ -24,7 +24,7 @@ mod snapshots;
 
 pub(super) const STEM: &str =
     "cpi:1:C91110108MA00CP019A-GI6450-G110100-A01.GC-VM-2870TF64-20P-400G-INX8480P_800.RS-INX8480P-112-1024G-15T-400";
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = timing::DEADLINE;
 
 /// The simulated network: running replicas and injected faults.
 #[derive(Default)]
@@ -205,16 +205,14 @@ impl Ring {
 
     /// Starts a member's replica under a Raft id; one that was stopped a moment ago may still hold its files.
     pub async fn start_as(&self, member: u64, raft_id: u64, found: Option<Genesis>) {
-        let end = Instant::now() + TIMEOUT;
-        let handle = loop {
-            let options = self.options(member, raft_id, found.clone());
-            match RegistryHandle::start(options, self.line(member)).await {
-                Ok(handle) => break handle,
+        let options = || self.options(member, raft_id, found.clone());
+        let handle = timing::until!(
+            match RegistryHandle::start(options(), self.line(member)).await {
                 Err(error @ StartError::LogLost { .. }) => panic!("{error}"),
-                Err(error) => assert!(Instant::now() < end, "{error}"),
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        };
+                started => started,
+            },
+            "member {member} starts"
+        );
         self.switch.replicas.lock().unwrap().insert(MemberId(member), handle);
     }
 
@@ -295,20 +293,19 @@ impl Ring {
 
     /// Waits until `condition` holds.
     pub async fn until(&self, what: &str, condition: impl Fn(&Self) -> bool) {
-        let end = Instant::now() + TIMEOUT;
-        while !condition(self) {
-            if Instant::now() >= end {
-                for (member, handle) in self.switch.replicas.lock().unwrap().iter() {
-                    let status = handle.status();
-                    eprintln!(
-                        "{member}: {:?} voters {:?} learners {:?} last {} snapshot {}",
-                        status.freshness, status.voters, status.learners, status.last_log_index, status.snapshot_index
-                    );
-                }
-                panic!("timed out waiting for: {what}");
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        timing::until!(condition(self), "{what}\n{}", self.describe());
+    }
+
+    /// One line for each running replica.
+    fn describe(&self) -> String {
+        let line = |(member, handle): (&MemberId, &RegistryHandle)| {
+            let status = handle.status();
+            format!(
+                "{member}: {:?} voters {:?} learners {:?} last {} snapshot {}\n",
+                status.freshness, status.voters, status.learners, status.last_log_index, status.snapshot_index
+            )
+        };
+        self.switch.replicas.lock().unwrap().iter().map(line).collect()
     }
 
     /// Waits until every replica reports `count` voters.

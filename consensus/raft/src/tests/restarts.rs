@@ -139,19 +139,14 @@ async fn a_replica_without_its_log_does_not_vote_and_rejoins_under_a_new_id() {
     let (envelope, key) = ring.registration(1);
     ring.handle(1).propose(envelope, TIMEOUT).await.unwrap();
     ring.stop(3).await;
-    let end = Instant::now() + TIMEOUT;
-    // The stopped replica may still be writing its state.
-    while let Err(error) = std::fs::remove_dir_all(ring.path(3)) {
-        assert!(Instant::now() < end, "{error}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    let lost = loop {
-        match RegistryHandle::start(ring.options(3, 3, None), ring.line(3)).await {
-            // The stopped replica may still hold its files.
-            Err(StartError::Store(_)) if Instant::now() < end => tokio::time::sleep(Duration::from_millis(20)).await,
-            other => break other,
-        }
+
+    // The stopped replica may still be writing its state, and then still hold its files.
+    timing::until!(std::fs::remove_dir_all(ring.path(3)), "the folder is removed");
+    let start = async || match RegistryHandle::start(ring.options(3, 3, None), ring.line(3)).await {
+        Err(error @ StartError::Store(_)) => Err(error),
+        outcome => Ok(outcome),
     };
+    let lost = timing::until!(start().await, "the store opens");
     assert!(matches!(lost, Err(StartError::LogLost { raft_id: 3, .. })), "{:?}", lost.err());
     let command = Command::RenewRaftId { lost: 3 };
     let renewal = ring.sign(&super::key(3), &command);

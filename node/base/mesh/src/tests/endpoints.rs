@@ -76,7 +76,7 @@ async fn capabilities_and_routes_follow_an_upgrade_and_a_downgrade() {
     let mesh = first.mesh.clone();
     let on_registry = || mesh.stats().classes[StreamClass::Registry.index()].frames_out;
     for is_old in [true, false, true] {
-        until("the capabilities are unknown", || first.mesh.capabilities(PEER).is_none()).await;
+        timing::until!(first.mesh.capabilities(PEER).is_none(), "the capabilities are unknown");
         let second = connect(&first, is_old).await;
         let expected = if is_old { Capabilities::default() } else { Capabilities::current() };
         assert_eq!(first.mesh.capabilities(PEER), Some(expected));
@@ -139,6 +139,6 @@ async fn a_topic_can_be_joined_after_connecting() {
     let recorder = handlers::BuiltInTopic(Topic::Votes, first.mesh.core.handlers.gossip.clone());
     first.mesh.subscribe(NEWS, Arc::new(recorder));
     assert!(second.gossip(NEWS, "large".into()).is_err());
-    until("it arrives", || second.gossip(NEWS, "new".into()).is_ok() && !first.gossip.is_empty()).await;
+    timing::until!(second.gossip(NEWS, "new".into()).is_ok() && !first.gossip.is_empty(), "it arrives");
     assert_eq!(first.gossip.recv().await, Some((PEER, Topic::Votes, "new".into())));
 }

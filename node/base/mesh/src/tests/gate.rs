@@ -25,7 +25,7 @@ async fn a_non_member_can_use_only_the_join_protocol() {
         // The non-member puts itself in its own roster and tries streams and gossip.
         non_member.mesh.set_roster(vec![entry(1, &member), entry(2, &non_member)]);
         within(non_member.mesh.connected(MemberId(1))).await.expect("in its own roster");
-        until("counted", || member.mesh.stats().refused >= 5).await;
+        timing::until!(member.mesh.stats().refused >= 5, "counted");
         // No response will come, so use a short deadline.
         let (who, some) = (Bytes::from_static(b"who"), Duration::from_secs(1));
         let nothing = non_member.mesh.request(MemberId(1), StreamClass::Registry, who, some);
@@ -55,11 +55,11 @@ async fn an_expelled_member_is_cut_off_at_once() {
             nodes[0].mesh.send(MemberId(3), StreamClass::Registry, Bytes::new()),
             Err(MeshError::Unknown { member: MemberId(3) })
         );
-        until("disconnected there", || !nodes[2].mesh.is_connected(MemberId(1))).await;
+        timing::until!(!nodes[2].mesh.is_connected(MemberId(1)), "disconnected there");
         assert!(join(3, &nodes[0], b"may I").await.is_err(), "not even the join protocol");
         // The expelled node keeps redialling and is refused each time.
         let before = nodes[0].mesh.stats().refused;
-        until("it tried again", || nodes[0].mesh.stats().refused > before).await;
+        timing::until!(nodes[0].mesh.stats().refused > before, "it tried again");
         while nodes[0].frames.try_recv().is_ok() {}
         let _ = nodes[2].mesh.send(MemberId(1), StreamClass::Negotiation, Bytes::from_static(b"let me in"));
         let asked = nodes[2].mesh.request(MemberId(1), StreamClass::Registry, Bytes::new(), Duration::from_secs(1));
@@ -104,7 +104,7 @@ async fn a_peer_with_another_key_is_not_the_member() {
     let mut claimed = entry(2, &impostor);
     claimed.transport_keys = vec![transport_key(77)];
     here.mesh.set_roster(vec![entry(1, &here), claimed]);
-    until("the dial fails", || here.mesh.stats().dials_failed > 0).await;
+    timing::until!(here.mesh.stats().dials_failed > 0, "the dial fails");
     assert!(!here.mesh.is_connected(MemberId(2)));
 }
 

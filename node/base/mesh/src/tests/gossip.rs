@@ -93,7 +93,7 @@ async fn gossip_is_validated_before_it_is_forwarded() {
     let judged = nodes[1].mesh.stats();
     assert_eq!((judged.gossip_ignored, judged.gossip_rejected), (1, 1));
     let score = || nodes[1].mesh.peers().iter().find(|peer| peer.member == MemberId(1)).map(|peer| peer.score);
-    until("the sender's score drops", || score() < Some(-5.0)).await;
+    timing::until!(score() < Some(-5.0), "the sender's score drops");
     assert_eq!(nodes[2].mesh.stats().gossip_rejected, 0);
 }
 
@@ -106,7 +106,7 @@ async fn one_author_cannot_flood() {
         let payload = Bytes::copy_from_slice(&n.to_be_bytes());
         nodes[0].mesh.publish(Topic::Registrations, payload).expect("queued");
     }
-    until("the surplus is dropped", || nodes[1].mesh.stats().gossip_over_budget > 0).await;
+    timing::until!(nodes[1].mesh.stats().gossip_over_budget > 0, "the surplus is dropped");
     let large = Bytes::from(vec![0; Topic::Digests.bytes_max() + 1]);
     let refused = nodes[0].mesh.publish(Topic::Digests, large);
     assert!(matches!(refused, Err(MeshError::Publish { .. })), "{refused:?}");
@@ -283,7 +283,7 @@ async fn forged_gossip_is_not_forwarded_and_lowers_the_senders_score() {
     liar.send_raw(other, b"lie: another's name, own signature", 2, Some(b"lie: another's name, own signature")).await;
     liar.send_raw(other, b"lie: another's name, no signature", 3, None).await;
     liar.send_raw(own, b"lie: changed on the way", 4, Some(b"as it was signed")).await;
-    until("its score falls", || score(&nodes) < Some(before - 5.0)).await;
+    timing::until!(score(&nodes) < Some(before - 5.0), "its score falls");
     assert!(nodes[1].mesh.is_connected(MemberId(2)));
     publish(&nodes[0], b"marker").await;
     for node in &mut nodes[1..] {

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
 /// Generous enough for an overloaded machine; a test that reaches it has failed.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = timing::DEADLINE;
 
 /// A handler that echoes requests or obeys test commands, and records frames and gossip.
 struct Recorder {
@@ -189,17 +189,6 @@ async fn ring(count: u64, listen: &str) -> Vec<Node> {
 
 async fn within<F: std::future::Future>(future: F) -> F::Output {
     tokio::time::timeout(TIMEOUT, future).await.expect("the operation completes within the test timeout")
-}
-
-/// Polls until `condition` holds.
-async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let mut tick = tokio::time::interval(Duration::from_millis(5));
-    let waited = tokio::time::timeout(TIMEOUT, async {
-        while !condition() {
-            tick.tick().await;
-        }
-    });
-    assert!(waited.await.is_ok(), "timed out waiting until {what}");
 }
 
 /// Retries a request until the stream is open. Right after connecting, it may still be opening or being replaced.

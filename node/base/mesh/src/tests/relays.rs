@@ -27,8 +27,10 @@ fn route(node: &Node, member: u64) -> Option<Option<MemberId>> {
 }
 
 async fn routed(nodes: &[Node], relay: Option<MemberId>) {
-    until("both ends report the route", || route(&nodes[0], 2) == Some(relay) && route(&nodes[1], 1) == Some(relay))
-        .await;
+    timing::until!(
+        route(&nodes[0], 2) == Some(relay) && route(&nodes[1], 1) == Some(relay),
+        "both ends report the route"
+    );
     assert_eq!(ask(&nodes[0], 2, StreamClass::RaftControl, b"who").await, Ok(Bytes::from("m1")));
     assert_eq!(ask(&nodes[1], 1, StreamClass::Negotiation, b"who").await, Ok(Bytes::from("m2")));
 }
@@ -38,7 +40,7 @@ async fn another_relay_takes_over_and_a_direct_connection_replaces_both() {
     // Member 3 does not relay, like a node of release 0.1.0.
     let nodes = apart(TCP, &[(true, true), (true, true), (false, false), (true, true), (true, true)]).await;
     let (four, five) = (Some(MemberId(4)), Some(MemberId(5)));
-    until("relayed", || [Some(four), Some(five)].contains(&route(&nodes[0], 2))).await;
+    timing::until!([Some(four), Some(five)].contains(&route(&nodes[0], 2)), "relayed");
     let (first, second) = if route(&nodes[0], 2) == Some(four) { (3, five) } else { (4, four) };
     nodes[first].mesh.stop().await;
     routed(&nodes, second).await;
@@ -53,17 +55,17 @@ async fn a_relay_serves_only_its_members() {
     let nodes = apart(QUIC, &[(true, true); 3]).await;
     routed(&nodes, Some(MemberId(3))).await;
     nodes[2].mesh.set_roster(roster(&nodes[1..]));
-    until("the circuit ends", || route(&nodes[1], 1).is_none()).await;
+    timing::until!(route(&nodes[1], 1).is_none(), "the circuit ends");
     // Members 1 and 2 still regard everyone as a member. Member 1 has no address to dial, so its failures are relayed
     // dials, and so are those of member 2.
     let failed = nodes[1].mesh.stats().dials_failed;
-    until("further attempts fail", || nodes[1].mesh.stats().dials_failed >= failed + 3).await;
+    timing::until!(nodes[1].mesh.stats().dials_failed >= failed + 3, "further attempts fail");
     assert_eq!((route(&nodes[0], 2), route(&nodes[1], 1)), (None, None));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_uses_no_relays_is_not_reached_through_one() {
     let nodes = apart(QUIC, &[(true, true), (true, false), (true, true)]).await;
-    until("relayed dials fail", || nodes[0].mesh.stats().dials_failed >= 4).await;
+    timing::until!(nodes[0].mesh.stats().dials_failed >= 4, "relayed dials fail");
     assert_eq!((route(&nodes[0], 2), route(&nodes[1], 1)), (None, None));
 }

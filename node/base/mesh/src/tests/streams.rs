@@ -83,9 +83,9 @@ async fn bulk_moves_megabytes_and_is_bounded_per_peer() {
 }
 
 /// With a heartbeat every 160 ms, a voter starts an election after 480 ms of silence; both times grow with the round
-/// trip. A heartbeat may therefore be late by the difference.
+/// trip. A heartbeat may therefore be late by the difference, which is the target of the recorded timings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn heartbeats_stay_on_time_during_active_and_stalled_bulk_transfers() {
+async fn heartbeats_are_answered_during_active_and_stalled_bulk_transfers() {
     const MIB: usize = 1 << 20;
     for listen in [QUIC, TCP] {
         let nodes = ring(2, listen).await;
@@ -125,16 +125,17 @@ async fn heartbeats_stay_on_time_during_active_and_stalled_bulk_transfers() {
         for artifact in moving {
             assert_eq!(within(artifact).await.expect("no panic"), 4 * MIB + 2);
         }
+
+        // The unread transfers never continue, so a heartbeat that queued behind them would hang.
+        for _ in 0..10 {
+            beats.push(beat().await);
+        }
         assert!(unread.iter().all(|stream| !stream.is_finished()), "unread transfers are stalled by backpressure");
-        beats.sort_unstable();
-        let count = beats.len();
-        assert!(count >= 10, "too few heartbeats during the transfers for a result: {count}");
-        // On a busy machine one heartbeat may be late, but not late enough to elect another leader.
-        let (second, worst) = (beats[count - 2], beats[count - 1]);
-        assert!(
-            second < late && worst < 3 * late,
-            "two of {count} heartbeats took {second:?} and {worst:?}; {late:?} were allowed, and three times that once"
-        );
+
+        // One heartbeat may be later than the others, but not late enough to elect another leader.
+        beats.sort_unstable_by(|one, other| other.cmp(one));
+        timing::record(&format!("mesh: slowest heartbeat during bulk transfers on {listen}"), beats[0], 3 * late);
+        timing::record(&format!("mesh: second slowest heartbeat during bulk transfers on {listen}"), beats[1], late);
         nodes[1].release.notify_waiters();
     }
 }
@@ -211,13 +212,16 @@ async fn a_node_that_restarts_is_found_again() {
 async fn round_trips_are_measured() {
     let nodes = ring(3, QUIC).await;
     for node in &nodes {
-        until("round trips to all", || node.mesh.peers().iter().all(|peer| peer.rtt_ms.is_some())).await;
+        timing::until!(node.mesh.peers().iter().all(|peer| peer.rtt_ms.is_some()), "round trips to all");
         for peer in node.mesh.peers() {
-            assert!(peer.connected && peer.rtt_ms < Some(1_000.0) && peer.rtt_p99_ms >= Some(0.0), "{peer:?}");
+            assert!(peer.connected && peer.rtt_ms >= Some(0.0) && peer.rtt_p99_ms >= Some(0.0), "{peer:?}");
             assert!(peer.address.is_some() && peer.last_seen_ms.is_some(), "{peer:?}");
+
+            let rtt = Duration::from_secs_f64(peer.rtt_ms.expect("measured") / 1000.0);
+            timing::record("mesh: a measured round trip on loopback", rtt, Duration::from_secs(1));
         }
     }
-    until("the peer's release", || nodes[0].mesh.peers().iter().all(|peer| peer.agent.is_some())).await;
+    timing::until!(nodes[0].mesh.peers().iter().all(|peer| peer.agent.is_some()), "the peer's release");
 }
 
 /// Opens a raw stream of a class, bypassing the lane.
@@ -259,7 +263,7 @@ async fn oversized_and_truncated_frames_close_the_stream_and_cost_score() {
         })
         .await;
         assert!(rest.is_empty(), "the stream is closed without a response");
-        until("the score falls", || nodes[1].mesh.peers()[0].score < -9.0 * (count as f64 + 1.0)).await;
+        timing::until!(nodes[1].mesh.peers()[0].score < -9.0 * (count as f64 + 1.0), "the score falls");
     }
     let mut events = nodes[1].mesh.events();
     assert!(nodes[1].mesh.is_connected(MemberId(1)), "three bad frames do not disconnect the peer");

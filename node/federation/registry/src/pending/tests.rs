@@ -12,7 +12,7 @@ use node_mesh::{FrameHandler as _, GossipVerdict, StreamClass};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = timing::DEADLINE;
 
 fn identifier(serial: u64, enterprise: &str) -> String {
     let text = format!(
@@ -101,12 +101,7 @@ async fn a_pending_statement_survives_a_restart_and_the_leader_commits_it() {
         assert_eq!(driver.on_registration(MemberId(1), &envelope), GossipVerdict::Accept);
         let stop = CancellationToken::new();
         let running = tokio::spawn(driver.run(stop.clone()));
-        let mut kept = node.pending_driver(2).all().len();
-        let begin = std::time::Instant::now();
-        while kept == 0 && begin.elapsed() < TIMEOUT {
-            tokio::task::yield_now().await;
-            kept = node.pending_driver(2).all().len();
-        }
+        timing::until!(!node.pending_driver(2).all().is_empty(), "the statement is on disk");
         stop.cancel();
         running.await.expect("stops");
     }
@@ -123,11 +118,8 @@ async fn a_pending_statement_survives_a_restart_and_the_leader_commits_it() {
         }
     });
     committed.await.expect("committed by the leader");
-    let begin = std::time::Instant::now();
-    while !(driver.all().is_empty() && node.pending_driver(2).all().is_empty()) {
-        assert!(begin.elapsed() < TIMEOUT, "a committed statement is removed from memory and disk");
-        tokio::task::yield_now().await;
-    }
+    let is_removed = || driver.all().is_empty() && node.pending_driver(2).all().is_empty();
+    timing::until!(is_removed(), "the committed statement is removed from memory and disk");
     stop.cancel();
     running.await.expect("stops");
     node.registry.shutdown().await;

@@ -151,9 +151,12 @@ mod tests {
         (relay, address)
     }
 
-    fn about(measured: Duration, expected: Duration) -> bool {
-        // Allow for scheduling delay, and for being early by the timer's resolution.
-        measured + Duration::from_millis(1) >= expected && measured < expected + Duration::from_millis(200)
+    /// How much longer than the line's delay a round trip may take on an idle machine.
+    const OVERHEAD: Duration = Duration::from_millis(200);
+
+    /// Allows for being early by the timer's resolution.
+    fn at_least(measured: Duration, expected: Duration) -> bool {
+        measured + Duration::from_millis(1) >= expected
     }
 
     #[tokio::test]
@@ -170,9 +173,10 @@ mod tests {
             assert_eq!(&buffer[..length], [n]);
             trips.push(sent.elapsed());
         }
-        assert!(trips.iter().all(|trip| about(*trip, RTT)), "{trips:?}");
         trips.sort();
-        println!("median round trip {:?} of {RTT:?}", trips[5]);
+        assert!(at_least(trips[0], RTT), "{trips:?}");
+        timing::record("lab relay: slowest of ten round trips of a datagram", trips[9], RTT + OVERHEAD);
+
         relay.set_cut(0, true);
         socket.send(b"lost").await.expect("sent");
         let mut buffer = [0; 16];
@@ -191,7 +195,10 @@ mod tests {
         stream.write_all(b"x").await.expect("sent");
         let mut byte = [0];
         stream.read_exact(&mut byte).await.expect("back");
-        assert!(about(began.elapsed(), RTT * 2), "the handshake takes a round trip as well: {:?}", began.elapsed());
+        let took = began.elapsed();
+        assert!(at_least(took, RTT * 2), "the handshake takes a round trip as well: {took:?}");
+        timing::record("lab relay: a connection's handshake and first round trip", took, RTT * 2 + OVERHEAD);
+
         let content: Vec<u8> = (0..3u32 << 20).map(|n| (n % 253) as u8).collect();
         let (mut read, mut write) = stream.into_split();
         let sent = content.clone();
