@@ -7,6 +7,7 @@ mod catalogue;
 mod charges;
 mod credit;
 mod custody;
+mod distance;
 mod extensions;
 mod fair_share;
 mod invariants;
