@@ -1,7 +1,7 @@
 //! Helpers for a region that has a standby node. Their requests go to one node, and never fail over to the other.
 
-use crate::ring::{WAIT_TIMEOUT, shell_task, until};
-use anyhow::{Context as _, ensure};
+use crate::ring::{Wait, shell_task};
+use anyhow::ensure;
 use node_api::auth::read_key;
 use node_api::node_file::NodeFile;
 use node_lab::process::NodeProcess;
@@ -75,7 +75,7 @@ pub fn task(regions: &[&str]) -> Value {
 pub async fn join(active: &NodeProcess, new: &mut NodeProcess) -> anyhow::Result<()> {
     let dir = active.data_dir.display().to_string();
     let run = |arguments: &[&str]| active.run(&[["--data-dir", dir.as_str()].as_slice(), arguments].concat());
-    let begin = std::time::Instant::now();
+    let mut wait = Wait::new("the admission of a standby", std::slice::from_ref(active));
     loop {
         let config = new.config.display().to_string();
         // This fails if there is no standby, and until the registry has recorded the loss of one.
@@ -83,8 +83,7 @@ pub async fn join(active: &NodeProcess, new: &mut NodeProcess) -> anyhow::Result
         let invited = run(&["standby", "invite", "-q"]);
         match invited.and_then(|token| new.run(&["standby", "join", token.trim(), "--config", &config])) {
             Ok(_) => return new.start(),
-            Err(error) if begin.elapsed() > WAIT_TIMEOUT => return Err(error),
-            Err(_) => tokio::time::sleep(Duration::from_millis(500)).await,
+            Err(error) => wait.pause(&format!("{error:#}")).await?,
         }
     }
 }
@@ -92,21 +91,20 @@ pub async fn join(active: &NodeProcess, new: &mut NodeProcess) -> anyhow::Result
 /// Waits until both nodes agree that the standby would take over, and the registry has three voters. Returns the index of
 /// the active node.
 pub async fn protected(nodes: &[Api; 2]) -> anyhow::Result<usize> {
-    let statuses = || async { [nodes[0].status().await, nodes[1].status().await] };
-    let active = std::cell::Cell::new(0);
-    let is_protected = || async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        let both = statuses().await;
-        active.set(usize::from(both[1]["role"] == "active"));
-        let registry = nodes[active.get()].get("/v1/registry").await.unwrap_or_default();
+    let mut wait = Wait::new("a pair that is in sync, and three voters", &[]);
+    loop {
+        let both = [nodes[0].status().await, nodes[1].status().await];
+        let active = usize::from(both[1]["role"] == "active");
+        let registry = nodes[active].get("/v1/registry").await.unwrap_or_default();
         let voters = registry["voters"].as_array().map_or(0, Vec::len);
-        voters == 3
+
+        let is_protected = voters == 3
             && both.iter().all(|status| status["in_sync"] == true && status["automatic"] == true)
             && both[0]["generation"] == both[1]["generation"]
-            && nodes[active.get()].get("/readyz").await.is_ok()
-    };
-    let waited = until(2 * WAIT_TIMEOUT, is_protected).await;
-    let last = statuses().await;
-    waited.with_context(|| format!("the pair is not in sync with three voters: {} and {}", last[0], last[1]))?;
-    Ok(active.get())
+            && nodes[active].get("/readyz").await.is_ok();
+        if is_protected {
+            return Ok(active);
+        }
+        wait.pause(&format!("{voters} voters, {} and {}", both[0], both[1])).await?;
+    }
 }

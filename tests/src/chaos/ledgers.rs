@@ -1,14 +1,12 @@
 //! Audits the receipts and ledgers of all nodes against each other and against the tasks that ran.
 
-use crate::ring::items;
+use crate::ring::{WAIT_TIMEOUT, Wait, items};
 use anyhow::{Context as _, anyhow, ensure};
 use node_lab::process::NodeProcess;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Long enough for a lease to expire and for a receipt to be repeated at the longest interval.
-const TIMEOUT: Duration = Duration::from_secs(90);
 /// The most running time that a provider's crash may leave uncharged.
 const LOSS_MS_MAX: i64 = 10_000;
 /// How long to wait before a run without a meter counts as lost in a crash.
@@ -44,17 +42,19 @@ fn number(item: &Value, field: &str) -> i64 {
 /// Repeats the audit until the receipt exchange has caught up. `elapsed_ms` has the reported time of each ended task.
 pub async fn audit(nodes: &[NodeProcess], elapsed_ms: &BTreeMap<String, i64>) -> anyhow::Result<Audited> {
     let begin = Instant::now();
+    let mut wait = Wait::new("ledgers that agree", nodes);
     loop {
         let mut regions = BTreeMap::new();
         for node in nodes {
             regions.insert(node.region.as_str(), Records::read(node).await?);
         }
         match check(&regions, elapsed_ms) {
-            Err(_) if begin.elapsed() < TIMEOUT => {}
-            Ok(audited) if audited.uncharged > 0 && begin.elapsed() < METER_TIMEOUT => {}
-            result => return result,
+            Err(error) => wait.pause(&format!("{error:#}")).await?,
+            Ok(audited) if audited.uncharged > 0 && begin.elapsed() < METER_TIMEOUT => {
+                wait.pause("a run without a meter").await?
+            }
+            Ok(audited) => return Ok(audited),
         }
-        tokio::time::sleep(Duration::from_millis(250)).await;
     }
 }
 
@@ -128,7 +128,7 @@ fn check(regions: &BTreeMap<&str, Records>, elapsed_ms: &BTreeMap<String, i64>) 
 
 impl Records {
     async fn read(node: &NodeProcess) -> anyhow::Result<Self> {
-        let client = node.client(Duration::from_secs(20))?;
+        let client = node.client(WAIT_TIMEOUT)?;
         let all = async |path: &str, side: Option<&str>| {
             let query = vec![("limit", Some("1000".to_owned())), ("side", side.map(str::to_owned))];
             client.list(path, query, true).await.map(|page| items(&page)).map_err(|error| anyhow!("{path}: {error}"))

@@ -5,10 +5,6 @@ use anyhow::{Context as _, anyhow, bail};
 use node_cli::{Client, Extra};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// Task timeout, long enough for leases to expire and attempts to be retried after a kill.
-const TASK_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// An identifier that was acknowledged.
 pub struct Registered {
@@ -94,7 +90,7 @@ impl Promises {
         let mut histories = Vec::new();
         for task in std::mem::take(&mut self.tasks) {
             let client = ring.client(task.origin)?;
-            let done = ended(&client, &task.id, TASK_TIMEOUT).await?;
+            let done = ended(&client, &task.id, WAIT_TIMEOUT).await?;
             let events = events(&client, &task.id).await?;
             check_task(&client, &task, &done, &events).await.with_context(|| {
                 let lines: Vec<&str> = events.iter().map(|event| event.line.as_str()).collect();

@@ -1,41 +1,37 @@
 //! A test federation of real nodes, each with its own directory, keys and ports, formed with the operators' commands.
 //!
-//! Tests wait for conditions with a timeout, never for a fixed time. If a test fails, the directory with the nodes'
-//! logs is kept and its path is printed.
+//! Tests wait for conditions with [`Ring::wait_for`] and its relatives, never for a fixed time. If a test fails, the
+//! directory with the nodes' logs is kept and its path is printed.
 
 mod files;
 mod namespaces;
 mod options;
-mod polling;
 mod programs;
 mod sharing;
 mod tasks;
 pub mod timers;
+mod wait;
 
 pub use self::files::{Disk, files_below, holds};
 pub use self::namespaces::Network;
 pub use self::options::{RingOptions, enterprise, identifier, identifier_of};
-pub use self::polling::poll_promptly;
 pub(crate) use self::programs::with_descendants;
 pub use self::programs::{binary, causeway, command, kill_runs_below, processes_below};
 pub use self::sharing::run_cases;
 pub use self::tasks::{ended, history, input, output, shell_task, submit};
+pub use self::wait::{WAIT_TIMEOUT, Wait, contains, has, poll_promptly, until};
 
 use self::options::{MeshPlace, config_text, detours};
 use crate::ports::Port;
-use anyhow::{Context as _, bail};
+use anyhow::anyhow;
 use futures::future::BoxFuture;
 use node_cli::Client;
 use node_lab::process::NodeProcess;
 use node_lab::relay::Relay;
 use serde_json::Value;
-use std::future::Future;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
-
-/// Default timeout, generous enough for a busy machine.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A test federation. Dropping it kills its nodes.
 #[derive(Debug)]
@@ -153,14 +149,14 @@ impl Ring {
     pub fn ready(&mut self, at: usize) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
             let client = self.nodes[at].wait_up(WAIT_TIMEOUT).await?;
-            let ready =
-                until(WAIT_TIMEOUT, || async { client.readiness().await.is_ok_and(|state| state["ready"] == true) });
-            match ready.await {
-                Ok(()) => Ok(()),
-                Err(_) => {
-                    let state = client.readiness().await.unwrap_or_default();
-                    bail!("{} is not ready: {state}\n{}", self.nodes[at].region, self.nodes[at].last_words())
+
+            let mut wait = self.wait_at(at, "readiness");
+            loop {
+                let state = client.readiness().await.unwrap_or_default();
+                if state["ready"] == true {
+                    return Ok(());
                 }
+                wait.pause(&state.to_string()).await?;
             }
         })
     }
@@ -171,18 +167,20 @@ impl Ring {
             let wanted = self.nodes.len();
             for at in 0..wanted {
                 let client = self.client(at)?;
-                let sees = until(WAIT_TIMEOUT, || async {
+                let mut wait = self.wait_at(at, "all members and their pools");
+                loop {
                     // The default page size is 50.
-                    let whole = || vec![("limit", Some("1000".to_owned()))];
-                    let members = client.get("/v1/members", whole()).await.unwrap_or_default();
-                    let pools = client.get("/v1/pools", whole()).await.unwrap_or_default();
+                    let members = client.get("/v1/members?limit=1000", vec![]).await.unwrap_or_default();
+                    let pools = client.get("/v1/pools?limit=1000", vec![]).await.unwrap_or_default();
+
                     let near =
                         items(&members).iter().filter(|m| m["connection"] != "away" && m["state"] == "active").count();
-                    near >= wanted && items(&pools).iter().filter(|pool| pool["stale"] != true).count() >= wanted
-                });
-                sees.await.with_context(|| {
-                    format!("{} does not see all others:\n{}", self.nodes[at].region, self.nodes[at].last_words())
-                })?;
+                    let current = items(&pools).iter().filter(|pool| pool["stale"] != true).count();
+                    if near >= wanted && current >= wanted {
+                        break;
+                    }
+                    wait.pause(&format!("{near} members and {current} pools of {wanted}")).await?;
+                }
             }
             Ok(())
         })
@@ -190,7 +188,17 @@ impl Ring {
 
     /// An API client for node `at`, which must be running.
     pub fn client(&self, at: usize) -> anyhow::Result<Client> {
-        self.nodes[at].client(Duration::from_secs(20))
+        self.nodes[at].client(WAIT_TIMEOUT)
+    }
+
+    /// The response of node `at` to `GET path`.
+    pub async fn get(&self, at: usize, path: &str) -> anyhow::Result<Value> {
+        self.client(at)?.get(path, vec![]).await.map_err(|error| anyhow!("{error}"))
+    }
+
+    /// Begins a wait that needs only node `at`.
+    pub(crate) fn wait_at(&self, at: usize, what: &str) -> Wait<'_> {
+        Wait::new(&format!("{what} at r{at}"), &self.nodes[at..=at])
     }
 
     /// Stores a secret in a node's vault through the CLI.
@@ -222,16 +230,18 @@ impl Ring {
             let peers: Vec<String> = running.map(|peer| format!("/v1/members/{}", peer.region)).collect();
 
             for path in peers {
-                let client = self.client(at)?;
-                let is_settled = || async {
-                    let Ok(member) = client.get(&path, vec![]).await else { return false };
+                let mut wait = self.wait_at(at, &format!("a connection in {path}"));
+                loop {
+                    let member = self.get(at, &path).await.unwrap_or_default();
+
                     // A measured round trip shows that the peer has kept the new connection.
                     let has_responded = member["connection"] == "connected" && member["rtt_ms"].is_number();
-                    has_responded || member["state"] != "active"
-                };
-                let waited = until(WAIT_TIMEOUT, is_settled).await;
-                waited
-                    .with_context(|| format!("{path} at {} is not connected:\n{}", node.region, node.last_words()))?;
+                    let is_inactive = member["state"].as_str().is_some_and(|state| state != "active");
+                    if has_responded || is_inactive {
+                        break;
+                    }
+                    wait.pause(&member.to_string()).await?;
+                }
             }
             Ok(())
         })
@@ -240,7 +250,7 @@ impl Ring {
     /// Waits until a running node reports a running registry leader, and returns the leader's index.
     pub fn leader(&self) -> BoxFuture<'_, anyhow::Result<usize>> {
         Box::pin(async move {
-            let begin = Instant::now();
+            let mut wait = Wait::new("a leader of the registry", &[]);
             loop {
                 for node in self.nodes.iter().filter(|node| node.pid().is_some()) {
                     let Ok(client) = node.client(Duration::from_secs(2)) else { continue };
@@ -251,10 +261,7 @@ impl Ring {
                         return Ok(at);
                     }
                 }
-                if begin.elapsed() > WAIT_TIMEOUT {
-                    bail!("the registry has no leader");
-                }
-                polling::pause(begin).await;
+                wait.pause("none that runs").await?;
             }
         })
     }
@@ -291,18 +298,6 @@ impl Drop for Ring {
             eprintln!("the nodes' logs and disks are kept in {}", folder.keep().display());
         }
     }
-}
-
-/// Polls until `condition` is true. Fails after `limit`.
-pub async fn until<F: Future<Output = bool>>(limit: Duration, mut condition: impl FnMut() -> F) -> anyhow::Result<()> {
-    let begin = Instant::now();
-    while !condition().await {
-        if begin.elapsed() > limit {
-            bail!("timed out after {limit:?}");
-        }
-        polling::pause(begin).await;
-    }
-    Ok(())
 }
 
 /// The items of a paged response.

@@ -2,7 +2,7 @@
 //! `ip`, `unshare` and `nsenter`.
 
 use super::options::{MeshPlace, config_text};
-use super::{RingOptions, TURNS, WAIT_TIMEOUT, binary, enterprise, kill_runs_below, until};
+use super::{RingOptions, TURNS, Wait, binary, enterprise, kill_runs_below};
 use anyhow::{Context as _, ensure};
 use node_lab::process::{NodeProcess, Shell};
 use serde_json::Value;
@@ -145,14 +145,15 @@ impl Network {
         condition: impl Fn(&Value) -> bool,
     ) -> anyhow::Result<()> {
         let cli = self.cli(at);
-        let holds = || async {
-            // Each attempt starts a process.
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-            cli.json(command).await.is_ok_and(|value| condition(&value))
-        };
-        let Err(error) = until(WAIT_TIMEOUT, holds).await else { return Ok(()) };
-        let last = cli.json(command).await.map_or_else(|error| error.to_string(), |value| value.to_string());
-        Err(error.context(format!("{command:?} at r{at}: {last}\n{}", self.nodes[at].last_words())))
+        let mut wait = Wait::new(&format!("{command:?} at r{at}"), &self.nodes[at..=at]);
+        loop {
+            let seen = match cli.json(command).await {
+                Ok(value) if condition(&value) => return Ok(()),
+                Ok(value) => value.to_string(),
+                Err(error) => error.to_string(),
+            };
+            wait.pause(&seen).await?;
+        }
     }
 
     /// Waits until the view that node `at` has of node `of` satisfies `condition`.

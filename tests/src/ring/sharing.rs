@@ -5,10 +5,11 @@ use futures::future::LocalBoxFuture;
 use std::panic::AssertUnwindSafe;
 
 /// Runs functions of the form `async fn(&Ring)` one after another on the same federation. A case must leave no task
-/// running and change no member or setting, and its task names and idempotency keys must be its own.
+/// running and change no member or setting. Its users, task names and idempotency keys must be its own. A case that
+/// counts everything on a node comes first.
 #[macro_export]
 macro_rules! share {
-    ($ring:expr, [$($case:ident),+ $(,)?]) => {
+    ($ring:expr, [$($case:path),+ $(,)?]) => {
         $crate::ring::run_cases(vec![$((stringify!($case), Box::pin($case($ring)))),+])
     };
 }

@@ -1,12 +1,12 @@
 //! Test helpers that submit tasks, wait for them and fetch their results.
 
-use super::{items, polling};
+use super::{Wait, items};
 use anyhow::{Context as _, anyhow, bail};
 use cpi::ids::ContentDigest;
 use futures::future::BoxFuture;
 use node_cli::{CliError, Client, Extra};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A task document that runs `script` in a shell in one of `regions` (any, if empty) and returns the file `out`.
 pub fn shell_task(name: &str, script: &str, regions: &[&str]) -> Value {
@@ -48,7 +48,7 @@ pub fn submit<'a>(client: &'a Client, document: &'a Value, key: &'a str) -> BoxF
 pub fn ended<'a>(client: &'a Client, id: &'a str, limit: Duration) -> BoxFuture<'a, anyhow::Result<Value>> {
     Box::pin(async move {
         let path = format!("/v1/tasks/{id}");
-        let begin = Instant::now();
+        let mut wait = Wait::new(&format!("the end of task {id}"), &[]).at_most(limit);
         loop {
             let task = client.get(&path, vec![]).await.map_err(|error| anyhow!("{error}"));
             if let Ok(task) = &task
@@ -56,11 +56,10 @@ pub fn ended<'a>(client: &'a Client, id: &'a str, limit: Duration) -> BoxFuture<
             {
                 return Ok(task.clone());
             }
-            if begin.elapsed() > limit {
+            if let Err(error) = wait.pause(&format!("{task:?}")).await {
                 let events = history(client, id).await.unwrap_or_default();
-                bail!("task {id} has not ended within {limit:?}: {task:?}\n{}", events.join("\n"));
+                bail!("{error}\n{}", events.join("\n"));
             }
-            polling::pause(begin).await;
         }
     })
 }

@@ -6,7 +6,7 @@ pub use link::Link;
 
 use crate::bench::{scrape, series_sum};
 use crate::ports::Port;
-use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, history, items, submit};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, Wait, command, ended, history, items, submit};
 use crate::s3::{KEY_ID, SECRET};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::{Value, json};
@@ -127,16 +127,14 @@ impl Gang {
 
     /// Waits for a condition. A timeout's error has the task's history.
     pub async fn wait(&self, what: &str, condition: impl AsyncFn() -> bool) -> anyhow::Result<()> {
-        let limit = 2 * WAIT_TIMEOUT + Duration::from_secs((self.shape.bytes >> 20) + self.shape.files / 100);
-        let began = Instant::now();
+        let limit = WAIT_TIMEOUT + Duration::from_secs((self.shape.bytes >> 20) + self.shape.files / 100);
+        let mut wait = Wait::new(what, &self.ring.nodes).at_most(limit);
 
         while !condition().await {
-            if began.elapsed() > limit {
+            if let Err(error) = wait.pause("false").await {
                 let events = history(&self.ring.client(self.origin())?, &self.task).await.unwrap_or_default();
-                let log = self.ring.nodes[0].last_words();
-                bail!("timed out waiting for {what}\n{}\n{}\n{log}", self.engine().await, events.join("\n"));
+                bail!("{error}\n{}\n{}", self.engine().await, events.join("\n"));
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
         }
         Ok(())
     }
