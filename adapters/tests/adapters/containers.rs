@@ -2,7 +2,7 @@
 //! runs these tests.
 
 use crate::common;
-use crate::common::{TIMEOUT, eventually, pool, request};
+use crate::common::{TIMEOUT, pool, request};
 use adapters::conformance::{self, Disturbances, Options, programs};
 use adapters::contract::Adapter as _;
 use adapters::host::{
@@ -124,7 +124,7 @@ async fn a_plugin_in_a_container_passes_the_suite_and_leaves_nothing() {
 
     let killed = Instant::now();
     podman(&["kill", "--signal", "KILL", &id]);
-    eventually("the next one is up", || host.show("suite").unwrap().starts == 2).await;
+    timing::until!(host.show("suite").unwrap().starts == 2, "the next one is up");
     adapter.inventory().await.unwrap();
     println!("answers again {:?} after a kill", killed.elapsed());
     assert!(host.show("suite").unwrap().history.join("\n").contains("its process ended: exit status: 137"));
@@ -139,14 +139,14 @@ async fn a_plugin_over_its_memory_limit_is_oom_killed_and_its_output_is_kept() {
     let host = host(dir.path());
     let hog = add(&host, "hog", image("localhost/causeway-rogue:1", &["hog"], &[]), serde_json::json!({}));
     hog.inventory().await.unwrap();
-    eventually("it is replaced", || host.show("hog").unwrap().failures >= 1).await;
+    timing::until!(host.show("hog").unwrap().failures >= 1, "it is replaced");
     let history = host.show("hog").unwrap().history.join("\n");
     // Not every engine reports an OOM kill. The history then lists it as one of two possible causes.
     assert!(history.contains("for exceeding its memory limit: limits.memory_bytes allows 256 MiB"), "{history}");
 
     let talker = add(&host, "talker", image("localhost/causeway-rogue:1", &["flood-log"], &[]), serde_json::json!({}));
     talker.inventory().await.unwrap();
-    eventually("its output comes", || !host.logs("talker", 1).unwrap().is_empty()).await;
+    timing::until!(!host.logs("talker", 1).unwrap().is_empty(), "its output comes");
     assert!(host.logs("talker", 1).unwrap()[0].contains("#1 stdout: all work and no play"));
     for _ in 0..50 {
         talker.inventory().await.unwrap();
@@ -172,7 +172,7 @@ async fn images_are_swapped_and_checked_and_leftover_containers_are_removed() {
     assert_eq!(left.len(), 1);
     runtime.shutdown_background();
     let running = || podman(&["inspect", "--format", "{{.State.Running}}", &left[0]]);
-    eventually("the plugin sees that its node is gone", || running() == "false").await;
+    timing::until!(running() == "false", "the plugin sees that its node is gone");
 
     let host = host(dir.path());
     let adapter = add(&host, "swapped", first.clone(), serde_json::json!({}));
@@ -199,5 +199,5 @@ async fn images_are_swapped_and_checked_and_leftover_containers_are_removed() {
         assert_eq!(host.show(name).unwrap().state, PluginState::Quarantined);
     }
     host.stop().await;
-    eventually("nothing is left", || containers("swapped").is_empty()).await;
+    timing::until!(containers("swapped").is_empty(), "nothing is left");
 }

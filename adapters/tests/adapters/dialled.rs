@@ -2,7 +2,7 @@
 
 mod takeover;
 
-use crate::common::{TIMEOUT, eventually, pool, request};
+use crate::common::{TIMEOUT, pool, request};
 use adapters::conformance::{self, Options, programs};
 use adapters::contract::{Adapter as _, RunState};
 use adapters::host::{
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
@@ -46,8 +46,7 @@ impl Site {
         let vault = Vault::open(&dir.path().join("vault"), &dir.path().join("vault.key")).unwrap();
         let vault = Arc::new(vault);
         // The port of a node that has just stopped may be briefly unavailable.
-        let deadline = Instant::now() + TIMEOUT;
-        let host = loop {
+        let open = || {
             let config = HostConfig {
                 plugins_dir: None,
                 data_dir: dir.path().join("host"),
@@ -56,12 +55,9 @@ impl Site {
                 vault: Some(Arc::clone(&vault)),
                 knows_chip: Arc::new(|_| true),
             };
-            match PluginHost::new(config).unwrap().with_door(listen, Arc::clone(&authority)).await {
-                Ok(host) => break host,
-                Err(error) => assert!(Instant::now() < deadline, "{error:?}"),
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            PluginHost::new(config).unwrap().with_door(listen, Arc::clone(&authority))
         };
+        let host = timing::until!(open().await, "{listen} is free");
         Self { dir, authority, host: Arc::new(host) }
     }
 
@@ -94,11 +90,8 @@ impl Site {
     }
 
     async fn wait(&self, name: &str, what: &str, holds: impl Fn(&PluginView) -> bool) {
-        let deadline = tokio::time::Instant::now() + TIMEOUT * 2;
-        while !holds(&self.host.show(name).unwrap()) {
-            assert!(tokio::time::Instant::now() < deadline, "waited for: {what}; {:?}", self.host.show(name).unwrap());
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let view = || self.host.show(name).unwrap();
+        timing::until!(holds(&view()), "{what}; {:?}", view());
     }
 }
 
@@ -288,15 +281,12 @@ async fn runs_survive_the_loss_of_plugin_and_node() {
             std::fs::write(entry.path().join("work/go"), "").unwrap();
         }
     }
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        if let RunState::Ended(end) = far.status(wanted.key).await.unwrap().unwrap().state {
-            assert_eq!(end.exit_code, Some(3), "{end:?}");
-            break;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "it does not end");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let ended = async || match far.status(wanted.key).await.unwrap().unwrap().state {
+        RunState::Ended(end) => Ok(end),
+        state => Err(state),
+    };
+    let end = timing::until!(ended().await, "the run's end");
+    assert_eq!(end.exit_code, Some(3), "{end:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -321,9 +311,8 @@ async fn a_call_outlives_a_connection_that_is_cut_or_silent() {
     // Neither side closes the connection; heartbeats detect the failure.
     let before = site.host.show("far").unwrap().instances[0].number;
     network.lose.store(true, Ordering::Release);
-    let silent = Instant::now();
-    site.wait("far", "the node sees it", |view| view.instances.is_empty()).await;
-    assert!(silent.elapsed() < Duration::from_secs(5), "{:?}", silent.elapsed());
+    let is_cause = |line: &String| line.contains("heartbeats in a row were missed");
+    site.wait("far", "the node sees it", |view| view.instances.is_empty() && view.history.iter().any(is_cause)).await;
     network.lose.store(false, Ordering::Release);
     site.wait("far", "the plugin sees it too", |view| view.instances.iter().any(|one| one.number > before)).await;
     far.cancel(wanted.key, 0).await.unwrap();
@@ -340,7 +329,7 @@ async fn a_plugin_without_a_valid_certificate_is_rejected() {
     let other_authority = Authority::open(&dir.join("stranger")).unwrap();
     let forged = ClientCertificate::keep(dir, site.authority.cert_pem(), &other_authority.issue("far", 1).unwrap());
     let plugin = Plugin::start(FAKE, &[], address, &forged);
-    eventually("a certificate of another authority is refused", || site.refused("unknown_pass") >= 2).await;
+    timing::until!(site.refused("unknown_pass") >= 2, "a certificate of another authority is refused");
     drop(plugin);
 
     // Signed by this authority, but expired.
@@ -350,18 +339,18 @@ async fn a_plugin_without_a_valid_certificate_is_rejected() {
         &site.authority.issue_until("far", 1_700_000_000).unwrap(),
     );
     let plugin = Plugin::start(FAKE, &[], address, &ended);
-    eventually("an expired one is refused", || site.refused("expired") >= 2).await;
+    timing::until!(site.refused("expired") >= 2, "an expired one is refused");
     drop(plugin);
 
     // Valid, but for a plugin that is not configured.
     let plugin = Plugin::start(FAKE, &[], address, &site.pass("elsewhere"));
-    eventually("one without a plugin is refused", || site.refused("no_such_plugin") >= 1).await;
+    timing::until!(site.refused("no_such_plugin") >= 1, "one without a plugin is refused");
     drop(plugin);
 
     // No TLS.
     let mut plain = TcpStream::connect(address).await.unwrap();
     tokio::io::AsyncWriteExt::write_all(&mut plain, b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-    eventually("plain text is refused", || site.refused("not_tls") >= 1).await;
+    timing::until!(site.refused("not_tls") >= 1, "plain text is refused");
 
     assert!(site.host.show("far").unwrap().instances.is_empty());
     let inventory = far.inventory();
@@ -375,7 +364,7 @@ async fn a_plugin_without_a_valid_certificate_is_rejected() {
     assert_eq!(far.inventory().await.unwrap().len(), 1);
     assert_eq!(site.authority.revoke(&pass.fingerprint.to_string()).unwrap().len(), 1);
     site.wait("far", "it is cut off", |view| view.instances.is_empty()).await;
-    eventually("and stays out", || site.refused("revoked") >= 1).await;
+    timing::until!(site.refused("revoked") >= 1, "and stays out");
     assert!(site.host.show("far").unwrap().instances.is_empty());
 }
 
@@ -388,7 +377,7 @@ async fn a_plugin_verifies_the_nodes_certificate() {
     // The plugin trusts another authority, so it never presents its own certificate.
     let misled = ClientCertificate::keep(site.dir.path(), other_authority.cert_pem(), &own);
     let _plugin = Plugin::start(FAKE, &[], site.address(), &misled);
-    eventually("it turns away", || site.refused("not_tls") >= 2).await;
+    timing::until!(site.refused("not_tls") >= 2, "it turns away");
     assert_eq!(site.host.listener_stats().unwrap().accepted, 0);
 }
 

@@ -1,6 +1,6 @@
 //! An untrusted task cannot read the node's or another run's files, or reach the node's processes.
 
-use crate::common::{end, eventually, open, request, run};
+use crate::common::{end, open, request, run};
 use adapters::contract::{Adapter as _, LogStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -28,7 +28,7 @@ async fn a_run_reads_neither_keys_nor_another_runs_folder() {
         let other_key = other.key;
         adapter.submit(other).await.unwrap();
         let other_secret = adapter.folder(other_key).join("work/secret");
-        eventually("the other run has written", || other_secret.exists()).await;
+        timing::until!(other_secret.exists(), "the other run has written");
         for mode in [0o600, 0o644] {
             let [key, api] = secrets(dir.path(), mode);
             let log = adapter.folder(other_key).join("stdout");

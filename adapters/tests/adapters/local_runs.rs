@@ -1,7 +1,7 @@
 //! The local backend with real processes: exit reasons, limits, cleanup and recovery after a restart.
 
 use crate::common;
-use crate::common::{end, eventually, is, open, request, run};
+use crate::common::{end, is, open, request, run};
 use adapters::contract::{Adapter as _, LogStream, RunInput, RunOutput, RunState, RunVolume};
 use adapters::local::LocalAdapter;
 use cpi::ids::ContentDigest;
@@ -121,10 +121,7 @@ async fn a_cancel_ends_the_whole_tree_and_daemons_too() {
     let key = wanted.key;
     adapter.submit(wanted).await.unwrap();
     let work = adapter.folder(key).join("work");
-    eventually("the tree has grown", || {
-        pid_in(&work.join("child")).is_some() && pid_in(&work.join("daemon")).is_some()
-    })
-    .await;
+    timing::until!(["child", "daemon"].iter().all(|name| pid_in(&work.join(name)).is_some()), "the tree has grown");
     let pids = [pid_in(&work.join("child")).unwrap(), pid_in(&work.join("daemon")).unwrap()];
     // The run has no PID namespace, so its PIDs are the host's.
     assert!(pids.iter().all(|pid| is_running(*pid)), "{pids:?}");
@@ -151,18 +148,20 @@ async fn freezing_a_run_stops_all_its_children() {
     let dir = tempfile::tempdir().unwrap();
     let adapter = open(&dir.path().join("runs")).await;
     let mut wanted = shell("(while :; do echo x >> ticks; sleep 0.01; done) & wait");
-    (wanted.lease_ttl_ms, wanted.max_runtime_ms) = (300, 4_000);
+    wanted.max_runtime_ms = 4_000;
     let key = wanted.key;
     let ticks = || std::fs::metadata(adapter.folder(key).join("work/ticks")).map_or(0, |meta| meta.len());
     adapter.submit(wanted).await.unwrap();
+    timing::until!(ticks() > 0, "the first tick");
+
+    adapter.renew(key, 1).await.unwrap();
     is(&adapter, key, RunState::Frozen).await;
     let before = ticks();
-    assert!(before > 0);
     // Absence of progress can only be observed over time. That time does not count towards the time limit.
     tokio::time::sleep(std::time::Duration::from_secs(4)).await;
     assert_eq!(ticks(), before, "it went on while it was frozen");
     adapter.renew(key, 60_000).await.unwrap();
-    eventually("it goes on after the renewal", || ticks() > before + 10).await;
+    timing::until!(ticks() > before + 10, "it goes on after the renewal");
     adapter.cancel(key, 0).await.unwrap();
     end(&adapter, key).await;
 }
@@ -197,7 +196,7 @@ async fn runs_survive_a_node_restart() {
     is(&first, short_key, RunState::Running).await;
     let exit = first.folder(short_key).join("exit.json");
     drop(first);
-    eventually("the short run ends while no adapter is open", || exit.exists()).await;
+    timing::until!(exit.exists(), "the short run ends while no adapter is open");
     let second = open(&runs).await;
     assert_eq!(end(&second, short_key).await.exit_code, Some(3));
     is(&second, long_key, RunState::Running).await;
@@ -205,7 +204,7 @@ async fn runs_survive_a_node_restart() {
     second.renew(long_key, 60_000).await.unwrap();
     let mut events = second.watch();
     std::fs::write(second.folder(long_key).join("work/go"), "").unwrap();
-    let event = tokio::time::timeout(common::TIMEOUT, events.recv()).await.unwrap().unwrap();
+    let event = tokio::time::timeout(timing::DEADLINE, events.recv()).await.unwrap().unwrap();
     assert_eq!(event.key, long_key);
     assert_eq!(end(&second, long_key).await.exit_code, Some(0));
     assert_eq!(log(&second, long_key).await, "done\n");
@@ -237,7 +236,7 @@ async fn a_run_whose_supervisor_is_killed_is_lost_and_cleaned_up() {
     let key = wanted.key;
     adapter.submit(wanted).await.unwrap();
     let folder = adapter.folder(key);
-    eventually("the daemon is there", || pid_in(&folder.join("work/daemon")).is_some()).await;
+    timing::until!(pid_in(&folder.join("work/daemon")).is_some(), "the daemon is there");
     let daemon = pid_in(&folder.join("work/daemon")).unwrap();
     let lock: serde_json::Value = serde_json::from_slice(&std::fs::read(folder.join("lock")).unwrap()).unwrap();
     let supervisor = i32::try_from(lock["pid"].as_i64().unwrap()).unwrap();
@@ -267,7 +266,7 @@ async fn a_killed_launcher_is_replaced_and_its_runs_survive() {
     let stat = std::fs::read_to_string(format!("/proc/{supervisor}/stat")).unwrap();
     let launcher: i32 = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(1).unwrap().parse().unwrap();
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(launcher), nix::sys::signal::Signal::SIGKILL).unwrap();
-    eventually("the launcher is gone", || !is_running(launcher)).await;
+    timing::until!(!is_running(launcher), "the launcher is gone");
     for _ in 0..3 {
         assert_eq!(run(&adapter, shell("exit 6")).await.exit_code, Some(6));
     }
@@ -378,11 +377,7 @@ async fn inputs_arguments_and_environment_may_be_non_ascii() {
     assert_eq!(adapter.status(wanted.key).await.unwrap(), None);
     // The failed run is also cleaned up if the caller stops waiting.
     drop(adapter.submit(wanted.clone()).now_or_never());
-    let deadline = tokio::time::Instant::now() + common::TIMEOUT;
-    while adapter.status(wanted.key).await.unwrap().is_some() {
-        assert!(tokio::time::Instant::now() < deadline, "it is starting for ever");
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    timing::until!(adapter.status(wanted.key).await.unwrap().is_none(), "the failed run is removed");
     let left: Vec<_> = std::fs::read_dir(dir.path().join("runs")).unwrap().flatten().map(|e| e.file_name()).collect();
     assert!(left.iter().all(|name| !name.to_string_lossy().starts_with('.')), "{left:?}");
 }
@@ -424,7 +419,7 @@ async fn packing_is_not_charged() {
 
     let submitted = std::time::Instant::now();
     adapter.submit(wanted).await.unwrap();
-    eventually("the command runs", || folder.join("work/begun").exists()).await;
+    timing::until!(folder.join("work/begun").exists(), "the command runs");
 
     let fifo = folder.join("outputs/inputs");
     std::fs::create_dir_all(folder.join("outputs")).unwrap();

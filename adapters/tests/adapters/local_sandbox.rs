@@ -2,7 +2,7 @@
 
 mod machine;
 
-use crate::common::{end, eventually, request, run};
+use crate::common::{end, request, run};
 use adapters::contract::{Adapter as _, RunOutput};
 use adapters::local::Network;
 use cpi::reason::ReasonCode;
@@ -155,7 +155,7 @@ async fn a_run_ends_with_all_its_processes(machine: Machine) {
         let wanted = shell(script);
         let (key, folder) = (wanted.key, adapter.folder(wanted.key));
         adapter.submit(wanted).await.unwrap();
-        eventually("the daemon holds its lock", || folder.join("work/held").exists()).await;
+        timing::until!(folder.join("work/held").exists(), "the daemon holds its lock");
         let lock: serde_json::Value = serde_json::from_slice(&std::fs::read(folder.join("lock")).unwrap()).unwrap();
         let supervisor = lock["pid"].as_i64().unwrap().try_into().unwrap();
         assert!(machine::slirp_of(supervisor).is_some());
@@ -172,8 +172,8 @@ async fn a_run_ends_with_all_its_processes(machine: Machine) {
         };
         assert_eq!((ended.exit_code, ended.reason.map(|reason| reason.code)), expected);
         let lock = std::fs::File::open(folder.join("work/lock")).unwrap();
-        eventually("the daemon is gone", || lock.try_lock().is_ok()).await;
-        eventually("the network's helper is gone", || machine::slirp_of(supervisor).is_none()).await;
+        timing::until!(lock.try_lock().is_ok(), "the daemon is gone");
+        timing::until!(machine::slirp_of(supervisor).is_none(), "the network's helper is gone");
     }
 }
 
@@ -185,12 +185,12 @@ async fn the_outbound_network_returns_if_slirp4netns_dies(machine: Machine) {
     ));
     let (key, folder) = (wanted.key, adapter.folder(wanted.key));
     adapter.submit(wanted).await.unwrap();
-    eventually("the run has started", || folder.join("work/started").exists()).await;
+    timing::until!(folder.join("work/started").exists(), "the run has started");
     let lock: serde_json::Value = serde_json::from_slice(&std::fs::read(folder.join("lock")).unwrap()).unwrap();
     let supervisor = lock["pid"].as_i64().unwrap().try_into().unwrap();
     let first = machine::slirp_of(supervisor).unwrap();
     kill(Pid::from_raw(first), Signal::SIGKILL).unwrap();
-    eventually("it is replaced", || machine::slirp_of(supervisor).is_some_and(|second| second != first)).await;
+    timing::until!(machine::slirp_of(supervisor).is_some_and(|second| second != first), "it is replaced");
     std::fs::write(folder.join("work/go"), "").unwrap();
     assert_eq!(end(&adapter, key).await.reason, None);
 }
@@ -306,7 +306,7 @@ attempt('raw', lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW))
         ));
         let key = wanted.key;
         adapter.submit(wanted).await.unwrap();
-        eventually("the run has sent", || adapter.folder(key).join("work/sent").exists()).await;
+        timing::until!(adapter.folder(key).join("work/sent").exists(), "the run has sent");
         machine::ip(&format!("address add {OTHER_MACHINE}/32 dev lo"));
         assert_eq!(end(&adapter, key).await.reason, None);
     }

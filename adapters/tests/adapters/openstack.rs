@@ -5,7 +5,6 @@ mod outages;
 mod sizing;
 
 use crate::common;
-use crate::common::TIMEOUT;
 use adapters::contract::{Adapter as _, AdapterError, AdapterHealth, RunKey, RunRequest, RunState, RunVolume};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapters::resources::{InventoryEvent, ProvisionRequest, ResourceState, ResourceTag, Server};
@@ -100,15 +99,7 @@ async fn prepared(prepare: impl FnOnce(&mut State), config: Value) -> Setting {
 }
 
 async fn until_health(adapter: &PluginAdapter, holds: impl Fn(&AdapterHealth) -> bool) -> AdapterHealth {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        let health = adapter.health().await;
-        if holds(&health) {
-            return health;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "the health is still {health:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    timing::until!(Some(adapter.health().await).filter(&holds), "other health than {:?}", adapter.health().await)
 }
 
 /// Connects a node named `owner` to the cloud.
@@ -366,11 +357,7 @@ async fn nodes_sharing_a_project_ignore_each_others_runs_and_find_legacy_runs_by
     assert_eq!(me.adapter.status(old.key).await.unwrap().unwrap().state, RunState::Running);
     // The run's end is detected without any status request.
     cloud.lock().servers.get_mut("s1").unwrap()["status"] = "SHUTOFF".into();
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while cloud.lock().servers["s1"]["metadata"].get("causeway.end").is_none() {
-        assert!(tokio::time::Instant::now() < deadline, "its end is not noted");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    timing::until!(cloud.lock().servers["s1"]["metadata"].get("causeway.end").is_some(), "its end is noted");
     assert_eq!(me.listed().await, [new.key]);
     // An explicitly configured site still applies.
     let named = node(cloud, "named", json!({ "site": "causeway" }), false).await;
@@ -396,11 +383,7 @@ async fn rules_are_selected_by_nova_version_and_pool_and_are_reloaded() {
     };
     assert_eq!(names().await["by-version"], run().pool);
     write("pool.toml", &format!("pools = [\"{}\"]", run().pool), "by-pool");
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while names().await.get("by-pool").is_none() {
-        assert!(tokio::time::Instant::now() < deadline, "the new file is not used");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    timing::until!(names().await.get("by-pool").is_some(), "the new file is used");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -410,7 +393,8 @@ async fn host_changes_are_reported_and_full_hosts_stay_listed() {
     let classes: Vec<(&str, u32)> = pools[0].classes.iter().map(|one| (one.name.as_str(), one.servers)).collect();
     assert_eq!(classes, [(CLASS, 1), (GPU_CLASS, 1)]);
     let mut events = setting.adapter.servers(true).await.unwrap();
-    let mut next = async || tokio::time::timeout(TIMEOUT, events.recv()).await.expect("in time").expect("an event");
+    let mut next =
+        async || tokio::time::timeout(timing::DEADLINE, events.recv()).await.expect("in time").expect("an event");
     for _ in 0..2 {
         let InventoryEvent::Server(server) = next().await else { panic!("a server") };
         assert_eq!(server.topology, ["east", server.id.as_str()]);

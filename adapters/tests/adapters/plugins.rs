@@ -1,7 +1,7 @@
 //! The plugin host with real plugin processes that start, exit and misbehave.
 
-use crate::common::{TIMEOUT, eventually, pool, request};
-use adapters::contract::{Adapter as _, AdapterError, LogStream, RunRequest, RunState};
+use crate::common::{pool, request};
+use adapters::contract::{Adapter as _, AdapterError, LogStream, RunEnd, RunRequest, RunState};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, PluginState, ProgramSpec, Timing};
 use adapters::vault::{Secret, Vault};
 use cpi::ids::ContentDigest;
@@ -9,7 +9,7 @@ use cpi::reason::ReasonCode;
 use cpi::resource::{ChipKind, ChipModel};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 const FAKE: &str = env!("CARGO_BIN_EXE_causeway-adapter-fake");
@@ -21,17 +21,22 @@ struct Bench {
     host: Arc<PluginHost>,
 }
 
+/// Longer than any test here takes.
+const HOUR_MS: u64 = 3_600_000;
+
+/// Restarts are fast. A process that is merely starved of CPU is neither replaced nor given up on.
 fn timing() -> Timing {
     Timing {
         heartbeat_ms: 300,
+        heartbeats_missed_max: 400,
         backoff_ms_min: 20,
         backoff_ms_max: 200,
         flaps_max: 3,
-        call_ms: 5_000,
+        call_ms: 120_000,
         start_ms: 20_000,
-        wait_ms: 20_000,
-        probation_ms: 10_000,
-        drain_ms: 5_000,
+        wait_ms: 120_000,
+        probation_ms: HOUR_MS,
+        drain_ms: 120_000,
         ..Timing::default()
     }
 }
@@ -103,12 +108,20 @@ impl Bench {
     }
 
     async fn wait(&self, name: &str, what: &str, holds: impl Fn(&adapters::host::PluginView) -> bool) {
-        eventually(what, || holds(&self.host.show(name).unwrap())).await;
+        timing::until!(holds(&self.host.show(name).unwrap()), "{what}; history:\n{}", self.history(name));
     }
 }
 
 fn sleeper(seconds: &str) -> RunRequest {
     request(&["sleep", seconds])
+}
+
+async fn end(adapter: &PluginAdapter, run: &RunRequest) -> RunEnd {
+    let ended = async || match adapter.status(run.key).await.unwrap().unwrap().state {
+        RunState::Ended(end) => Ok(end),
+        state => Err(state),
+    };
+    timing::until!(ended().await, "the run's end")
 }
 
 fn down(answer: Result<impl std::fmt::Debug, AdapterError>) -> String {
@@ -154,16 +167,17 @@ async fn a_protocol_or_hash_mismatch_is_quarantined_with_a_hint() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flapping_plugin_is_quarantined_until_it_is_reset() {
-    let bench = bench(timing());
+    let bench = bench(Timing { wait_ms: HOUR_MS, ..timing() });
     let rogue = bench.rogue("crash");
-    let detail = down(rogue.inventory().await);
+    let call = async || tokio::time::timeout(timing::DEADLINE, rogue.inventory()).await.expect("it does not wait");
+    let detail = down(call().await);
     assert!(detail.contains("quarantined") && detail.contains("no licence was found"), "{detail}");
     let view = bench.host.show("rogue").unwrap();
     assert_eq!((view.state, view.failures), (PluginState::Quarantined, 4));
-    // Calls fail immediately during the quarantine.
-    let begun = Instant::now();
-    down(rogue.inventory().await);
-    assert!(begun.elapsed() < Duration::from_secs(1));
+
+    // During the quarantine, a call does not wait for a process.
+    assert!(down(call().await).contains("quarantined"));
+
     bench.host.reset("rogue").unwrap();
     bench.wait("rogue", "it is tried again", |view| view.failures > 4).await;
     assert!(bench.history("rogue").contains("the quarantine ended: by its operator"));
@@ -171,7 +185,7 @@ async fn a_flapping_plugin_is_quarantined_until_it_is_reset() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_plugin_is_replaced() {
-    let bench = bench(timing());
+    let bench = bench(Timing { heartbeats_missed_max: 3, flaps_max: u32::MAX, ..timing() });
     let rogue = bench.rogue("hang");
     assert_eq!(rogue.inventory().await.unwrap().len(), 1);
     bench.wait("rogue", "it is replaced", |view| view.starts >= 2 && view.failures >= 1).await;
@@ -274,7 +288,7 @@ async fn a_killed_plugin_finds_its_runs_again_and_starts_nothing_twice() {
         let again = local.submit(run.clone()).await.unwrap();
         assert!(!matches!(again.state, RunState::Ended(_)), "{again:?}");
     }
-    assert!(killed.elapsed() < Duration::from_secs(5), "{:?}", killed.elapsed());
+    timing::record("plugin host: calls resume after a kill", killed.elapsed(), Duration::from_secs(5));
     assert_eq!(local.list().await.unwrap().len(), 4);
     let view = bench.host.show("local").unwrap();
     assert_eq!((view.starts, view.failures), (2, 1), "{:?}", view.history);
@@ -283,23 +297,15 @@ async fn a_killed_plugin_finds_its_runs_again_and_starts_nothing_twice() {
             std::fs::write(entry.path().join("work/go"), "").unwrap();
         }
     }
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
     for run in &wanted {
-        loop {
-            let state = local.status(run.key).await.unwrap().unwrap().state;
-            if let RunState::Ended(end) = state {
-                assert_eq!(end.exit_code, Some(3), "{end:?}");
-                break;
-            }
-            assert!(tokio::time::Instant::now() < deadline, "still {state:?}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let end = end(&local, run).await;
+        assert_eq!(end.exit_code, Some(3), "{end:?}");
         assert_eq!(local.logs(run.key, LogStream::Stdout, 0, 100).await.unwrap().bytes, b"done\n");
     }
     // Every run's end was reported by one of the two processes.
     let mut ended = std::collections::BTreeSet::new();
     while ended.len() < 4 {
-        let event = tokio::time::timeout(TIMEOUT, events.recv()).await.unwrap().unwrap();
+        let event = tokio::time::timeout(timing::DEADLINE, events.recv()).await.unwrap().unwrap();
         if matches!(event.state, RunState::Ended(_)) {
             ended.insert(event.key);
         }
@@ -307,21 +313,24 @@ async fn a_killed_plugin_finds_its_runs_again_and_starts_nothing_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_swap_under_load_loses_nothing_and_blocks_calls_for_less_than_a_second() {
+async fn a_swap_under_load_loses_nothing() {
     let bench = bench(timing());
     let local = bench.local();
     let runs: Vec<RunRequest> = (0..24).map(|_| request(&["sh", "-c", "sleep 6; exit 4"])).collect();
     for run in &runs {
         local.submit(run.clone()).await.unwrap();
     }
-    let (stop, longest) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+
+    let stop = Arc::new(AtomicBool::new(false));
     let load = tokio::spawn({
-        let (local, stop, longest, keys) = (local.clone(), Arc::clone(&stop), Arc::clone(&longest), runs.clone());
+        let (local, stop, keys) = (local.clone(), Arc::clone(&stop), runs.clone());
         async move {
-            let (mut calls, mut turn) = (0_u32, tokio::time::interval(Duration::from_millis(20)));
-            while !stop.load(Ordering::Relaxed) {
+            let mut turn = tokio::time::interval(Duration::from_millis(20));
+            let mut calls = 0;
+            let mut longest = Duration::ZERO;
+            while calls <= 50 || !stop.load(Ordering::Relaxed) {
                 turn.tick().await;
-                let run = &keys[calls as usize % keys.len()];
+                let run = &keys[calls % keys.len()];
                 let begun = Instant::now();
                 match calls % 3 {
                     0 => drop(local.status(run.key).await.unwrap().expect("the run is known")),
@@ -329,11 +338,12 @@ async fn a_swap_under_load_loses_nothing_and_blocks_calls_for_less_than_a_second
                     _ => drop(local.submit(run.clone()).await.unwrap()),
                 }
                 calls += 1;
-                longest.fetch_max(u64::try_from(begun.elapsed().as_millis()).unwrap(), Ordering::Relaxed);
+                longest = longest.max(begun.elapsed());
             }
-            calls
+            longest
         }
     });
+
     let next = newer(LOCAL, bench.dir.path(), "local-2");
     bench.host.swap("local", next.clone()).await.unwrap().unwrap();
     let view = bench.host.show("local").unwrap();
@@ -341,22 +351,13 @@ async fn a_swap_under_load_loses_nothing_and_blocks_calls_for_less_than_a_second
     bench.host.rollback("local").await.unwrap().unwrap();
     assert_eq!(bench.host.show("local").unwrap().sha256, Some(program(LOCAL, &[]).sha256));
     for run in &runs {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        loop {
-            let state = local.status(run.key).await.unwrap().unwrap().state;
-            if let RunState::Ended(end) = state {
-                assert_eq!(end.exit_code, Some(4), "{end:?}");
-                break;
-            }
-            assert!(tokio::time::Instant::now() < deadline, "still {state:?}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let end = end(&local, run).await;
+        assert_eq!(end.exit_code, Some(4), "{end:?}");
     }
+
     stop.store(true, Ordering::Relaxed);
-    let calls = load.await.unwrap();
-    let longest = longest.load(Ordering::Relaxed);
-    println!("{calls} calls, the longest took {longest} ms");
-    assert!(calls > 50 && longest < 1000, "{calls} calls, the longest took {longest} ms");
+    let longest = load.await.unwrap();
+    timing::record("plugin host: longest call during a swap and a rollback", longest, Duration::from_secs(1));
     assert_eq!(local.list().await.unwrap().len(), runs.len());
 }
 
@@ -379,7 +380,8 @@ async fn a_swap_to_an_unhealthy_version_keeps_the_old_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_fails_soon_after_the_swap_is_rolled_back() {
     for kind in ["sick", "crash-later"] {
-        let bench = bench(timing());
+        // The limit also counts the heartbeats that report bad health.
+        let bench = bench(Timing { heartbeats_missed_max: 3, ..timing() });
         let fake = bench.fake();
         fake.inventory().await.unwrap();
         bench.host.swap("fake", program(ROGUE, &[kind])).await.unwrap().unwrap();
@@ -406,7 +408,7 @@ async fn calls_go_to_the_other_replica_when_one_is_killed() {
         fake.inventory().await.unwrap();
         longest = longest.max(begun.elapsed());
     }
-    assert!(longest < Duration::from_secs(1), "{longest:?}");
+    timing::record("plugin host: longest call after one of two replicas is killed", longest, Duration::from_secs(1));
     bench.wait("fake", "both are up again", |view| view.instances.len() == 2 && view.starts == 3).await;
 }
 
@@ -470,15 +472,15 @@ async fn stopping_the_host_stops_plugins_but_not_runs() {
     let pid = bench.host.show("local").unwrap().instances[0].pid;
     drop(bench.host);
     let there = move || Path::new(&format!("/proc/{pid}")).exists();
-    eventually("the plugin's process ends", || !there()).await;
+    timing::until!(!there(), "the plugin's process ends");
     // The next host finds the run.
     let again = bench_in(bench.dir, timing());
     let local = again.local();
     assert_eq!(local.status(wanted.key).await.unwrap().unwrap().state, RunState::Running);
     local.cancel(wanted.key, 0).await.unwrap();
-    eventually("it ends", || {
+    let has_ended = || {
         let runs = std::fs::read_dir(again.dir.path().join("runs")).unwrap().flatten();
         runs.filter(|entry| entry.path().join("work").is_dir()).all(|entry| entry.path().join("exit.json").exists())
-    })
-    .await;
+    };
+    timing::until!(has_ended(), "the run ends");
 }

@@ -166,11 +166,8 @@ async fn duplicate_jobs_count_as_one_run_and_the_extra_is_cancelled() {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
     assert_eq!(site.adapter.status(run.key).await.unwrap().unwrap().key, run.key);
     site.noted("cancelling the duplicates").await;
-    let deadline = Instant::now() + TIMEOUT;
-    while site.orchard.state().jobs.values().filter(|job| job.phase == "CANCELLED").count() != 1 {
-        assert!(Instant::now() < deadline);
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let cancelled = || site.orchard.state().jobs.values().filter(|job| job.phase == "CANCELLED").count();
+    timing::until!(cancelled() == 1, "the duplicate is cancelled");
     site.adapter.cancel(run.key, 0).await.unwrap();
     site.end(&run).await;
     site.adapter.remove(run.key).await.unwrap();

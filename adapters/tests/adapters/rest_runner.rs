@@ -10,7 +10,6 @@ use adapters::runner::{GatewayConfig, RunnerGateway};
 use cpi::ids::ContentDigest;
 use cpi::reason::ReasonCode;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 /// A site with the unchanged example rules, whose jobs execute the runner.
 async fn site() -> Site {
@@ -71,12 +70,8 @@ async fn of_two_jobs_with_one_tag_only_the_accepted_runner_continues() {
     let script = format!("echo ran >> {}; while [ ! -e {} ]; do sleep 0.02; done", count.display(), go.display());
     let run = shell(&script);
     site.adapter.submit(run.clone()).await.unwrap();
-    let deadline = Instant::now() + TIMEOUT;
-    // The runner that connects second is rejected.
-    while site.orchard.state().jobs.values().filter(|job| job.phase == "SUCCEEDED").count() != 1 {
-        assert!(Instant::now() < deadline);
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let succeeded = || site.orchard.state().jobs.values().filter(|job| job.phase == "SUCCEEDED").count();
+    timing::until!(succeeded() == 1, "the runner that connects second is rejected");
     let listed = site.adapter.list().await.unwrap();
     assert_eq!(listed.iter().filter(|status| status.key == run.key).count(), 1);
     std::fs::write(&go, "").unwrap();

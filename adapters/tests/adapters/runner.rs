@@ -49,15 +49,8 @@ fn request(command: &[&str]) -> RunRequest {
 }
 
 async fn until<T>(gateway: &RunnerGateway, key: &RunKey, what: &str, wanted: impl Fn(&RunState) -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + common::TIMEOUT;
-    loop {
-        let state = gateway.view(OWNER, key).expect("the gateway knows the run").state;
-        if let Some(found) = wanted(&state) {
-            return found;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "waited for {what}, still {state:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let state = || gateway.view(OWNER, key).expect("the gateway knows the run").state;
+    timing::until!(wanted(&state()), "{what}, still {:?}", state())
 }
 
 async fn end(gateway: &RunnerGateway, key: &RunKey) -> RunEnd {
@@ -174,20 +167,13 @@ async fn the_gateway_may_restart_while_the_command_runs() {
     accept(&first, &asked);
     let _runner = start(&first, &asked.key, dir.path());
     let has_output = || first.logs(&asked.key, LogStream::Stdout, 0, 100).is_ok_and(|chunk| chunk.bytes == b"one\n");
-    common::eventually("the first line", has_output).await;
+    timing::until!(has_output(), "the first line");
     let mut config = GatewayConfig::new(&dir.path().join("desk"));
     config.listen = first.address();
     drop(first);
     // The command continues and ends while the gateway is down.
     std::fs::write(&go, "").expect("written");
-    let deadline = tokio::time::Instant::now() + common::TIMEOUT;
-    let again = loop {
-        match RunnerGateway::open(config.clone()).await {
-            Ok(gateway) => break gateway,
-            Err(error) => assert!(tokio::time::Instant::now() < deadline, "{error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+    let again = timing::until!(RunnerGateway::open(config.clone()).await, "the port is free");
     let end = end(&again, &asked.key).await;
     assert_eq!((end.exit_code, code(&end)), (Some(0), None));
     assert_eq!(log(&again, &asked.key, LogStream::Stdout), "one\ntwo\n");
@@ -238,20 +224,22 @@ async fn a_removed_run_is_gone_at_once_and_its_files_soon() {
     }
     assert_eq!(gateway.view(OWNER, &asked.key), None);
     let files = || std::fs::read_dir(dir.path().join("desk")).expect("the gateway's folder").count();
-    common::eventually("nothing but the secret is left", || files() == 1).await;
+    timing::until!(files() == 1, "nothing but the secret is left");
 }
 
 #[tokio::test]
 async fn a_lapsed_lease_freezes_and_a_renewal_thaws() {
     let dir = tempfile::tempdir().expect("a folder");
     let gateway = open_gateway(dir.path()).await;
-    let mut asked = request(&["sh", "-c", "sleep 0.5"]);
+    let go = dir.path().join("go");
+    let mut asked = request(&["sh", "-c", &format!("until [ -e {} ]; do sleep 0.05; done", go.display())]);
     (asked.lease_ttl_ms, asked.max_runtime_ms) = (100, 3_000);
     accept(&gateway, &asked);
     let _runner = start(&gateway, &asked.key, dir.path());
     is(&gateway, &asked.key, RunState::Frozen).await;
     // Frozen time does not count towards the time limit.
     tokio::time::sleep(std::time::Duration::from_millis(asked.max_runtime_ms)).await;
+    std::fs::write(&go, "").expect("written");
     gateway.renew(&asked.key, 60_000);
     until(&gateway, &asked.key, "a thaw", |state| (*state != RunState::Frozen).then_some(())).await;
     assert_eq!(code(&end(&gateway, &asked.key).await), None);
@@ -276,16 +264,16 @@ async fn a_disconnected_runner_freezes_its_command_until_the_gateway_is_back() {
         gateway.renew(&asked.key, asked.lease_ttl_ms);
         is_stopped() == Some(false)
     };
-    common::eventually("the command runs", || runs_under(&first)).await;
+    timing::until!(runs_under(&first), "the command runs");
 
     let mut config = GatewayConfig::new(&dir.path().join("desk"));
     config.listen = first.address();
     drop(first);
-    common::eventually("the command is frozen", || is_stopped() == Some(true)).await;
-    common::eventually("the port is free", || std::net::TcpListener::bind(config.listen).is_ok()).await;
+    timing::until!(is_stopped() == Some(true), "the command is frozen");
+    timing::until!(std::net::TcpListener::bind(config.listen).is_ok(), "the port is free");
 
     let again = RunnerGateway::open(config).await.expect("the gateway opens");
-    common::eventually("the command continues", || runs_under(&again)).await;
+    timing::until!(runs_under(&again), "the command continues");
     again.cancel(&asked.key, 0).expect("cancelled");
     assert_eq!(code(&end(&again, &asked.key).await), Some(ReasonCode::Cancelled));
 }
@@ -300,7 +288,7 @@ async fn a_cancel_ends_everything_that_the_command_started() {
     let asked = request(&["sh", "-c", &script]);
     accept(&gateway, &asked);
     let _runner = start(&gateway, &asked.key, dir.path());
-    common::eventually("the grandchild", || std::fs::read_to_string(&pid).is_ok_and(|text| text.ends_with('\n'))).await;
+    timing::until!(std::fs::read_to_string(&pid).is_ok_and(|text| text.ends_with('\n')), "the grandchild");
     gateway.cancel(&asked.key, 100).expect("asked");
     assert_eq!(code(&end(&gateway, &asked.key).await), Some(ReasonCode::Cancelled));
     let pid = std::fs::read_to_string(&pid).expect("there");
@@ -510,7 +498,7 @@ fn gang(script: &str) -> RunRequest {
 /// Waits until the runner of rank 1 has registered with the gateway.
 async fn until_there(folder: &Path, key: &RunKey) {
     let runner = folder.join("desk").join(adapters::runner::name_of(key)).join("rank-1/runner");
-    common::eventually("rank 1", || runner.exists()).await;
+    timing::until!(runner.exists(), "rank 1");
 }
 
 #[tokio::test]

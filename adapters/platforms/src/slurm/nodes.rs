@@ -224,15 +224,10 @@ mod tests {
         let first = nodes.newest(Duration::ZERO).await.unwrap();
         assert_eq!(first.servers.len(), 1);
         assert!(Arc::ptr_eq(&first, &nodes.newest(Duration::ZERO).await.unwrap()));
-        let renewed = async {
-            while Arc::ptr_eq(&first, &nodes.newest(Duration::MAX).await.unwrap()) {
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(30), renewed).await.expect("it is renewed");
+        timing::until!(!Arc::ptr_eq(&first, &nodes.newest(Duration::MAX).await.unwrap()), "a newer snapshot");
         for _ in 0..2 {
-            // A direct request would block for 8 s.
-            let result = tokio::time::timeout(Duration::from_secs(4), nodes.newest(Duration::ZERO)).await;
+            // A timeout of zero polls once, so this fails if the call waits for Slurm.
+            let result = tokio::time::timeout(Duration::ZERO, nodes.newest(Duration::ZERO)).await;
             assert_eq!(result.expect("at once").unwrap().servers.len(), 1);
         }
     }

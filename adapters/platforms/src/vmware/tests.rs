@@ -355,7 +355,7 @@ async fn power_off_is_noticed_without_polling() {
     // No poller runs in this test.
     tokio::spawn(Arc::clone(&adapter).follow());
     vcenter.lock().unwrap().on = false;
-    let event = tokio::time::timeout(Duration::from_secs(20), events.recv()).await.unwrap().unwrap();
+    let event = tokio::time::timeout(timing::DEADLINE, events.recv()).await.unwrap().unwrap();
     assert!(event.key == key && matches!(event.state, RunState::Ended(_)), "{event:?}");
 }
 
@@ -378,12 +378,7 @@ async fn discarded_clone_is_deleted_when_it_finishes() {
         assert!(!adapter.discard(TAG).await.unwrap());
     }
     vcenter.lock().unwrap().cloned = true;
-    let gone = async {
-        while adapter.find_and_resume(TAG).await.unwrap().is_some() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(20), gone).await.unwrap();
+    timing::until!(adapter.find_and_resume(TAG).await.unwrap().is_none(), "the clone is deleted");
     let vcenter = vcenter.lock().unwrap();
     assert!(vcenter.deleted && !vcenter.on);
 }

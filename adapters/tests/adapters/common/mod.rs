@@ -13,7 +13,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+/// The timeout of each step of the conformance suite, which polls at up to a hundredth of it.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn pool(backend: &str) -> PoolSpec {
     PoolSpec {
@@ -101,15 +102,8 @@ pub fn request(command: &[&str]) -> RunRequest {
 
 #[allow(dead_code, reason = "not every test program uses it")]
 pub async fn until<T>(adapter: &LocalAdapter, key: RunKey, what: &str, wanted: impl Fn(&RunState) -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        let state = adapter.status(key).await.expect("a status").expect("the run is known").state;
-        if let Some(found) = wanted(&state) {
-            return found;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "waited for {what}, still {state:?}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    let state = async || adapter.status(key).await.expect("a status").expect("the run is known").state;
+    timing::until!(wanted(&state().await), "{what}, still {:?}", state().await)
 }
 
 #[allow(dead_code, reason = "not every test program uses it")]
@@ -134,27 +128,10 @@ pub async fn is(adapter: &LocalAdapter, key: RunKey, wanted: RunState) {
     until(adapter, key, &format!("{wanted:?}"), |state| (*state == wanted).then_some(())).await;
 }
 
-/// Polls until `holds` returns true, and panics on timeout.
-#[allow(dead_code, reason = "not every test program uses it")]
-pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(tokio::time::Instant::now() < deadline, "waited for: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
 /// Delays the packing of a run's outputs, which begins by reading `outputs/inputs`. That file must be the FIFO `fifo`.
 /// Returns the time from `submitted` to the packing in ms, rounded up. The delay is longer than that.
 pub async fn delay_packing(fifo: &Path, submitted: std::time::Instant) -> u64 {
-    let writer = std::cell::Cell::new(None);
-    eventually("the packing begins", || {
-        let opened = tokio::net::unix::pipe::OpenOptions::new().open_sender(fifo).ok();
-        let has_reader = opened.is_some();
-        writer.set(opened);
-        has_reader
-    })
-    .await;
+    let _writer = timing::until!(tokio::net::unix::pipe::OpenOptions::new().open_sender(fifo), "the packing begins");
 
     let before_ms = submitted.elapsed().as_millis() as u64 + 1;
     tokio::time::sleep(Duration::from_millis(before_ms + 1)).await;

@@ -21,7 +21,7 @@ async fn a_plugin_follows_the_standby_and_refuses_the_old_node_also_after_a_rest
         site.host.announce(generation, addresses.iter().map(ToString::to_string).collect(), Vec::new());
     };
     announce(&first, 1);
-    eventually("the plugin stores the addresses", || pass.cert.with_file_name("nodes.json").exists()).await;
+    timing::until!(pass.cert.with_file_name("nodes.json").exists(), "the plugin stores the addresses");
     drop((first, spare));
     let second = Site::at(Arc::clone(&dir), addresses[1]).await;
     announce(&second, 2);

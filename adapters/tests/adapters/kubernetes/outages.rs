@@ -4,20 +4,13 @@ use super::{Fault, Setting, SimulatedApiServer, plugin};
 use adapters::contract::Adapter as _;
 use cpi::reason::ReasonCode;
 use serde_json::json;
-use std::time::Duration;
 
 async fn health_shows(setting: &Setting, ready: bool, text: &str) {
-    let shown = async {
-        loop {
-            let health = setting.adapter.health().await;
-            if health.ready == ready && health.notes.iter().any(|note| note.contains(text)) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+    let is_shown = async || {
+        let health = setting.adapter.health().await;
+        health.ready == ready && health.notes.iter().any(|note| note.contains(text))
     };
-    let waited = tokio::time::timeout(Duration::from_secs(60), shown).await;
-    assert!(waited.is_ok(), "{text}: {:?}", setting.adapter.health().await);
+    timing::until!(is_shown().await, "{text:?} in {:?}", setting.adapter.health().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,7 @@
 //! A run has a normal Linux environment, and learns what its limits did to it.
 
 use super::machine::{self, Machine, User, log, on_machine, python, shell};
-use crate::common::{end, eventually, request, run, training};
+use crate::common::{end, request, run, training};
 use adapters::contract::{Adapter as _, LogStream, RunInput};
 use adapters::local::Network;
 use cpi::ids::ContentDigest;
@@ -125,7 +125,7 @@ async fn children_may_finish(machine: Machine) {
         shell(r#"sh -c 'trap "sleep 1.2; touch saved; exit" TERM; touch ready; while :; do sleep 0.05; done'; :"#);
     let (key, work) = (wanted.key, adapter.folder(wanted.key).join("work"));
     adapter.submit(wanted).await.unwrap();
-    eventually("the handler is installed", || work.join("ready").exists()).await;
+    timing::until!(work.join("ready").exists(), "the handler is installed");
     adapter.cancel(key, 60_000).await.unwrap();
     assert!(end(&adapter, key).await.signal == Some(15) && work.join("saved").exists());
 
@@ -133,7 +133,7 @@ async fn children_may_finish(machine: Machine) {
     let key = wanted.key;
     adapter.submit(wanted).await.unwrap();
     let stdout = adapter.folder(key).join("stdout");
-    eventually("the training has begun", || stdout.exists()).await;
+    timing::until!(stdout.exists(), "the training has begun");
     adapter.cancel(key, 600_000).await.unwrap();
     end(&adapter, key).await;
     assert_eq!(log(&adapter, key, LogStream::Stdout).await, training::LOG);

@@ -1,7 +1,7 @@
 //! The options of a job: secrets, transfers, checkpoints and the grace period.
 
 use super::machine::{Machine, User, log, on_machine, shell};
-use crate::common::{TIMEOUT, end, eventually};
+use crate::common::end;
 use adapter_contract::job::{RunArchive, RunCheckpoint, RunOptions};
 use adapter_contract::vault::Secret;
 use adapters::contract::{Adapter as _, LogStream, RunEnd, RunInput, RunKey, RunOutput, RunRequest, RunState};
@@ -76,7 +76,7 @@ async fn secrets_and_transfers_stay_in_the_sandbox(machine: Machine) {
     let wanted = shell("touch out");
     let key = wanted.key;
     adapter.submit_job(wanted, options("slow")).await.unwrap();
-    eventually("there is progress", || adapter.folder(key).join("progress").exists()).await;
+    timing::until!(adapter.folder(key).join("progress").exists(), "there is progress");
     assert!(adapter.progress(key).await.unwrap().is_some());
     assert_eq!(adapter.status(key).await.unwrap().unwrap().state, RunState::Starting);
     adapter.cancel(key, 60_000).await.unwrap();
@@ -116,9 +116,9 @@ async fn checkpoints_are_whole_and_can_be_restored(machine: Machine) {
     let wanted = shell(&format!("{restless}; (echo half; touch begun; sleep 1000) > ckpt/state"));
     let (key, folder) = (wanted.key, adapter.folder(wanted.key));
     adapter.submit_job(wanted, options(200)).await.unwrap();
-    eventually("a folder that never rests is saved", || folder.join("checkpoint-2.tar").exists()).await;
+    timing::until!(folder.join("checkpoint-2.tar").exists(), "a folder that never rests is saved");
     std::fs::write(folder.join("work/go"), "").unwrap();
-    eventually("the file is half written", || folder.join("work/begun").exists()).await;
+    timing::until!(folder.join("work/begun").exists(), "the file is half written");
     tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     adapter.cancel(key, 60_000).await.unwrap();
     assert_eq!(end(&adapter, key).await.reason.unwrap().code, ReasonCode::Cancelled);
@@ -162,7 +162,7 @@ async fn the_last_checkpoint_precedes_the_uploads(machine: Machine) {
 
     // The check of the destination, then the upload.
     for (status, is_saved) in [(200, false), (400, true)] {
-        let (mut stream, _) = tokio::time::timeout(TIMEOUT, store.accept()).await.unwrap().unwrap();
+        let (mut stream, _) = tokio::time::timeout(timing::DEADLINE, store.accept()).await.unwrap().unwrap();
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
             head.push(stream.read_u8().await.unwrap());

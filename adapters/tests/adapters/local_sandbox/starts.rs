@@ -1,7 +1,7 @@
 //! What the start of a run costs, and that the shortcuts which make it cheap change nothing for the run.
 
 use super::machine::{Machine, User, on_machine, shell, stdout};
-use crate::common::{self, end, eventually, is, request, run};
+use crate::common::{self, end, is, request, run};
 use adapter_contract::attach::Target;
 use adapters::contract::{Adapter as _, RunKey, RunState};
 use adapters::local::{LocalAdapter, LocalConfig, Network};
@@ -63,7 +63,7 @@ async fn runs_share_nothing_writable_and_see_the_machines_changes(machine: Machi
     let writer = shell(&format!("set -e; for folder in {folders}; do touch $folder/mine; done; exec sleep 1000"));
     let key = writer.key;
     adapter.submit(writer).await.unwrap();
-    eventually("the first run has written", || adapter.folder(key).join("work/mine").exists()).await;
+    timing::until!(adapter.folder(key).join("work/mine").exists(), "the first run has written");
     assert_eq!(stdout(&adapter, shell(&format!("find {folders} -mindepth 1; id -un"))).await, "causeway\n");
     adapter.cancel(key, 0).await.unwrap();
     end(&adapter, key).await;

@@ -1,7 +1,7 @@
 //! A plugin host whose `rest` plugin drives a private Orchard instance.
 
 use super::{CLIENT_ID, CLIENT_SECRET, Orchard};
-use crate::common::{TIMEOUT, request};
+use crate::common::request;
 use adapters::contract::{Adapter as _, RunEnd, RunRequest, RunState};
 use adapters::host::{HostConfig, Limits, PluginAdapter, PluginHost, PluginSpec, ProgramSpec, Timing};
 use adapters::runner::RunnerGateway;
@@ -9,7 +9,6 @@ use adapters::vault::{Secret, Vault};
 use cpi::resource::PoolSpec;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 const REST: &str = env!("CARGO_BIN_EXE_causeway-adapter-rest");
 
@@ -89,15 +88,11 @@ impl Site {
     }
 
     pub async fn end(&self, run: &RunRequest) -> RunEnd {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let status = self.adapter.status(run.key).await.unwrap().unwrap();
-            if let RunState::Ended(end) = status.state {
-                return end;
-            }
-            assert!(Instant::now() < deadline, "still {status:?}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let ended = async || match self.adapter.status(run.key).await.unwrap().unwrap().state {
+            RunState::Ended(end) => Ok(end),
+            state => Err(state),
+        };
+        timing::until!(ended().await, "the run's end")
     }
 
     pub async fn notes(&self) -> String {
@@ -106,10 +101,6 @@ impl Site {
 
     /// Waits until the plugin's health notes contain `what`.
     pub async fn noted(&self, what: &str) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !self.notes().await.contains(what) {
-            assert!(Instant::now() < deadline, "waited for {what:?}: {}", self.notes().await);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        timing::until!(self.notes().await.contains(what), "{what:?} in {:?}", self.notes().await);
     }
 }

@@ -36,13 +36,8 @@ fn part(rank: u32, sequence: u64) -> Part {
 
 /// Waits for the checkpoint in which both ranks have saved `saves` times.
 async fn until_combined(gateway: &RunnerGateway, key: RunKey, saves: u64) {
-    loop {
-        let found = gateway.whole_checkpoint(key, 0).await.expect("the saves can be combined");
-        if found.is_some_and(|found| found.sequence >= 2 * saves) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let latest = async || gateway.whole_checkpoint(key, 0).await.expect("the saves can be combined");
+    timing::until!(latest().await.is_some_and(|found| found.sequence >= 2 * saves), "save {saves} of both ranks");
 }
 
 #[tokio::test]

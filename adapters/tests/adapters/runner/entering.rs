@@ -123,7 +123,7 @@ async fn a_replica_with_ranks_reports_that_it_shares_the_network() {
     is(&gateway, &run.key, RunState::Running).await;
 
     let has_printed = || gateway.logs(&run.key, LogStream::Stdout, 0, 16).is_ok_and(|log| !log.bytes.is_empty());
-    crate::common::eventually("rank 0 has started", has_printed).await;
+    timing::until!(has_printed(), "rank 0 has started");
     assert_eq!(shared_network(&gateway, run.key).await, RANKS_SHARE_NETWORK);
 
     gateway.cancel(&run.key, 0).unwrap();

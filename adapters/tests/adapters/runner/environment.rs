@@ -1,7 +1,7 @@
 //! What the command inherits from its job, and the conditions in which the runner must work.
 
 use super::{OWNER, accept, code, end, log, open_gateway, request, start};
-use crate::common::{eventually, training};
+use crate::common::training;
 use adapter_contract::job::RunOptions;
 use adapters::contract::LogStream;
 use adapters::vault::Secret;
@@ -91,7 +91,7 @@ async fn a_cancelled_program_can_save_or_learns_that_its_grace_period_was_too_sh
         accept(&gateway, &run);
         let _runner = start(&gateway, &run.key, dir.path());
         let has_printed = || gateway.logs(&run.key, LogStream::Stdout, 0, 1).is_ok_and(|chunk| !chunk.bytes.is_empty());
-        eventually("the program has begun", has_printed).await;
+        timing::until!(has_printed(), "the program has begun");
         gateway.cancel(&run.key, grace_ms).unwrap();
         assert_eq!(code(&end(&gateway, &run.key).await), Some(ReasonCode::Cancelled));
         let printed = log(&gateway, &run.key, stream);

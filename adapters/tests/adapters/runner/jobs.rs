@@ -1,7 +1,7 @@
 //! Job options through the runner and its gateway.
 
 use super::{OWNER, code, end, is, log, open_gateway, request, start};
-use crate::common::{delay_packing, eventually};
+use crate::common::delay_packing;
 use adapter_contract::job::{RunCheckpoint, RunOptions};
 use adapters::contract::{LogStream, RunOutput, RunState};
 use adapters::runner::proto::{self, desk_says, runner_says};
@@ -24,9 +24,7 @@ async fn secrets_stay_off_the_disk_and_are_supplied_again_after_a_restart() {
     open_gateway(dir.path()).await.accept_job(OWNER, &asked, &with_secret()).unwrap();
     let gateway = open_gateway(dir.path()).await;
     let _runner = start(&gateway, &asked.key, dir.path());
-    while !gateway.view(OWNER, &asked.key).unwrap().attended {
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    timing::until!(gateway.view(OWNER, &asked.key).unwrap().attended, "the runner connects");
     gateway.accept_job(OWNER, &asked, &with_secret()).unwrap();
     assert_eq!(code(&end(&gateway, &asked.key).await), None);
     assert_eq!(log(&gateway, &asked.key, LogStream::Stdout), "*** 11\n");
@@ -42,15 +40,8 @@ async fn a_runner_reports_what_its_command_uses() {
     let gateway = open_gateway(dir.path()).await;
     gateway.accept_job(OWNER, &asked, &RunOptions::default()).unwrap();
     let _runner = start(&gateway, &asked.key, dir.path());
-    let reported = async {
-        loop {
-            match gateway.usage(&asked.key).pop().filter(|sample| sample.cpu_milli.is_some()) {
-                Some(sample) => break sample,
-                None => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
-            }
-        }
-    };
-    let sample = tokio::time::timeout(std::time::Duration::from_secs(60), reported).await.unwrap();
+    let reported = || gateway.usage(&asked.key).pop().filter(|sample| sample.cpu_milli.is_some());
+    let sample = timing::until!(reported(), "a sample with the CPU load");
     assert!(sample.memory_bytes > Some(0) && sample.disk_bytes >= Some(3_000_000), "{sample:?}");
     std::fs::write(dir.path().join("stop"), "").unwrap();
     assert_eq!(code(&end(&gateway, &asked.key).await), None);
@@ -160,9 +151,7 @@ async fn a_checkpoint_is_sent_when_the_platform_ends_the_job() {
     gateway.accept_job(OWNER, &asked, &options).unwrap();
     let mut runner = start(&gateway, &asked.key, dir.path());
     is(&gateway, &asked.key, RunState::Running).await;
-    while gateway.logs(&asked.key, LogStream::Stdout, 0, 1).unwrap().bytes.is_empty() {
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    timing::until!(!gateway.logs(&asked.key, LogStream::Stdout, 0, 1).unwrap().bytes.is_empty(), "the trap is set");
     let pid = nix::unistd::Pid::from_raw(runner.id().unwrap() as i32);
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).unwrap();
     runner.wait().await.unwrap();
@@ -187,15 +176,8 @@ async fn a_gangs_checkpoint_has_the_shards_of_all_ranks() {
         let unpacked = std::process::Command::new("tar").arg("-xOf").arg(&found.source).output().unwrap();
         String::from_utf8(unpacked.stdout).unwrap()
     };
-    let both = async {
-        loop {
-            match gateway.whole_checkpoint(asked.key, 0).await.unwrap() {
-                Some(found) if shards(&found) == "first 0\nfirst 1\n" => break found,
-                _ => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
-            }
-        }
-    };
-    let first = tokio::time::timeout(std::time::Duration::from_secs(60), both).await.unwrap();
+    let latest = async || gateway.whole_checkpoint(asked.key, 0).await.unwrap();
+    let first = timing::until!(latest().await.filter(|found| shards(found) == "first 0\nfirst 1\n"), "both shards");
 
     std::fs::write(dir.path().join("fail"), "").unwrap();
     let end = end(&gateway, &asked.key).await;
@@ -214,10 +196,9 @@ async fn a_missing_checkpoint_is_reported_and_a_torn_one_is_not_sent() {
     options.checkpoint = Some(RunCheckpoint { path: "state".to_owned(), every_ms: 200 });
     gateway.accept_job(OWNER, &asked, &options).unwrap();
     let _runner = start(&gateway, &asked.key, dir.path());
-    eventually("the warning", || gateway.progress(&asked.key).is_some_and(|text| text.contains("does not exist")))
-        .await;
+    timing::until!(gateway.progress(&asked.key).is_some_and(|text| text.contains("does not exist")), "the warning");
     std::fs::write(dir.path().join("save"), "").unwrap();
-    eventually("the checkpoint", || gateway.checkpoint(&asked.key, 0).is_some()).await;
+    timing::until!(gateway.checkpoint(&asked.key, 0).is_some(), "the checkpoint");
     std::fs::write(dir.path().join("crash"), "").unwrap();
     assert_eq!(end(&gateway, &asked.key).await.exit_code, Some(1));
     assert_eq!(gateway.checkpoint(&asked.key, 1), None);

@@ -39,9 +39,7 @@ impl Platform {
         tokio::time::sleep(Duration::from_secs(2)).await;
 
         runner.kill().await.expect("killed");
-        while self.gateway.view(OWNER, key).expect("known").attended {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        timing::until!(!self.gateway.view(OWNER, key).expect("known").attended, "the connection closes");
     }
 }
 

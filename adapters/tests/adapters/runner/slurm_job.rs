@@ -1,7 +1,6 @@
 //! The runner inside a Slurm job, with the test sending Slurm's signals.
 
 use super::{OWNER, code, end, is, log, open_gateway, request};
-use crate::common::eventually;
 use adapter_contract::job::{RunMount, RunOptions};
 use adapter_protocol::wire::write_mounts;
 use adapters::contract::{LogStream, RunOutput, RunState};
@@ -29,11 +28,11 @@ async fn a_job_is_suspended_resumed_and_warned_and_still_returns_its_result() {
     let mut runner = runner.kill_on_drop(true).spawn().unwrap();
     let pid = Pid::from_raw(runner.id().unwrap().cast_signed());
 
-    eventually("the orphan is reaped", || {
+    let is_reaped = || {
         let orphan = String::from_utf8(gateway.logs(&run.key, LogStream::Stderr, 0, 100).unwrap().bytes).unwrap();
         orphan.ends_with('\n') && !Path::new("/proc").join(orphan.trim()).exists()
-    })
-    .await;
+    };
+    timing::until!(is_reaped(), "the orphan is reaped");
 
     kill(pid, Signal::SIGTSTP).unwrap();
     is(&gateway, &run.key, RunState::Frozen).await;

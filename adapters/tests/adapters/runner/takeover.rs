@@ -50,7 +50,7 @@ async fn machine(target: SocketAddr, is_gone: Arc<AtomicBool>) -> SocketAddr {
 }
 
 async fn until_attended(gateway: &RunnerGateway, key: &RunKey) {
-    common::eventually("the runner connects", || gateway.view(OWNER, key).unwrap().attended).await;
+    timing::until!(gateway.view(OWNER, key).unwrap().attended, "the runner connects");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -39,13 +39,7 @@ fn children(element: &Element) -> Vec<&str> {
 
 async fn health_until(adapter: &VmwareAdapter, ready: bool, note: &str) {
     let is_it = |health: AdapterHealth| health.ready == ready && health.notes.join("\n").contains(note);
-    let reached = async {
-        while !is_it(adapter.health().await) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let reached = tokio::time::timeout(Duration::from_secs(20), reached).await;
-    assert!(reached.is_ok(), "{note}: {:?}", adapter.health().await);
+    timing::until!(is_it(adapter.health().await), "{note:?} in {:?}", adapter.health().await);
 }
 
 /// A host with a passed-through network card, an on-board graphics chip and two passed-through cards of NVIDIA.
