@@ -1,7 +1,7 @@
 //! Runs the procedures of `docs/operate/security.md` on real processes.
 
 use consensus::store::{RecordBatch, Records, Table};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, items, shell_task, submit, timers, until};
+use e2e::ring::{Ring, RingOptions, causeway, identifier, items, shell_task, submit, timers};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -36,9 +36,8 @@ fn verify(ring: &Ring, at: usize, arguments: &[&str]) -> Value {
 
 /// Waits until the other node responds and holds a checkpoint of the newest record.
 async fn covered(ring: &Ring, at: usize) -> Value {
-    let is_covered = |report: Value| report["uncovered"] == 0 && report["peers"][0]["error"].is_null();
-    until(WAIT_TIMEOUT, || std::future::ready(is_covered(verify(ring, at, &[])))).await.unwrap();
-    verify(ring, at, &[])
+    let is_covered = |report: &Value| report["uncovered"] == 0 && report["peers"][0]["error"].is_null();
+    ring.wait_for_value("a checkpoint at the peer", async || verify(ring, at, &[]), is_covered).await
 }
 
 async fn create_projects(ring: &Ring, at: usize, names: &[&str]) {

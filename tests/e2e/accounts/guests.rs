@@ -1,22 +1,13 @@
 //! What one region can do with another region's tasks and data.
 
 use cpi::ids::ContentDigest;
-use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, output, shell_task, submit, timers, until,
-};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, output, shell_task, submit, timers};
 use node_cli::{CliError, Client};
 use serde_json::{Value, json};
 
 async fn start(client: &Client, document: &Value) -> String {
     let task = submit(client, document, document["name"].as_str().unwrap()).await.expect("accepted");
     task["id"].as_str().unwrap().to_owned()
-}
-
-async fn wait_for(client: &Client, id: &str, condition: impl Fn(&Value) -> bool) {
-    let path = format!("/v1/tasks/{id}");
-    let met =
-        until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| condition(&task)) }).await;
-    assert!(met.is_ok(), "{:?}", client.get(&path, vec![]).await);
 }
 
 /// The status and detail of a refusal.
@@ -36,8 +27,21 @@ fn copy_task(name: &str, input: &Value, durability: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_digest_alone_does_not_read_another_regions_data() {
+async fn regions_and_projects_are_kept_apart() {
     let ring = Ring::start(RingOptions::default()).await.expect("starts");
+    // The first case counts r1's artifacts, and the second its tasks.
+    e2e::share!(
+        &ring,
+        [
+            a_digest_alone_does_not_read_another_regions_data,
+            super::ownership::tasks_plans_and_artifacts_stay_in_their_project_and_region,
+            an_evicted_guest_runs_elsewhere_without_using_an_attempt
+        ]
+    )
+    .await;
+}
+
+async fn a_digest_alone_does_not_read_another_regions_data(ring: &Ring) {
     let (owner, other) = (ring.client(0).unwrap(), ring.client(2).unwrap());
     // The large content is challenged; the small one is always transferred.
     for (size, secret) in [("small", b"canary".to_vec()), ("large", b"canary".repeat(800_000))] {
@@ -86,25 +90,25 @@ async fn a_custodian_cancels_only_what_it_adopted_and_the_history_names_its_regi
 
     let id = start(&clients[0], &document).await;
     let cancel = format!("/v1/tasks/{id}/cancel");
-    for custodian in &clients[1..] {
-        wait_for(custodian, &id, |task| task["state"] == "running" && task["holder"] == "r0").await;
-        let (status, detail) = refusal(custodian.post(&cancel, json!({})).await);
+    for at in [1, 2] {
+        ring.wait_for(at, &format!("/v1/tasks/{id}"), |task| task["state"] == "running" && task["holder"] == "r0")
+            .await;
+        let (status, detail) = refusal(clients[at].post(&cancel, json!({})).await);
         assert!(status == 403 && detail.contains("which r0 manages"), "{status} {detail}");
     }
 
     ring.nodes[0].kill().unwrap();
-    let adopter = std::cell::Cell::new(0);
-    let adopted = until(WAIT_TIMEOUT, || async {
+    let cancel_anywhere = async || {
         for at in [1, 2] {
             if clients[at].post(&cancel, json!({})).await.is_ok() {
-                adopter.set(at);
-                return true;
+                return Some(at);
             }
         }
-        false
-    });
-    adopted.await.expect("one custodian adopts the task");
-    let (client, region) = (&clients[adopter.get()], format!("r{}", adopter.get()));
+        None
+    };
+    let adopter =
+        ring.wait_for_value("a custodian that adopts the task", cancel_anywhere, Option::is_some).await.unwrap();
+    let (client, region) = (&clients[adopter], format!("r{adopter}"));
     assert_eq!(ended(client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "cancelled");
     let events = items(&client.get(&format!("/v1/tasks/{id}/events"), vec![]).await.unwrap());
     assert!(events.iter().all(|event| event["actor_region"].is_string()), "{events:?}");
@@ -121,33 +125,34 @@ async fn the_tasks_of_an_expelled_region_are_cancelled() {
     let mut document = shell_task("long", "sleep 600", &["r1"]);
     document["max_runtime"] = json!("600s");
     let id = start(&ring.client(2).unwrap(), &document).await;
-    let custodian = ring.client(0).unwrap();
-    wait_for(&custodian, &id, |task| task["state"] == "running").await;
+    ring.wait_for_state(0, &id, "running").await;
     ring.nodes[2].kill().unwrap();
-    wait_for(&custodian, &id, |task| task["state"] == "running" && task["holder"] != "r2").await;
+    ring.wait_for(0, &format!("/v1/tasks/{id}"), |task| task["state"] == "running" && task["holder"] != "r2").await;
 
     let expel = || causeway(&ring.nodes[0].data_dir, &["member", "expel", "r2", "--yes"]).unwrap().status.success();
-    until(WAIT_TIMEOUT, || async { expel() }).await.unwrap();
-    wait_for(&custodian, &id, |task| task["state"] == "cancelled").await;
+    ring.wait_until("r2 is expelled", || async { expel() }).await;
+    ring.wait_for_state(0, &id, "cancelled").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_evicted_guest_runs_elsewhere_without_using_an_attempt() {
-    let ring = Ring::start(RingOptions::default()).await.expect("starts");
+async fn an_evicted_guest_runs_elsewhere_without_using_an_attempt(ring: &Ring) {
+    // The lease of an earlier case's run lasts until its origin has acknowledged the result.
+    for at in [1, 2] {
+        ring.wait_for(at, "/v1/guests", |page| items(page).is_empty()).await;
+    }
+
     let origin = ring.client(0).unwrap();
     let mut document = shell_task("guest", "sleep 600", &["r1", "r2"]);
     (document["max_runtime"], document["retry"]["max_attempts"]) = (json!("600s"), json!(1));
     let id = start(&origin, &document).await;
-    wait_for(&origin, &id, |task| task["state"] == "running").await;
-    let task = origin.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap();
+    let task = ring.wait_for_state(0, &id, "running").await;
     let (first, second) = if task["place"]["region"] == "r1" { (1, 2) } else { (2, 1) };
     let cli = |arguments: &[&str]| {
         let done = causeway(&ring.nodes[first].data_dir, arguments).unwrap();
         (done.status.code(), String::from_utf8_lossy(&done.stdout).into_owned())
     };
     let host = ring.client(first).unwrap();
-    let own = start(&host, &shell_task("own", "sleep 50", &[&format!("r{first}")])).await;
-    wait_for(&host, &own, |task| task["state"] == "running").await;
+    let own = start(&host, &shell_task("own", "sleep 600", &[&format!("r{first}")])).await;
+    ring.wait_for_state(first, &own, "running").await;
     assert_eq!(cli(&["pool", "guests", "--origin", "r0", "-o", "name"]), (Some(0), format!("{id}\n")));
     assert_eq!(cli(&["pool", "guests", "--origin", "r2", "-o", "name"]), (Some(0), String::new()));
     assert_eq!(cli(&["pool", "guests", "--pool", "absent"]).0, Some(3));
@@ -155,13 +160,16 @@ async fn an_evicted_guest_runs_elsewhere_without_using_an_attempt() {
     assert_eq!(refusal(host.post(&format!("/v1/guests/{id}/evict"), json!({ "reason": "a\nb" })).await).0, 422);
 
     assert_eq!(cli(&["pool", "evict", &id, "--reason", "maintenance", "-y"]).0, Some(0));
-    wait_for(&origin, &id, |task| task["state"] == "running" && task["place"]["region"] == format!("r{second}")).await;
-    let task = origin.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap();
+    let has_moved = |task: &Value| task["state"] == "running" && task["place"]["region"] == format!("r{second}");
+    let task = ring.wait_for(0, &format!("/v1/tasks/{id}"), has_moved).await;
     assert_eq!(task["ended_runs"][0]["reason"]["detail"], format!("evicted by the operator of r{first}: maintenance"));
     assert_eq!(cli(&["pool", "guests", "-o", "name"]), (Some(0), String::new()));
     let is_audited = || {
         let log = std::fs::read_to_string(ring.nodes[first].data_dir.join("audit.log")).unwrap_or_default();
         log.lines().any(|line| line.contains(&format!("/v1/guests/{id}/evict")) && line.contains("maintenance"))
     };
-    until(WAIT_TIMEOUT, || std::future::ready(is_audited())).await.expect("the eviction is in the audit log");
+    ring.wait_until("the eviction is in the audit log", || std::future::ready(is_audited())).await;
+
+    origin.post(&format!("/v1/tasks/{id}/cancel"), json!({})).await.unwrap();
+    host.post(&format!("/v1/tasks/{own}/cancel"), json!({})).await.unwrap();
 }

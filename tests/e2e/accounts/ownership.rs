@@ -1,7 +1,7 @@
 //! Two projects on real nodes: neither sees, uses or can detect what belongs to the other.
 
 use cpi::ids::{ContentDigest, TaskId};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, input, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, input, items, output, shell_task, submit};
 use futures::{Stream, StreamExt as _};
 use node_cli::{CliError, Client, Extra, StreamEvent, Target};
 use reqwest::Method;
@@ -151,15 +151,13 @@ async fn artifact_looks_absent(user: &Client, digest: &str) {
     looks_absent(digest, &absent, 422, put).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_plans_and_artifacts_stay_in_their_project_and_region() {
-    let ring = Ring::start(RingOptions::default()).await.unwrap();
-    let ann = User::create(&ring, 0, "ann", "submitter", Some("vision")).await;
-    let val = User::create(&ring, 0, "val", "viewer", Some("vision")).await;
-    let bob = User::create(&ring, 0, "bob", "submitter", Some("speech")).await;
+pub(super) async fn tasks_plans_and_artifacts_stay_in_their_project_and_region(ring: &Ring) {
+    let ann = User::create(ring, 0, "ann", "submitter", Some("vision")).await;
+    let val = User::create(ring, 0, "val", "viewer", Some("vision")).await;
+    let bob = User::create(ring, 0, "bob", "submitter", Some("speech")).await;
     // At the provider and custodian r1: a project and a user of the same names, and a role for all its projects.
-    let namesake = User::create(&ring, 1, "ann", "submitter", Some("vision")).await;
-    let regional = User::create(&ring, 1, "reg", "submitter", None).await;
+    let namesake = User::create(ring, 1, "ann", "submitter", Some("vision")).await;
+    let regional = User::create(ring, 1, "reg", "submitter", None).await;
     let mut watch = bob.events("/v1/watch", query("topics", "tasks"), None).await.unwrap();
     let mut remote_watch = namesake.events("/v1/watch", query("topics", "tasks"), None).await.unwrap();
 
@@ -177,7 +175,10 @@ async fn tasks_plans_and_artifacts_stay_in_their_project_and_region() {
     let copy = ended(&custodian, &id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!((&copy["project"], &copy["principal"]), (&json!("vision@r0"), &json!("ann@r0")));
     for digest in &digests {
-        until(WAIT_TIMEOUT, || async { custodian.has_artifact(digest.parse().unwrap()).await.unwrap() }).await.unwrap();
+        ring.wait_until("the custodian has the artifact", || async {
+            custodian.has_artifact(digest.parse().unwrap()).await.unwrap()
+        })
+        .await;
     }
 
     for user in [&bob, &namesake, &regional] {
@@ -294,10 +295,8 @@ async fn machines_and_idempotency_keys_stay_with_their_owners() {
     assert_eq!(stop(&ann, &machine).await.unwrap()["project"], "vision");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revoked_token_ends_its_streams_and_downloads() {
-    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
-    let ann = User::create(&ring, 0, "ann", "submitter", Some("vision")).await;
+pub(super) async fn a_revoked_token_ends_its_streams_and_downloads(ring: &Ring) {
+    let ann = User::create(ring, 0, "ann", "submitter", Some("vision")).await;
     let mut document = shell_task("waits", WAITS, &[]);
     document["max_runtime"] = json!("10m");
     let id = text(&submit(&ann, &document, "key").await.unwrap()["id"]);
@@ -317,7 +316,7 @@ async fn a_revoked_token_ends_its_streams_and_downloads() {
     // A run's log can be read before its start is recorded.
     let admin = ring.client(0).unwrap();
     let path = format!("/v1/tasks/{id}");
-    until(WAIT_TIMEOUT, || async { admin.get(&path, vec![]).await.unwrap()["state"] == "running" }).await.unwrap();
+    ring.wait_for_state(0, &id, "running").await;
 
     ann.revoke(&admin).await;
     for stream in streams {
@@ -326,4 +325,5 @@ async fn a_revoked_token_ends_its_streams_and_downloads() {
     let mut pieces = std::pin::pin!(pieces.filter_map(async |piece| piece.err()));
     assert!(pieces.next().await.is_some(), "the download is aborted");
     assert_eq!(admin.get(&path, vec![]).await.unwrap()["state"], "running");
+    admin.post(&format!("{path}/cancel"), json!({})).await.unwrap();
 }

@@ -1,6 +1,6 @@
 //! Quotas of projects and partner regions, set with the CLI and enforced by real nodes.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, shell_task, submit};
 use node_cli::{CliError, Client, Target};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -49,14 +49,8 @@ fn refusal(answer: Result<Value, CliError>) -> (u16, String) {
     }
 }
 
-async fn wait_for(client: &Client, path: &str, condition: impl Fn(&Value) -> bool) {
-    let met =
-        until(WAIT_TIMEOUT, || async { client.get(path, vec![]).await.is_ok_and(|found| condition(&found)) }).await;
-    assert!(met.is_ok(), "{:?}", client.get(path, vec![]).await);
-}
-
-async fn wait_for_running(client: &Client, count: usize) {
-    wait_for(client, "/v1/tasks?state=running", |page| items(page).len() == count).await;
+async fn wait_for_running(ring: &Ring, at: usize, count: usize) {
+    ring.wait_for(at, "/v1/tasks?state=running", |page| items(page).len() == count).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -77,7 +71,7 @@ async fn a_projects_limits_hold_for_concurrent_submissions_and_after_a_restart()
     for (status, detail) in refused.into_iter().map(refusal) {
         assert!(status == 422 && detail.contains("project vision on open tasks is 5, with 5 in use"), "{detail}");
     }
-    wait_for_running(&client, 2).await;
+    wait_for_running(&ring, 0, 2).await;
 
     ring.kill_and_restart(0).await.unwrap();
     let client = client_in(&ring, "vision");
@@ -86,7 +80,7 @@ async fn a_projects_limits_hold_for_concurrent_submissions_and_after_a_restart()
     assert!(["vision", "5 / 5", "2 / unlimited", "4 / 4"].iter().all(|cell| shown.contains(cell)), "{shown}");
     let waiting = items(&client.get("/v1/tasks?state=pending", vec![]).await.unwrap());
     let waiting = waiting[0]["id"].as_str().unwrap();
-    wait_for(&client, &format!("/v1/tasks/{waiting}"), |task| task["reason"]["code"] == "quota_exceeded").await;
+    ring.wait_for(0, &format!("/v1/tasks/{waiting}"), |task| task["reason"]["code"] == "quota_exceeded").await;
 
     ok(&ring, 0, "quota set --project vision --chips 5 --open-tasks unlimited");
     let file = ring.folder().join("task.json");
@@ -96,9 +90,9 @@ async fn a_projects_limits_hold_for_concurrent_submissions_and_after_a_restart()
         assert!(shown.contains("project vision on chips is 5, with 4 in use; the task needs 2"), "{line}: {shown}");
     }
     ok(&ring, 0, "quota set --project vision --chips 8");
-    wait_for_running(&client, 4).await;
+    wait_for_running(&ring, 0, 4).await;
     ok(&ring, 0, "quota remove --project vision");
-    wait_for_running(&client, 5).await;
+    wait_for_running(&ring, 0, 5).await;
     assert_eq!(ok(&ring, 0, "quota list -o name"), "");
 }
 
@@ -120,7 +114,7 @@ async fn uploads_and_results_count_against_stored_bytes() {
     let document = shell_task("writer", "head -c 8192 /dev/zero > out", &[]);
     let id = id_of(submit(&client, &document, "first").await);
     assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
-    wait_for(&client, path, |quota| quota["stored_bytes"]["used"] == 14 << 10).await;
+    ring.wait_for(0, path, |quota| quota["stored_bytes"]["used"] == 14 << 10).await;
 
     ring.kill_and_restart(0).await.unwrap();
     let client = client_in(&ring, "vision");
@@ -165,10 +159,10 @@ async fn members_read_only_their_own_quota_and_a_removed_project_leaves_none() {
     admin.call(Method::DELETE, "/v1/projects/vision", Default::default()).await.unwrap();
     assert_eq!(refusal(admin.call(Method::DELETE, "/v1/projects/speech", Default::default()).await).0, 409);
     let names = |page: &Value| items(page).iter().map(|quota| quota["name"].clone()).collect::<Vec<_>>();
-    wait_for(&admin, "/v1/quotas", |page| names(page) == ["r0", "speech"]).await;
+    ring.wait_for(0, "/v1/quotas", |page| names(page) == ["r0", "speech"]).await;
     ok(&ring, 0, "project remove speech --cascade --yes");
-    wait_for(&admin, &format!("/v1/tasks/{id}"), |task| task["state"] == "cancelled").await;
-    wait_for(&admin, "/v1/quotas", |page| names(page) == ["r0"]).await;
+    ring.wait_for_state(0, &id, "cancelled").await;
+    ring.wait_for(0, "/v1/quotas", |page| names(page) == ["r0"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -180,7 +174,7 @@ async fn a_provider_limits_a_partner_across_a_restart() {
     let mut document = sleeper(2, &["r1"]);
     document["inputs"] = json!([input(&origin, "in", &[1; 3 << 10]).await.unwrap()]);
     submit(&origin, &document, "first").await.unwrap();
-    wait_for_running(&origin, 1).await;
+    wait_for_running(&ring, 0, 1).await;
 
     ring.kill_and_restart(1).await.unwrap();
     let shown = ok(&ring, 1, "quota show --partner r0");
@@ -189,13 +183,13 @@ async fn a_provider_limits_a_partner_across_a_restart() {
     let names = |text: &'static str| {
         move |task: &Value| task["reason"]["detail"].as_str().is_some_and(|why| why.contains(text))
     };
-    wait_for(&origin, &second, names("partner r0 at r1 on chips is 3, with 2 in use")).await;
+    ring.wait_for(0, &second, names("partner r0 at r1 on chips is 3, with 2 in use")).await;
     let other = ring.client(2).unwrap();
     submit(&other, &sleeper(4, &["r1"]), "other").await.unwrap();
-    wait_for_running(&other, 1).await;
+    wait_for_running(&ring, 2, 1).await;
 
     ok(&ring, 1, "quota set --partner r0 --chips unlimited");
-    wait_for(&origin, &second, names("on stored bytes is 4 KiB, with 3 KiB in use")).await;
+    ring.wait_for(0, &second, names("on stored bytes is 4 KiB, with 3 KiB in use")).await;
     ok(&ring, 1, "quota remove --partner r0");
-    wait_for_running(&origin, 2).await;
+    wait_for_running(&ring, 0, 2).await;
 }

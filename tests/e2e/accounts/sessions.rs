@@ -1,12 +1,10 @@
 //! A browser's session: the cookie and its CSRF token.
 
-use e2e::ring::{Ring, RingOptions};
+use e2e::ring::Ring;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cookie_changes_nothing_without_its_csrf_token_and_ends_with_a_new_password() {
-    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+pub(super) async fn a_cookie_changes_nothing_without_its_csrf_token_and_ends_with_a_new_password(ring: &Ring) {
     let admin = ring.client(0).unwrap();
     admin.post("/v1/users", json!({ "name": "alice", "password": "first password" })).await.unwrap();
     let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();

@@ -3,7 +3,7 @@
 use crate::accounts::ownership::{User, WAITS, client_with, download, ends, refusal, text};
 use crate::durability::custody::{freeze, release};
 use data_encoding::BASE64URL_NOPAD;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, ended, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, ended, items, output, shell_task, submit};
 use ed25519_dalek::Signer as _;
 use futures::StreamExt as _;
 use node_cli::{Client, Target};
@@ -32,7 +32,7 @@ fn waiting_task(name: &str) -> Value {
 /// Waits until both custodians show the task in `state`.
 async fn custodians_show(ring: &Ring, id: &str, state: &str) {
     for at in [1, 2] {
-        crate::federation::governance::shows(ring, at, &format!("/v1/tasks/{id}"), "/state", json!(state)).await;
+        ring.wait_for_state(at, id, state).await;
     }
 }
 
@@ -103,7 +103,7 @@ impl Cli<'_> {
 
 /// The standard output and standard error of a command that must succeed.
 async fn succeeds(command: &mut Command) -> (String, String) {
-    let done = tokio::time::timeout(2 * WAIT_TIMEOUT, command.output()).await.unwrap().unwrap();
+    let done = tokio::time::timeout(WAIT_TIMEOUT, command.output()).await.unwrap().unwrap();
     let [stdout, stderr] = [done.stdout, done.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     assert!(done.status.success(), "{command:?}: {stderr}");
     (stdout, stderr)
@@ -149,17 +149,20 @@ async fn a_ticket_opens_one_task_while_its_token_is_valid() {
     for (at, region) in [(1, "r1"), (2, "r2")] {
         let holder = at_custodian(&ring, &ticket, region, &secret);
         let task = holder.get(&path, vec![]).await.unwrap();
-        until(WAIT_TIMEOUT, || async { holder.get(&format!("{path}/artifacts?wait=true"), vec![]).await.is_ok() })
-            .await
-            .unwrap();
+        ring.wait_until("the custodian has the results", || async {
+            holder.get(&format!("{path}/artifacts?wait=true"), vec![]).await.is_ok()
+        })
+        .await;
         assert_eq!(output(&holder, &task, "out").await.unwrap(), b"own");
-        until(WAIT_TIMEOUT, || async {
+        ring.wait_until("the custodian has the log", || async {
             download(&holder, &format!("{path}/logs")).await.is_ok_and(|log| log == b"log\n")
         })
-        .await
-        .unwrap();
+        .await;
         let operator = ring.client(at).unwrap();
-        until(WAIT_TIMEOUT, || async { output(&operator, &other_task, "out").await.is_ok() }).await.unwrap();
+        ring.wait_until("the custodian has the other output", || async {
+            output(&operator, &other_task, "out").await.is_ok()
+        })
+        .await;
         let other_output = format!("/v1/artifacts/{}", text(&other_task["artifacts"][0]["digest"]));
         for hidden in [format!("/v1/tasks/{other}"), other_output] {
             assert_eq!(refusal(download(&holder, &hidden).await).0, 404, "{hidden}");

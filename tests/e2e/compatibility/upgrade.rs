@@ -1,10 +1,10 @@
 //! A rolling upgrade from an earlier release to this build, under load. Run it with `make upgrade-test`.
 
-use crate::federation::governance::{get, replicated, run, shows};
+use crate::federation::governance::{get, replicated, run};
 use consensus::registry::command::GOVERNANCE_FROM;
 use e2e::registry::{arrives, status, voters};
 use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, ended, identifier, items, output, shell_task, submit, until,
+    Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, ended, has, identifier, items, output, shell_task, submit, until,
 };
 use node_lab::process::NodeProcess;
 use serde_json::{Value, json};
@@ -73,7 +73,7 @@ async fn upgrade(ring: &mut Ring, at: usize) {
     let task = submit(&ring.client(origin).unwrap(), &document, &format!("spanning-{at}")).await.unwrap();
     let id = task["id"].as_str().unwrap();
     let path = format!("/v1/tasks/{id}");
-    shows(ring, origin, &path, "/state", json!("running")).await;
+    ring.wait_for(origin, &path, has("/state", "running")).await;
     let fence = get(ring, origin, &path).await["fence"].clone();
     assert!(fence.is_string(), "{}", get(ring, origin, &path).await);
 
@@ -92,7 +92,7 @@ async fn upgrade_all(ring: &mut Ring, acknowledged: &[Mutex<Acknowledged>]) {
         assert_eq!(status(ring, 0).await["ring_version"], old_ring_version(), "r{at} is not upgraded yet");
         upgrade(ring, at).await;
         if at == 0 && is_first_release() {
-            shows(ring, 0, "/v1/members/r1", "/version", json!("0.1.0")).await;
+            ring.wait_for(0, "/v1/members/r1", has("/version", "0.1.0")).await;
             let early = causeway(&ring.nodes[0].data_dir, &["member", "policy", "--approvals", "majority"]).unwrap();
             assert_eq!(early.status.code(), Some(5), "{}", String::from_utf8_lossy(&early.stderr));
         }
@@ -101,7 +101,7 @@ async fn upgrade_all(ring: &mut Ring, acknowledged: &[Mutex<Acknowledged>]) {
         progress(acknowledged).await;
     }
     for at in 0..NODES {
-        shows(ring, at, "/v1/registry", "/ring_version", json!(GOVERNANCE_FROM)).await;
+        ring.wait_for(at, "/v1/registry", has("/ring_version", GOVERNANCE_FROM)).await;
     }
     progress(acknowledged).await;
 }
@@ -112,7 +112,7 @@ async fn a_rolling_upgrade_loses_nothing() {
     let mut ring =
         Ring::start(RingOptions { nodes: NODES, program: old_program(), ..RingOptions::default() }).await.unwrap();
     voters(&ring, 0, NODES).await.unwrap();
-    shows(&ring, 0, "/v1/registry", "/ring_version", json!(old_ring_version())).await;
+    ring.wait_for(0, "/v1/registry", has("/ring_version", old_ring_version())).await;
     let invitation = ring.client(0).unwrap().post("/v1/members/invitations", json!({})).await.unwrap();
 
     // Handles that only find the nodes' APIs, so that the processes can be replaced meanwhile.
@@ -143,7 +143,7 @@ async fn a_rolling_upgrade_loses_nothing() {
         let Acknowledged { tasks, identifiers } = acknowledged.into_inner().unwrap();
         let client = ring.client(at).unwrap();
         for (id, name) in &tasks {
-            let task = ended(&client, id, 2 * WAIT_TIMEOUT).await.unwrap();
+            let task = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
             assert_eq!(task["state"], "succeeded", "{task}");
             assert_eq!(output(&client, &task, "out").await.unwrap(), format!("{name}\n").as_bytes());
         }
@@ -165,7 +165,7 @@ async fn a_rolling_upgrade_loses_nothing() {
     assert!(versions.iter().all(|version| *version == versions[0]), "{versions:?}");
     run(&ring, 0, &["member", "revoke", invitation["token"].as_str().unwrap()]);
     run(&ring, 0, &["member", "policy", "--approvals", "majority"]);
-    shows(&ring, 2, "/v1/policy", "/majority", json!(true)).await;
+    ring.wait_for(2, "/v1/policy", has("/majority", true)).await;
     println!("upgraded {NODES} nodes to {}: all {total} tasks and {total} registrations survived", versions[0]);
 }
 
@@ -185,11 +185,11 @@ async fn evictions_cross_releases_and_a_node_with_extensions_rolls_back() {
         let task = submit(&ring.client(origin).unwrap(), &document, name).await.unwrap();
         let id = task["id"].as_str().unwrap().to_owned();
         let path = format!("/v1/tasks/{id}");
-        shows(ring, origin, &path, "/state", json!("running")).await;
+        ring.wait_for(origin, &path, has("/state", "running")).await;
         run(ring, second, &["pool", "uncordon", "main"]);
         run(ring, first, &["pool", "evict", &id, "-y"]);
-        shows(ring, origin, &path, "/place/region", json!(regions[1])).await;
-        shows(ring, origin, &path, "/state", json!("running")).await;
+        ring.wait_for(origin, &path, has("/place/region", json!(regions[1]))).await;
+        ring.wait_for(origin, &path, has("/state", "running")).await;
         (origin, id)
     };
     let before = evicted(&ring, "before", 0, [1, 2]).await;
@@ -207,7 +207,7 @@ async fn evictions_cross_releases_and_a_node_with_extensions_rolls_back() {
     assert!(agreement.contains("acceptance") && agreement.contains("policy_refused"), "{agreement}");
     for (origin, id) in [before, old_origin, old_provider] {
         run(&ring, origin, &["task", "cancel", &id, "--yes"]);
-        shows(&ring, 0, &format!("/v1/tasks/{id}"), "/state", json!("cancelled")).await;
+        ring.wait_for_state(0, &id, "cancelled").await;
     }
     let log = std::fs::read_to_string(&ring.nodes[0].log).unwrap();
     for refusal in ["failed to decode messages", "rejected negotiation frame", "rejected custody frame"] {

@@ -1,8 +1,8 @@
 //! Runs the procedures of `docs/operate/backup.md` on real processes.
 
-use super::custody::freeze;
+use super::custody::{freeze, release};
 use e2e::registry::{arrives, commit, status, voters};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -91,14 +91,18 @@ async fn lose_and_restore(ring: &mut Ring, at: usize) -> PathBuf {
     file
 }
 
+/// Waits until the registry has one learner, and returns its index. Members are numbered in join order.
+async fn only_learner(ring: &Ring) -> usize {
+    let has_one = |status: &Value| status["learners"].as_array().is_some_and(|learners| learners.len() == 1);
+    let status = ring.wait_for(0, "/v1/registry", has_one).await;
+    (1..ring.nodes.len()).find(|at| status["learners"][0] == format!("m{}", at + 1)).unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_founder_a_voter_and_a_learner_are_restored() {
     let mut ring = Ring::start(RingOptions { nodes: 4, ..RingOptions::default() }).await.unwrap();
     voters(&ring, 0, 3).await.unwrap();
-    let learners = || async { status(&ring, 0).await["learners"].as_array().cloned().unwrap_or_default() };
-    until(WAIT_TIMEOUT, || async { learners().await.len() == 1 }).await.unwrap();
-    let member = learners().await.remove(0);
-    let learner = (1..4).find(|at| member == format!("m{}", at + 1)).unwrap();
+    let learner = only_learner(&ring).await;
     let voter = (1..4).find(|at| *at != learner).unwrap();
     lose_and_restore(&mut ring, learner).await;
     lose_and_restore(&mut ring, voter).await;
@@ -121,13 +125,16 @@ async fn a_task_that_ended_after_the_backup_does_not_run_again() {
     let mut ring = Ring::start(RingOptions::default()).await.unwrap();
     voters(&ring, 0, 3).await.unwrap();
     let client = ring.client(1).unwrap();
-    let task = submit(&client, &shell_task("open", "sleep 5; date +%N > out", &["r2"]), "open").await.unwrap();
+    let document = shell_task("open", "until [ -e go ]; do sleep 0.1; done; date +%N > out", &["r2"]);
+    let task = submit(&client, &document, "open").await.unwrap();
     let id = task["id"].as_str().unwrap();
     let mut array = shell_task("array", "touch out", &["r2"]);
     (array["array"], array["after"]) = ("0-2%2".into(), id.into());
     let array = submit(&client, &array, "array").await.unwrap();
     let array = array["id"].as_str().unwrap();
     let file = back_up(&ring, 1, &[]);
+    ring.wait_for_state(1, id, "running").await;
+    release(&ring, 2);
     ended(&client, array, WAIT_TIMEOUT).await.unwrap();
     let task = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(task["state"], "succeeded");
@@ -155,21 +162,16 @@ async fn a_restored_origin_fetches_newer_results_and_inputs_unasked() {
     let mut open = shell_task("open", "sleep 60", &["r2"]);
     open["inputs"] = json!([e2e::ring::input(&client, "in", b"input").await.unwrap()]);
     let id = submit(&client, &open, "open").await.unwrap()["id"].as_str().unwrap().to_owned();
-    shown(&ring, 1, &format!("/v1/tasks/{id}"), |task| task["inputs_kept"] == "copied").await;
+    ring.wait_for(1, &format!("/v1/tasks/{id}"), |task| task["inputs_kept"] == "copied").await;
     let workdir = ring.folder().join("workdir");
     std::fs::create_dir(&workdir).unwrap();
     std::fs::write(workdir.join("in"), "from the folder").unwrap();
     let failing =
         ["run", "--name", "failing", "--in", "r2", "--workdir", text(&workdir), "--", "sh", "-c", "cat in; exit 3"];
     assert!(run(&ring, 1, &failing).1.contains("from the folder"));
-    until(WAIT_TIMEOUT, || async { run(&ring, 1, &["task", "get", "failing", "-o", "json"]).1.contains("\"copied\"") })
-        .await
-        .unwrap();
+    ring.wait_for_output(1, "task get failing -o json", "\"copied\"").await;
     // This responds once the custodian has its copy.
-    let artifacts = format!("/v1/tasks/{}/artifacts", task["id"].as_str().unwrap());
-    let custodian = ring.client(0).unwrap();
-    let is_copied = || async { custodian.get(&artifacts, vec![("wait", Some("true".into()))]).await.is_ok() };
-    until(WAIT_TIMEOUT, is_copied).await.unwrap();
+    ring.wait_for(0, &format!("/v1/tasks/{}/artifacts?wait=true", task["id"].as_str().unwrap()), |_| true).await;
 
     lose(&mut ring, 1);
     restore(&ring, 1, &file);
@@ -177,12 +179,11 @@ async fn a_restored_origin_fetches_newer_results_and_inputs_unasked() {
     let client = ring.client(1).unwrap();
     let input = json!({ "artifacts": open["inputs"] });
     for (view, path, content) in [(&task, "out", "newer\n"), (&input, "in", "input")] {
-        let has_it = || async { output(&client, view, path).await.is_ok_and(|bytes| bytes == content.as_bytes()) };
-        assert!(until(WAIT_TIMEOUT, has_it).await.is_ok(), "{path}: {:?}", output(&client, view, path).await);
+        let read = async || output(&client, view, path).await.ok();
+        ring.wait_for_value(path, read, |bytes| bytes.as_deref() == Some(content.as_bytes())).await;
     }
     succeed(&ring, 1, &["task", "cancel", &id, "--yes"]);
-    let retry = || run(&ring, 1, &["task", "retry", "failing", "--wait", "--logs"]);
-    assert!(until(WAIT_TIMEOUT, || async { retry().1.contains("from the folder") }).await.is_ok(), "{:?}", retry());
+    ring.wait_for_output(1, "task retry failing --wait --logs", "from the folder").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -206,8 +207,8 @@ async fn a_lone_founder_is_restored_and_never_founds_a_second_registry() {
             std::fs::remove_dir_all(data_dir.join(name)).unwrap();
         }
         ring.nodes[0].start().unwrap();
-        until(WAIT_TIMEOUT, || std::future::ready(ring.nodes[0].ended().unwrap().is_some())).await.unwrap();
-        assert!(ring.nodes[0].last_words().contains("Raft log is missing"), "{}", ring.nodes[0].last_words());
+        let log_tail = ring.wait_for_exit(0).await;
+        assert!(log_tail.contains("Raft log is missing"), "{log_tail}");
     }
 
     let original = std::fs::read(&config).unwrap();
@@ -233,7 +234,7 @@ async fn the_only_voter_of_two_members_is_restored() {
     let recover = ["registry", "recover", "--yes", "--config", text(&config)];
     // As after `causeway setup`.
     let majority = || run(&ring, 0, &["member", "policy", "--admission-approvals", "majority"]).0 == 0;
-    until(WAIT_TIMEOUT, || std::future::ready(majority())).await.unwrap();
+    ring.wait_until("the policy is accepted", || std::future::ready(majority())).await;
     let file = back_up(&ring, 0, &[]);
 
     let later = identifier(1, 100);
@@ -274,23 +275,12 @@ async fn the_only_voter_of_two_members_is_restored() {
     }
 }
 
-/// Waits until `path` at a node satisfies `wanted`, and returns it.
-async fn shown(ring: &Ring, at: usize, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    let get = || async { ring.client(at).ok()?.get(path, Vec::new()).await.ok() };
-    let waited = until(WAIT_TIMEOUT, || async { get().await.is_some_and(|value| wanted(&value)) }).await;
-    assert!(waited.is_ok(), "{path} at r{at}: {:?}", get().await);
-    get().await.unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_node_catches_up_and_keeps_its_runs_although_a_partner_is_late() {
     let mut ring = Ring::start(RingOptions { nodes: 4, ..RingOptions::default() }).await.unwrap();
     voters(&ring, 0, 3).await.unwrap();
     // The learner is restored, so that the registry keeps its quorum without the partner.
-    let learners = || async { status(&ring, 0).await["learners"].as_array().cloned().unwrap_or_default() };
-    until(WAIT_TIMEOUT, || async { learners().await.len() == 1 }).await.unwrap();
-    let learner = learners().await.remove(0);
-    let at = (1..4).find(|at| learner == format!("m{}", at + 1)).unwrap();
+    let at = only_learner(&ring).await;
     let partner = at % 3 + 1;
     let cli = |ring: &Ring, at, line: &str| succeed(ring, at, &line.split(' ').collect::<Vec<_>>());
     let begin = async |ring: &Ring, origin, provider: usize, name: &str, more: Value| {
@@ -299,7 +289,7 @@ async fn a_restored_node_catches_up_and_keeps_its_runs_although_a_partner_is_lat
         document.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         let task = submit(&ring.client(origin).unwrap(), &document, name).await.unwrap();
         let id = task["id"].as_str().unwrap().to_owned();
-        shown(ring, origin, &format!("/v1/tasks/{id}"), |task| task["state"] == "running").await;
+        ring.wait_for_state(origin, &id, "running").await;
         (origin, id)
     };
     cli(&ring, at, "budget set --project default --amount 5000 --currency CNY --hard");
@@ -318,14 +308,14 @@ async fn a_restored_node_catches_up_and_keeps_its_runs_although_a_partner_is_lat
         let (_, id) = begin(&ring, buyer, seller, "paid", json!({ "resources": chips })).await;
         cli(&ring, buyer, &format!("task cancel {id} --yes"));
         let path = format!("/v1/receipts?task={id}");
-        let receipt = shown(&ring, at, &path, |page| page["items"][0]["state"] == "confirmed").await;
+        let receipt = ring.wait_for(at, &path, |page| page["items"][0]["state"] == "confirmed").await;
         assert_ne!(receipt["items"][0]["amount_micro"], 0);
         receipts.push((path, receipt));
     }
     cli(&ring, at, &format!("payment record --from r{partner} --amount 7 --currency CNY --reference TX-1 --yes"));
-    shown(&ring, partner, "/v1/payments", |page| page["items"][0]["state"] == "received").await;
+    ring.wait_for(partner, "/v1/payments", |page| page["items"][0]["state"] == "received").await;
     let accounts = async |ring: &Ring| {
-        let mut all = e2e::ring::items(&shown(ring, at, "/v1/ledger/balances", |_| true).await);
+        let mut all = e2e::ring::items(&ring.get(at, "/v1/ledger/balances").await.unwrap());
         all.retain(|it| {
             ["partner", "project", "cash"].iter().any(|kind| it["account"].as_str().unwrap().starts_with(kind))
         });
@@ -347,20 +337,20 @@ async fn a_restored_node_catches_up_and_keeps_its_runs_although_a_partner_is_lat
     assert!(early.contains(&format!("r{partner}: waiting")), "{early}");
     assert!(cli(&ring, at, "task list -o json").contains(&runs[0].1));
     start(&mut ring, partner).await;
-    let report = shown(&ring, at, "/v1/restore", |report| report["finished"] == true).await;
+    let report = ring.wait_for(at, "/v1/restore", |report| report["finished"] == true).await;
     assert_eq!((&report["leases"], &report["tasks_without_owner"]), (&json!(1), &json!([])), "{report}");
     let late = cli(&ring, at, "restore --status");
     assert!(late.contains(&format!("r{partner}: recovered, receipts 2, payments 1")), "{late}");
     assert_eq!(accounts(&ring).await, before);
     for (path, receipt) in &receipts {
-        shown(&ring, at, path, |page| page == receipt).await;
+        ring.wait_for(at, path, |page| page == receipt).await;
     }
     let spent = receipts[0].1["items"][0]["amount_micro"].as_u64();
-    shown(&ring, at, "/v1/budgets", |page| page["items"][0]["spent_micro"].as_u64() >= spent).await;
+    ring.wait_for(at, "/v1/budgets", |page| page["items"][0]["spent_micro"].as_u64() >= spent).await;
 
     // Only a run that is still alive ends by the cancellation's signal.
     for (origin, id) in &runs {
-        shown(&ring, *origin, &format!("/v1/tasks/{id}"), |task| task["state"] == "running").await;
+        ring.wait_for_state(*origin, id, "running").await;
         cli(&ring, *origin, &format!("task cancel {id} --yes"));
         let task = ended(&ring.client(*origin).unwrap(), id, WAIT_TIMEOUT).await.unwrap();
         assert_eq!((&task["runs"], &task["signal"]), (&json!(1), &json!(15)), "{task}");

@@ -1,12 +1,11 @@
 //! Custody with real processes: a task survives the loss of its origin and has exactly one result.
 
 use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, files_below, history, holds, input, output, shell_task, submit,
-    timers, until,
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, files_below, has, history, holds, input, output, shell_task,
+    submit, timers,
 };
 use futures::TryStreamExt as _;
 use serde_json::{Value, json};
-use std::time::Duration;
 
 fn options() -> RingOptions {
     let extra = "[negotiation]\ndurability = \"quorum\"\n".to_owned();
@@ -38,10 +37,7 @@ async fn kept_task_ending(ring: &Ring, script: &str) -> (String, Vec<usize>) {
     let custodians: Vec<usize> = custodians.iter().map(number).collect();
     assert_eq!((custodians.len(), custodians[0]), (3, 0), "{task}");
     let id = task["id"].as_str().expect("it has an id").to_owned();
-    let path = format!("/v1/tasks/{id}");
-    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") })
-        .await
-        .expect("it runs");
+    ring.wait_for_state(0, &id, "running").await;
     (id, custodians)
 }
 
@@ -52,10 +48,14 @@ pub(crate) fn freeze(ring: &Ring, at: usize, on: bool) {
     kill(pid, if on { Signal::SIGSTOP } else { Signal::SIGCONT }).expect("the node's process can be signalled");
 }
 
-/// The custodian that currently manages a task, according to node `at`.
-async fn holder(ring: &Ring, at: usize, id: &str) -> String {
-    let task = ring.client(at).expect("runs").get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap_or_default();
-    task["holder"].as_str().map(str::to_owned).unwrap_or_default()
+/// Whether a custodian other than the origin manages the task.
+fn is_adopted(task: &Value) -> bool {
+    task["holder"].as_str().is_some_and(|holder| holder != "r0")
+}
+
+/// Whether the origin has been replaced as a custodian of the task.
+fn is_without_origin(task: &Value) -> bool {
+    task["custodians"].as_array().is_some_and(|regions| !regions.contains(&json!("r0")))
 }
 
 /// Creates the `go` file that the node's runs are waiting for.
@@ -81,12 +81,7 @@ async fn a_task_outlives_its_origin_and_its_disk() {
 
     let path = format!("/v1/tasks/{id}");
     let clients = [ring.client(custodians[1]).expect("runs"), ring.client(custodians[2]).expect("runs")];
-    until(WAIT_TIMEOUT, || async {
-        let task = clients[0].get(&path, vec![]).await.unwrap_or_default();
-        task["holder"].as_str().is_some_and(|holder| holder != "r0")
-    })
-    .await
-    .expect("another custodian adopts it");
+    ring.wait_for(custodians[1], &path, is_adopted).await;
     release(&ring, 1);
     let mut digests = Vec::new();
     for client in &clients {
@@ -98,9 +93,7 @@ async fn a_task_outlives_its_origin_and_its_disk() {
         assert_eq!(events.iter().filter(|event| event.starts_with("ended ")).count(), 1, "{events:?}");
         let honest = |event: &String| event.starts_with("resumed ") && event.contains("may be missing");
         assert!(events.iter().any(honest), "the history warns that events may be missing: {events:?}");
-        until(WAIT_TIMEOUT, || async { output(client, &done, "out").await.is_ok() })
-            .await
-            .expect("the output reaches this node");
+        ring.wait_until("the output reaches this node", || async { output(client, &done, "out").await.is_ok() }).await;
         assert_eq!(output(client, &done, "out").await.expect("is here"), b"one result");
     }
     assert_eq!(digests[0], digests[1], "one result");
@@ -112,23 +105,15 @@ async fn a_returning_origin_recovers_its_task_with_one_result() {
     let (id, custodians) = kept_task(&ring).await;
     let path = format!("/v1/tasks/{id}");
     ring.nodes[0].kill().expect("dies");
-    let other = ring.client(custodians[1]).expect("runs");
-    let holder = |task: Value| task["holder"].as_str().map(str::to_owned).unwrap_or_default();
-    until(WAIT_TIMEOUT, || async { holder(other.get(&path, vec![]).await.unwrap_or_default()) != "r0" })
-        .await
-        .expect("another custodian adopts it");
+    ring.wait_for(custodians[1], &path, is_adopted).await;
     ring.nodes[0].start().expect("starts again");
     ring.ready(0).await.expect("comes back");
     let client = ring.client(0).expect("runs");
-    until(WAIT_TIMEOUT, || async { holder(client.get(&path, vec![]).await.unwrap_or_default()) == "r0" })
-        .await
-        .expect("the origin reclaims its task");
+    ring.wait_for(0, &path, has("/holder", "r0")).await;
     release(&ring, 1);
-    let done = ended(&client, &id, Duration::from_secs(90)).await.expect("ends");
+    let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!((&done["state"], &done["runs"]), (&json!("succeeded"), &json!(1)), "{done}");
-    until(WAIT_TIMEOUT, || async { output(&client, &done, "out").await.is_ok() })
-        .await
-        .expect("the output reaches this node");
+    ring.wait_until("the output reaches this node", || async { output(&client, &done, "out").await.is_ok() }).await;
     assert_eq!(output(&client, &done, "out").await.expect("is here"), b"one result");
 }
 
@@ -137,9 +122,7 @@ async fn a_partitioned_origin_does_not_produce_a_second_result() {
     let ring = Ring::start(options()).await.expect("starts");
     let (id, custodians) = kept_task(&ring).await;
     freeze(&ring, 0, true);
-    until(WAIT_TIMEOUT, || async { !["r0", ""].contains(&holder(&ring, custodians[1], &id).await.as_str()) })
-        .await
-        .expect("another custodian adopts it");
+    ring.wait_for(custodians[1], &format!("/v1/tasks/{id}"), is_adopted).await;
     release(&ring, 1);
     let other = ring.client(custodians[1]).expect("runs");
     let there = ended(&other, &id, WAIT_TIMEOUT).await.expect("ends without its origin");
@@ -164,31 +147,20 @@ async fn a_lost_custodian_is_replaced_and_the_replacement_adopts_the_task() {
     let gone = *custodians[1..].iter().find(|at| **at != 1).expect("two others, and one provider");
     let name = format!("r{gone}");
     ring.nodes[gone].kill().expect("dies");
-    let client = ring.client(0).expect("runs");
     let set = |task: &Value| -> Vec<String> {
         let all = task["custodians"].as_array().cloned().unwrap_or_default();
         all.iter().filter_map(|region| region.as_str().map(str::to_owned)).collect()
     };
-    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| !set(&task).contains(&name)) })
-        .await
-        .expect("another member takes its place");
-    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| set(&task).len() == 3) })
-        .await
-        .expect("three again");
-    let kept = set(&client.get(&path, vec![]).await.expect("is there"));
+    let is_replaced = |task: &Value| !set(task).contains(&name) && set(task).len() == 3;
+    let kept = set(&ring.wait_for(0, &path, is_replaced).await);
     let number = |region: &String| region[1..].parse::<usize>().expect("a region name such as r1");
     let new = kept.iter().map(number).find(|at| !custodians.contains(at)).expect("one custodian is the replacement");
     // Wait until the replacement knows its role. Until then it needs a majority of the old set, two of which will be
     // dead.
     let name = format!("r{new}");
-    let keeper = ring.client(new).expect("runs");
-    until(WAIT_TIMEOUT, || async { keeper.get(&path, vec![]).await.is_ok_and(|task| set(&task).contains(&name)) })
-        .await
-        .expect("the replacement stores the task");
+    ring.wait_for(new, &path, |task| set(task).contains(&name)).await;
     ring.nodes[0].kill().expect("dies");
-    until(WAIT_TIMEOUT, || async { !["r0", ""].contains(&holder(&ring, new, &id).await.as_str()) })
-        .await
-        .expect("one of the new custodians adopts the task");
+    ring.wait_for(new, &path, is_adopted).await;
     release(&ring, 1);
     let done = ended(&ring.client(new).expect("runs"), &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!((&done["state"], &done["runs"]), (&json!("succeeded"), &json!(1)), "{done}");
@@ -207,7 +179,7 @@ async fn a_partitioned_custodian_catches_up_and_local_tasks_are_not_replicated()
     freeze(&ring, away, false);
     let late = ended(&ring.client(away).expect("runs"), &id, WAIT_TIMEOUT).await.expect("it catches up");
     assert_eq!(late["artifacts"][0]["digest"], done["artifacts"][0]["digest"]);
-    assert_eq!(holder(&ring, away, &id).await, "r0", "an ended task is not adopted");
+    assert_eq!(late["holder"], "r0", "an ended task is not adopted");
 
     let mut document = shell_task("alone", "printf x > out", &["r1"]);
     document["durability"] = json!("local");
@@ -235,9 +207,8 @@ async fn inputs_and_results_are_not_on_any_disk_in_plaintext_after_the_task_ends
     let other = custodians.iter().filter_map(Value::as_str).find(|name| !["r0", "r1"].contains(name)).expect("a third");
     let other = ring.nodes.iter().position(|node| node.region == other).expect("the region is in this ring");
     let keeper = ring.client(other).expect("runs");
-    until(WAIT_TIMEOUT, || async { output(&keeper, &done, "out").await.is_ok() })
-        .await
-        .expect("the output reaches the other custodian");
+    ring.wait_until("the output reaches the other custodian", || async { output(&keeper, &done, "out").await.is_ok() })
+        .await;
 
     let folder = ring.folder().to_owned();
     let shown = || {
@@ -246,7 +217,7 @@ async fn inputs_and_results_are_not_on_any_disk_in_plaintext_after_the_task_ends
         files.filter(|file| [INPUT, &result].iter().any(|marker| holds(&read(file), marker))).collect::<Vec<_>>()
     };
     // The run's directory is removed once the origin has the result.
-    until(WAIT_TIMEOUT, || std::future::ready(shown().is_empty())).await.unwrap_or_else(|_| panic!("{:?}", shown()));
+    ring.wait_for_value("the removal of all plaintext", async || shown(), Vec::is_empty).await;
     for node in &mut ring.nodes {
         node.stop().await.expect("stops");
     }
@@ -273,26 +244,18 @@ async fn a_waiting_task_runs_from_the_copy_of_its_input_when_its_origin_is_lost(
     let task = submit(&origin, &document, "copied").await.expect("is accepted");
     let id = task["id"].as_str().expect("it has an id");
     let path = format!("/v1/tasks/{id}");
-    let is_copied = |task: Value| task["inputs_kept"] == "copied";
-    until(WAIT_TIMEOUT, || async { keeper.get(&path, vec![]).await.is_ok_and(is_copied) })
-        .await
-        .expect("a custodian has copied the inputs");
+    ring.wait_for(1, &path, has("/inputs_kept", "copied")).await;
     assert_eq!(origin.get(&path, vec![]).await.expect("is there")["inputs_kept"], "unconfirmed");
     freeze(&ring, 2, false);
-    for client in [&origin, &keeper] {
-        let waits_copied = |task: Value| task["inputs_kept"] == "copied" && task["state"] == "pending";
-        until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(waits_copied) })
-            .await
-            .expect("is copied");
+    for at in [0, 1] {
+        ring.wait_for(at, &path, |task| task["inputs_kept"] == "copied" && task["state"] == "pending").await;
     }
 
     ring.nodes[0].kill().expect("dies");
     pool("uncordon");
     let done = ended(&keeper, id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}\n{:?}", history(&keeper, id).await);
-    until(WAIT_TIMEOUT, || async { output(&keeper, &done, "out").await.is_ok() })
-        .await
-        .expect("the output reaches this node");
+    ring.wait_until("the output reaches this node", || async { output(&keeper, &done, "out").await.is_ok() }).await;
     assert_eq!(output(&keeper, &done, "out").await.expect("is here"), b"4242");
 }
 
@@ -301,26 +264,18 @@ async fn a_replaced_origin_receives_the_outcome_and_the_result() {
     let mut ring = Ring::start(replacing_options()).await.expect("starts");
     let (id, custodians) = kept_task(&ring).await;
     let path = format!("/v1/tasks/{id}");
-    let without = |task: Value| task["custodians"].as_array().is_some_and(|set| !set.contains(&json!("r0")));
     ring.nodes[0].kill().expect("dies");
     for at in &custodians[1..] {
-        let keeper = ring.client(*at).expect("runs");
-        until(WAIT_TIMEOUT, || async { keeper.get(&path, vec![]).await.is_ok_and(without) })
-            .await
-            .expect("is replaced");
+        ring.wait_for(*at, &path, is_without_origin).await;
     }
     ring.nodes[0].start().expect("starts again");
     ring.ready(0).await.expect("comes back");
     let origin = ring.client(0).expect("runs");
-    until(WAIT_TIMEOUT, || async { origin.get(&path, vec![]).await.is_ok_and(without) })
-        .await
-        .expect("the origin learns that it was replaced");
+    ring.wait_for(0, &path, is_without_origin).await;
     release(&ring, 1);
     let done = ended(&origin, &id, WAIT_TIMEOUT).await.expect("ends");
     assert!(done["state"] == "succeeded" && done["ended_at"].is_string(), "{done}");
-    until(WAIT_TIMEOUT, || async { output(&origin, &done, "out").await.is_ok() })
-        .await
-        .expect("the output reaches this node");
+    ring.wait_until("the output reaches this node", || async { output(&origin, &done, "out").await.is_ok() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -333,12 +288,7 @@ async fn an_origin_that_missed_the_end_serves_all_results() {
     let (id, custodians) = kept_task_ending(&ring, &script).await;
     ring.nodes[0].kill().expect("dies");
     let other = ring.client(custodians[1]).expect("runs");
-    until(WAIT_TIMEOUT, || async {
-        let task = other.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap_or_default();
-        task["custodians"].as_array().is_some_and(|regions| !regions.contains(&json!("r0")))
-    })
-    .await
-    .expect("the origin is replaced as a custodian");
+    ring.wait_for(custodians[1], &format!("/v1/tasks/{id}"), is_without_origin).await;
     release(&ring, 1);
     assert_eq!(ended(&other, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
     ring.nodes[0].start().expect("starts again");

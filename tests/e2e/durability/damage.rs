@@ -1,7 +1,7 @@
 //! What a node does with rows that it cannot decode.
 
 use consensus::store::{RecordBatch, Records, Table};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, until};
+use e2e::ring::{Ring, RingOptions, causeway, contains};
 use futures::TryStreamExt as _;
 
 const CREDIT_QUEUE: Table = Table(b'B');
@@ -29,8 +29,8 @@ async fn damaged_rows_are_kept_and_reported_and_never_grant_access() {
     ring.nodes[0].start().unwrap();
     ring.ready(0).await.unwrap();
 
-    until(WAIT_TIMEOUT, || std::future::ready(is_reported("CREDIT_QUEUE"))).await.unwrap();
-    crate::observability::alerts::await_alert(&ring, 0, "row_damaged", "CREDIT_QUEUE").await;
+    ring.wait_for_output(0, "doctor -o json", "damaged rows in table CREDIT_QUEUE: 1").await;
+    ring.wait_for(0, "/v1/alerts?kind=row_damaged", contains("CREDIT_QUEUE")).await;
     let listed = run(&["secret", "list"]);
     assert!(listed.contains("of table PROJECT_SECRETS is invalid"), "{listed}");
     assert!(is_reported("PROJECT_SECRETS"));

@@ -2,7 +2,7 @@
 //!
 //! The node runs on a small tmpfs. Mounting it needs root.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, contains, ended, identifier, output, shell_task, submit};
 use node_cli::CliError;
 use serde_json::json;
 use std::fs::File;
@@ -65,24 +65,22 @@ async fn a_full_disk_is_reported_and_loses_nothing_acknowledged() {
 
     // Below `free_bytes_min`, every kind of new work is rejected. The node releases its ballast as the disk fills, so
     // fill that space too.
-    until(WAIT_TIMEOUT, || {
+    ring.wait_until("the node deletes its ballast file", || {
         fill(&folder, 512 << 10);
         std::future::ready(!folder.join("ballast").exists() && free(&folder) <= 512 << 10)
     })
-    .await
-    .expect("the node deletes its ballast file");
+    .await;
     let task = refused_at(&folder, async |n| submit(&client, &document, &format!("full-{n}")).await).await;
     let claim = async |n| client.post("/v1/identifiers", json!({ "cpi": identifier(0, n) })).await;
     let refused = refused_at(&folder, claim).await;
-    until(WAIT_TIMEOUT, || {
+    ring.wait_until("it is not ready, and names the disk", || {
         fill(&folder, 512 << 10);
         async {
             let state = client.readiness().await.expect("answers");
             state["ready"] == false && state.to_string().contains("bytes free")
         }
     })
-    .await
-    .expect("it is not ready, and names the disk");
+    .await;
     let drafts = std::fs::read_dir(folder.join("artifacts/partial")).expect("there").count();
     assert_eq!(drafts, 0, "no partial files remain");
     // Reads still work.
@@ -93,10 +91,7 @@ async fn a_full_disk_is_reported_and_loses_nothing_acknowledged() {
     ring.nodes[0].kill().expect("dies");
     fill(&folder, 0);
     ring.nodes[0].start().expect("a process");
-    until(WAIT_TIMEOUT, || std::future::ready(matches!(ring.nodes[0].ended(), Ok(Some(_)))))
-        .await
-        .expect("the node exits");
-    let log_tail = ring.nodes[0].last_words();
+    let log_tail = ring.wait_for_exit(0).await;
     let names_cause = log_tail.contains("cannot be written") || log_tail.contains("is full");
     assert!(names_cause, "the log names the cause: {log_tail}");
 
@@ -114,20 +109,17 @@ async fn a_full_disk_is_reported_and_loses_nothing_acknowledged() {
     assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
 
     // The ballast is recreated when there is space, and lets a node start on a full disk.
-    until(WAIT_TIMEOUT, || std::future::ready(folder.join("ballast").is_file()))
-        .await
-        .expect("the ballast file is recreated");
+    ring.wait_until("the ballast file is recreated", || std::future::ready(folder.join("ballast").is_file())).await;
     ring.nodes[0].kill().expect("dies");
     fill(&folder, 0);
     ring.nodes[0].start().expect("a process");
     ring.nodes[0].wait_up(WAIT_TIMEOUT).await.expect("the node starts by freeing its ballast");
     // Startup cleanup may have freed enough space, so keep filling.
-    until(WAIT_TIMEOUT, || {
+    ring.wait_until("the node deletes its ballast file", || {
         fill(&folder, 0);
         std::future::ready(!folder.join("ballast").exists())
     })
-    .await
-    .expect("the node deletes its ballast file");
+    .await;
     std::fs::remove_file(folder.join("filler")).expect("ours");
     ring.ready(0).await.expect("the node becomes ready once space is freed");
 }
@@ -159,22 +151,19 @@ async fn a_full_region_stops_offering_and_keeps_results_until_there_is_space() {
     // The duration identifies this test's process.
     let seconds = format!("500.{}", std::process::id());
     let running = start("running", &format!("sleep {seconds}; printf kept > out")).await;
-    until(WAIT_TIMEOUT, || std::future::ready(sleeper(&seconds).is_some())).await.expect("it runs");
+    ring.wait_until("it runs", || std::future::ready(sleeper(&seconds).is_some())).await;
 
     fill(&folder, 20 << 20);
     for node in &ring.nodes {
         let list = || causeway(&node.data_dir, &["pool", "list"]).expect("starts").stdout;
         let is_shown =
             || String::from_utf8_lossy(&list()).lines().any(|row| row.starts_with("r1") && row.contains("disk_full"));
-        until(WAIT_TIMEOUT, || std::future::ready(is_shown())).await.expect("`pool list` shows the full disk");
+        ring.wait_until("`pool list` shows the full disk", || std::future::ready(is_shown())).await;
     }
-    crate::observability::alerts::await_alert(&ring, 1, "disk_full", &running).await;
+    ring.wait_for(1, "/v1/alerts?kind=disk_full", contains(&running)).await;
     let waiting = start("waiting", "printf later > out").await;
     let path = format!("/v1/tasks/{waiting}");
-    let waits = || async {
-        origin.get(&path, vec![]).await.is_ok_and(|task| task["reason"]["code"] == "disk_full" && task["runs"] == 0)
-    };
-    until(WAIT_TIMEOUT, waits).await.expect("the task waits and names the cause");
+    ring.wait_for(0, &path, |task| task["reason"]["code"] == "disk_full" && task["runs"] == 0).await;
 
     fill(&folder, 20 << 20);
     nix::sys::signal::kill(sleeper(&seconds).expect("it still runs"), nix::sys::signal::Signal::SIGKILL).expect("ends");
@@ -183,7 +172,7 @@ async fn a_full_region_stops_offering_and_keeps_results_until_there_is_space() {
             std::fs::read_to_string(&ring.nodes[1].log).is_ok_and(|log| log.contains("no space for run results")),
         )
     };
-    until(WAIT_TIMEOUT, keeps).await.expect("the results wait");
+    ring.wait_until("the results wait", keeps).await;
 
     std::fs::remove_file(folder.join("filler")).expect("ours");
     for (id, expected) in [(running, "kept"), (waiting, "later")] {

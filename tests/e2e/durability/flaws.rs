@@ -4,7 +4,7 @@
 use consensus::negotiation::Attempt;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::resource::Quantity;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, shell_task, submit};
 use netsim::invariants::{Fact, Invariants};
 use serde_json::{Value, json};
 
@@ -67,7 +67,7 @@ async fn a_provider_that_forgets_its_leases_is_detected() {
     let ring = ring(flawed.display().to_string().leak()).await;
     fill(&ring).await;
     let found = || async { violations(&ring).await.iter().any(|what| what.starts_with("no_overcommit")) };
-    until(WAIT_TIMEOUT, found).await.expect("two runs on one server are seen");
+    ring.wait_until("two runs on one server are seen", found).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,6 +85,6 @@ async fn the_check_passes_without_the_injected_bug() {
         }
         (running, turned_away) == (1, 1)
     };
-    until(WAIT_TIMEOUT, decided).await.expect("one of them runs, the other waits and says why");
+    ring.wait_until("one of them runs, the other waits and says why", decided).await;
     assert_eq!(violations(&ring).await, Vec::<String>::new());
 }

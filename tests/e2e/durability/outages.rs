@@ -1,6 +1,6 @@
 //! A run through planned stops and a crash of its nodes, in a federation of two.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, history, items, output, shell_task, submit, timers, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, output, shell_task, submit, timers};
 use serde_json::{Value, json};
 
 /// Steps of at least 0.1 s, which together outlast a lease.
@@ -25,10 +25,7 @@ impl Case {
     }
 
     async fn shows(&self, expected: impl Fn(&Value) -> bool) {
-        let (client, path) = (self.ring.client(0).unwrap(), format!("/v1/tasks/{}", self.id));
-        let shown =
-            until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| expected(&task)) }).await;
-        assert!(shown.is_ok(), "{:#?}", history(&client, &self.id).await);
+        self.ring.wait_for(0, &format!("/v1/tasks/{}", self.id), expected).await;
     }
 
     fn work_folder(&self) -> std::path::PathBuf {
@@ -54,12 +51,9 @@ impl Case {
         let task = ended(&client, &self.id, WAIT_TIMEOUT).await.unwrap();
         assert_eq!((&task["state"], &task["runs"]), (&json!("succeeded"), &json!(1)), "{task}");
         assert!(output(&client, &task, "out").await.unwrap().len() >= steps);
-        let receipt =
-            || async { items(&client.get("/v1/receipts", vec![("task", Some(self.id.clone()))]).await.unwrap()).pop() };
-        until(WAIT_TIMEOUT, || async { receipt().await.is_some_and(|receipt| receipt["state"] == "confirmed") })
-            .await
-            .unwrap();
-        receipt().await.unwrap()
+
+        let is_confirmed = |page: &Value| items(page).last().is_some_and(|receipt| receipt["state"] == "confirmed");
+        items(&self.ring.wait_for(0, &format!("/v1/receipts?task={}", self.id), is_confirmed).await).pop().unwrap()
     }
 }
 
@@ -69,7 +63,7 @@ async fn a_run_continues_and_is_paid_through_planned_stops_of_its_provider_and_i
     for node in [1, 0] {
         case.ring.nodes[node].stop().await.unwrap();
         let goal = case.steps() + STEPS_PER_LEASE;
-        until(WAIT_TIMEOUT, || async { case.steps() > goal }).await.expect("the run is not frozen");
+        case.ring.wait_until("the run is not frozen", || async { case.steps() > goal }).await;
         case.restart(node).await;
     }
     let receipt = case.finish().await;

@@ -2,7 +2,7 @@
 
 use crate::federation::governance::replicated;
 use e2e::registry::{arrives, commit, status, voters};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, has, identifier, items, shell_task, submit};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -40,12 +40,11 @@ async fn the_last_of_three_nodes_recovers_the_registry() {
 
     // A write that is acknowledged without a quorum is kept until there is one again.
     let client = ring.client(1).expect("runs");
-    until(WAIT_TIMEOUT, || async {
+    ring.wait_until("durable here", || async {
         let answer = client.post("/v1/identifiers", json!({ "cpi": meanwhile })).await;
         answer.is_ok_and(|answer| answer["state"] == "pending")
     })
-    .await
-    .expect("durable here");
+    .await;
     let (exit, printed) = at_stopped(&ring, 1, &["recover", "--yes"]);
     assert_eq!(exit, 5, "the node runs: {printed}");
     ring.nodes[1].stop().await.expect("stops");
@@ -109,12 +108,11 @@ async fn a_survivor_follows_the_recovery_and_resubmits_missing_entries() {
     for at in [survivor, founder] {
         let dir = ring.nodes[at].data_dir.clone();
         let votes = at == founder;
-        until(WAIT_TIMEOUT, || async {
+        ring.wait_until("the vote is counted", || async {
             let (exit, answer) = run(&dir, &["registry", "recover", "--vote", &region]);
             exit == 0 && (!votes || answer["have"] == 2)
         })
-        .await
-        .unwrap_or_else(|_| panic!("no vote at r{at}:\n{}", ring.nodes[at].last_words()));
+        .await;
     }
     ring.nodes[founder].stop().await.expect("stops");
     let (exit, recovered) = at_stopped(&ring, founder, &["recover", "--yes"]);
@@ -123,9 +121,7 @@ async fn a_survivor_follows_the_recovery_and_resubmits_missing_entries() {
     ring.nodes[founder].start().expect("starts");
     ring.ready(founder).await.expect("goes on");
 
-    until(WAIT_TIMEOUT, || async { status(&ring, survivor).await["epoch"] == 1 })
-        .await
-        .unwrap_or_else(|_| panic!("the survivor did not follow the recovery:\n{}", ring.nodes[survivor].last_words()));
+    ring.wait_for(survivor, "/v1/registry", has("/epoch", 1)).await;
     assert_eq!(ring.nodes[survivor].pid(), pid, "the survivor's pid is unchanged");
     arrives(&ring, founder, &missing).await.expect("its owner sends it again");
     for at in [founder, survivor] {

@@ -3,7 +3,7 @@
 use crate::federation::joining::newcomer;
 use consensus::registry::command::GOVERNANCE_FROM;
 use e2e::registry::{status, voters};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, enterprise, items, until};
+use e2e::ring::{Ring, RingOptions, causeway, enterprise, has, items};
 use node_lab::process::NodeProcess;
 use serde_json::{Value, json};
 use std::process::Output;
@@ -26,22 +26,14 @@ pub(crate) fn run(ring: &Ring, at: usize, arguments: &[&str]) -> Output {
 
 /// The response of node `at`; null if it fails.
 pub(crate) async fn get(ring: &Ring, at: usize, path: &str) -> Value {
-    let Ok(client) = ring.client(at) else { return Value::Null };
-    client.get(path, vec![]).await.unwrap_or_default()
-}
-
-/// Waits until the response of node `at` has `wanted` at the JSON pointer `field`.
-pub(crate) async fn shows(ring: &Ring, at: usize, path: &str, field: &str, wanted: Value) {
-    let waited = until(WAIT_TIMEOUT, || async { get(ring, at, path).await.pointer(field) == Some(&wanted) }).await;
-    assert!(waited.is_ok(), "r{at} {path}{field} is not {wanted}: {}", get(ring, at, path).await);
+    ring.get(at, path).await.unwrap_or_default()
 }
 
 /// Waits until every node has applied what node `at` has.
 pub(crate) async fn replicated(ring: &Ring, at: usize) {
-    let applied = async |at| status(ring, at).await["applied_index"].as_u64();
-    let index = applied(at).await.expect("responds");
+    let index = status(ring, at).await["applied_index"].as_u64().expect("responds");
     for other in 0..ring.nodes.len() {
-        until(WAIT_TIMEOUT, || async { applied(other).await >= Some(index) }).await.expect("replicated");
+        ring.wait_for(other, "/v1/registry", |status| status["applied_index"].as_u64() >= Some(index)).await;
     }
 }
 
@@ -50,11 +42,10 @@ async fn invite(ring: &Ring, at: usize, code: &str) -> Value {
 }
 
 /// Runs `member join` until its error contains `expected`. A busy machine may report a timeout first.
-async fn join_fails(node: &NodeProcess, invitation: &Value, expected: &str) {
+async fn join_fails(ring: &Ring, node: &NodeProcess, invitation: &Value, expected: &str) {
     let (token, config) = (invitation["token"].as_str().unwrap(), node.config.display().to_string());
     let join = || node.run(&["member", "join", token, "--config", &config, "--wait", "100ms"]).unwrap_err().to_string();
-    let failed = until(WAIT_TIMEOUT, || async { join().contains(expected) }).await;
-    assert!(failed.is_ok(), "expected {expected:?}: {}", join());
+    ring.wait_for_value(expected, async || join(), |error| error.contains(expected)).await;
 }
 
 fn join(node: &NodeProcess, invitation: &Value) {
@@ -79,13 +70,13 @@ async fn another_members_enterprise_code_needs_its_vote() {
     let invitation = invite(&ring, 2, &code).await;
     assert_eq!(invitation["holders"], holders);
     let node = newcomer(&ring, 3);
-    join_fails(&node, &invitation, "(1 of 2)").await;
-    shows(&ring, 1, "/v1/members/r3", "/holders", holders.clone()).await;
+    join_fails(&ring, &node, &invitation, "(1 of 2)").await;
+    ring.wait_for(1, "/v1/members/r3", has("/holders", holders.clone())).await;
     run(&ring, 1, &["member", "approve", "r3"]);
-    join_fails(&node, &invitation, "(2 of 3)").await;
-    shows(&ring, 0, "/v1/members/r3", "/state", json!("waiting")).await;
+    join_fails(&ring, &node, &invitation, "(2 of 3)").await;
+    ring.wait_for(0, "/v1/members/r3", has("/state", "waiting")).await;
     // The ring version rises only while all members respond, and r3 never starts.
-    shows(&ring, 0, "/v1/registry", "/ring_version", json!(GOVERNANCE_FROM)).await;
+    ring.wait_for(0, "/v1/registry", has("/ring_version", GOVERNANCE_FROM)).await;
     run(&ring, 0, &["member", "approve", "r3"]);
     join(&node, &invitation);
     replicated(&ring, 0).await;
@@ -96,11 +87,11 @@ async fn another_members_enterprise_code_needs_its_vote() {
     assert!(printed.contains("1 of 2") && printed.contains("r1 must vote for it"), "{printed}");
     assert_eq!(get(&ring, 0, "/v1/members/r2").await["enterprise_codes"], json!([own]));
     run(&ring, 1, &grant);
-    shows(&ring, 0, "/v1/members/r2", "/enterprise_codes", json!([own, wanted])).await;
+    ring.wait_for(0, "/v1/members/r2", has("/enterprise_codes", json!([own, wanted]))).await;
 
     let version = get(&ring, 1, "/v1/members/r1").await["version"].clone();
     assert!(version.as_str().unwrap().starts_with(env!("CARGO_PKG_VERSION")), "{version}");
-    shows(&ring, 0, "/v1/members/r1", "/version", version).await;
+    ring.wait_for(0, "/v1/members/r1", has("/version", version)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -120,22 +111,22 @@ async fn a_majority_applies_from_the_first_start_and_follows_the_membership() {
 
     ring.nodes.push(newcomer(&ring, 1));
     ring.join(1, 0).await.unwrap();
-    shows(&ring, 1, "/v1/policy", "/admission_approvals", json!(2)).await;
-    join_fails(&newcomer(&ring, 2), &invite(&ring, 0, &enterprise(2)).await, "(1 of 2)").await;
+    ring.wait_for(1, "/v1/policy", has("/admission_approvals", 2)).await;
+    join_fails(&ring, &newcomer(&ring, 2), &invite(&ring, 0, &enterprise(2)).await, "(1 of 2)").await;
 
     // Changing another setting keeps the majority.
     for at in [0, 1] {
         run(&ring, at, &["member", "policy", "--learners", "2"]);
     }
-    shows(&ring, 0, "/v1/policy", "/learners", json!(2)).await;
+    ring.wait_for(0, "/v1/policy", has("/learners", 2)).await;
     assert_eq!(get(&ring, 0, "/v1/policy").await["majority"], true);
     replicated(&ring, 0).await;
     for at in [0, 1] {
         run(&ring, at, &["member", "policy", "--admission-approvals", "1"]);
     }
-    shows(&ring, 0, "/v1/policy", "/majority", json!(false)).await;
+    ring.wait_for(0, "/v1/policy", has("/majority", false)).await;
     run(&ring, 0, &["member", "policy", "--admission-approvals", "majority"]);
-    shows(&ring, 1, "/v1/policy", "/majority", json!(true)).await;
+    ring.wait_for(1, "/v1/policy", has("/majority", true)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -151,7 +142,7 @@ async fn a_revoked_invitation_admits_nobody() {
     let open = |ring: &Ring| String::from_utf8(run(ring, 0, &["member", "invitations", "-o", "name"]).stdout).unwrap();
     assert_eq!(open(&ring).lines().count(), 3);
 
-    join_fails(&node, &waiting, "(1 of 2)").await;
+    join_fails(&ring, &node, &waiting, "(1 of 2)").await;
     run(&ring, 0, &["member", "revoke", &text(&waiting, "id")]);
     assert_eq!(items(&get(&ring, 0, "/v1/members").await).len(), 2, "its join no longer waits");
     let exit = |ring: &Ring, at: usize, what: &str| {
@@ -165,7 +156,7 @@ async fn a_revoked_invitation_admits_nobody() {
     ring.kill_and_restart(0).await.unwrap();
     assert_eq!(open(&ring).trim(), text(&used, "id"));
     for invitation in [&waiting, &unused] {
-        join_fails(&node, invitation, "revoked").await;
+        join_fails(&ring, &node, invitation, "revoked").await;
     }
     join(&node, &used);
     assert_eq!((open(&ring).trim(), exit(&ring, 0, &text(&used, "id"))), ("", Some(5)));
@@ -181,7 +172,7 @@ async fn a_location_that_differs_from_the_registry_is_reported_and_corrected_by_
     ring.kill_and_restart(1).await.unwrap();
     let correction = "causeway member relocate r1 --city UDEFRA --country DE";
     let logged = || async { std::fs::read_to_string(&ring.nodes[1].log).unwrap().contains(correction) };
-    until(WAIT_TIMEOUT, logged).await.expect("the log says how to correct it");
+    ring.wait_until("the log says how to correct it", logged).await;
     let finding = doctor(&ring, 1, "location");
     assert!(finding["verdict"] == "WRONG" && finding["mend"].as_str().unwrap().contains(correction), "{finding}");
 
@@ -191,12 +182,12 @@ async fn a_location_that_differs_from_the_registry_is_reported_and_corrected_by_
     // The member's update of its addresses changes its revision, which supersedes a concurrent vote.
     let cast = |at: usize| causeway(&ring.nodes[at].data_dir, &vote).unwrap();
     let is_not_counted = || async { stderr(&cast(1)).contains("0 of 1") };
-    until(WAIT_TIMEOUT, is_not_counted).await.expect("a member does not decide its own location");
+    ring.wait_until("a member does not decide its own location", is_not_counted).await;
     let is_decided = || async {
         cast(0);
         ring.client(0).unwrap().get("/v1/members/r1", vec![]).await.unwrap()["country"] == "DE"
     };
-    until(WAIT_TIMEOUT, is_decided).await.expect("the other member decides");
-    shows(&ring, 1, "/v1/members/r1", "/country", json!("DE")).await;
+    ring.wait_until("the other member decides", is_decided).await;
+    ring.wait_for(1, "/v1/members/r1", has("/country", "DE")).await;
     assert_eq!(doctor(&ring, 1, "location"), Value::Null);
 }

@@ -3,7 +3,7 @@
 mod catching_up;
 
 use e2e::ports::Port;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, enterprise, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, enterprise, has, items};
 use node_cli::Client;
 use node_lab::process::NodeProcess;
 use serde_json::{Value, json};
@@ -36,11 +36,7 @@ async fn a_join_needs_approval_at_two_nodes() {
     let (first, second) = (ring.client(0).expect("runs"), ring.client(1).expect("runs"));
     let set = causeway(&ring.nodes[0].data_dir, &["member", "policy", "--admission-approvals", "2"]).expect("starts");
     assert!(set.status.success(), "{}", String::from_utf8_lossy(&set.stderr));
-    until(WAIT_TIMEOUT, || async {
-        second.get("/v1/policy", vec![]).await.is_ok_and(|policy| policy["admission_approvals"] == 2)
-    })
-    .await
-    .expect("all members see the policy");
+    ring.wait_for(1, "/v1/policy", has("/admission_approvals", 2)).await;
 
     let invited = first.post("/v1/members/invitations", json!({ "region": "r2", "enterprises": [enterprise(2)] }));
     let invited = invited.await.expect("invites");
@@ -55,10 +51,8 @@ async fn a_join_needs_approval_at_two_nodes() {
         .expect("starts");
 
     // The member that did not invite also sees the pending join and its enterprise codes.
-    let waiting = vec![("state", Some("waiting".to_owned()))];
-    let seen = async || items(&second.get("/v1/members", waiting.clone()).await.unwrap_or_default());
-    until(WAIT_TIMEOUT, || async { !seen().await.is_empty() }).await.expect("the other member sees the request");
-    let view: Value = seen().await.remove(0);
+    let waiting = "/v1/members?state=waiting";
+    let view = items(&ring.wait_for(1, waiting, |page| !items(page).is_empty()).await).remove(0);
     assert_eq!(view["region"], "r2", "{view}");
     assert_eq!(view["approvals"], json!({ "have": 1, "need": 2 }), "{view}");
     assert_eq!(view["enterprise_codes"], json!([enterprise(2)]), "{view}");
@@ -79,16 +73,11 @@ async fn a_join_needs_approval_at_two_nodes() {
     let request = json!({ "request": view["request"] });
     let approved = second.post("/v1/members/r2/approve", request).await.expect("approves");
     assert_eq!(approved["state"], "active", "the second approval admits: {approved}");
-    until(WAIT_TIMEOUT, || {
-        let over = ended(&mut joining);
-        async move { over }
-    })
-    .await
-    .expect("the joining node learns of its admission");
+    ring.wait_until("the joining node learns of its admission", || std::future::ready(ended(&mut joining))).await;
     assert!(joining.wait().expect("ended").success());
     let members = first.get("/v1/members", vec![]).await.expect("answers");
     assert!(items(&members).iter().any(|member| member["region"] == "r2" && member["state"] == "active"), "{members}");
-    until(WAIT_TIMEOUT, || async { seen().await.is_empty() }).await.expect("no join is pending");
+    ring.wait_for(1, waiting, |page| items(page).is_empty()).await;
 
     let unknown = causeway(&ring.nodes[1].data_dir, &["member", "approve", "r9"]).expect("starts");
     assert_eq!(unknown.status.code(), Some(3), "no such region: {}", String::from_utf8_lossy(&unknown.stderr));
@@ -108,12 +97,7 @@ async fn an_expulsion_needs_two_members_and_works_without_a_registry_quorum() {
     };
     assert!(policy(&ring, 0, "2").status.success());
     for at in 1..4 {
-        let client = ring.client(at).expect("runs");
-        until(WAIT_TIMEOUT, || async {
-            client.get("/v1/policy", vec![]).await.is_ok_and(|policy| policy["admission_approvals"] == 2)
-        })
-        .await
-        .expect("all members see the policy");
+        ring.wait_for(at, "/v1/policy", has("/admission_approvals", 2)).await;
     }
     // One member alone cannot revert the policy.
     let alone = policy(&ring, 0, "1");
@@ -122,13 +106,7 @@ async fn an_expulsion_needs_two_members_and_works_without_a_registry_quorum() {
 
     // The registry has three voters. Two of them expel the non-voter; one of the two is then killed.
     let voters: Vec<usize> = {
-        let client = ring.client(0).expect("runs");
-        until(WAIT_TIMEOUT, || async {
-            client.get("/v1/registry", vec![]).await.is_ok_and(|r| r["voters"].as_array().is_some_and(|v| v.len() == 3))
-        })
-        .await
-        .expect("three vote");
-        let status = client.get("/v1/registry", vec![]).await.expect("answers");
+        let status = ring.wait_for(0, "/v1/registry", |status| status["voters"][2].is_string()).await;
         let place = |id: &Value| id.as_str()?.trim_start_matches('m').parse::<usize>().ok()?.checked_sub(1);
         status["voters"].as_array().into_iter().flatten().filter_map(place).collect()
     };
@@ -144,27 +122,21 @@ async fn an_expulsion_needs_two_members_and_works_without_a_registry_quorum() {
         "{printed}"
     );
     let witnessing = ring.client(witness).expect("runs");
-    until(WAIT_TIMEOUT, || async { member(&witnessing, &region).await["motions"][0]["have"] == 1 })
-        .await
-        .expect("gossiped");
+    let path = format!("/v1/members/{region}");
+    ring.wait_for(witness, &path, has("/motions/0/have", 1)).await;
     assert_eq!(member(&witnessing, &region).await["state"], "active", "one vote is not enough");
 
     // The registry has no quorum from here on.
     for at in [dying, away] {
         ring.nodes[at].kill().expect("dies");
     }
-    let lonely = ring.client(out).expect("runs");
-    until(WAIT_TIMEOUT, || async { member(&lonely, &format!("r{dying}")).await["connection"] == "away" })
-        .await
-        .expect("gone");
+    ring.wait_for(out, &format!("/v1/members/r{dying}"), has("/connection", "away")).await;
     assert_eq!(member(&witnessing, &region).await["connection"], "connected");
     let second = causeway(&ring.nodes[witness].data_dir, &expel).expect("starts");
     assert!(second.status.success(), "{}", String::from_utf8_lossy(&second.stderr));
     let view = member(&witnessing, &region).await;
     assert_eq!((&view["state"], &view["motions"][0]["decided"]), (&json!("expelled"), &json!(true)), "{view}");
-    until(WAIT_TIMEOUT, || async { member(&lonely, &format!("r{witness}")).await["connection"] == "away" })
-        .await
-        .expect("the voter disconnects the expelled member");
+    ring.wait_for(out, &format!("/v1/members/r{witness}"), has("/connection", "away")).await;
 
     // The expulsion survives a restart. Returning nodes learn of it and commit it.
     ring.nodes[witness].kill().expect("dies");
@@ -175,12 +147,6 @@ async fn an_expulsion_needs_two_members_and_works_without_a_registry_quorum() {
         ring.nodes[at].start().expect("starts");
     }
     for at in [dying, away, witness] {
-        let client = ring.nodes[at].wait_up(WAIT_TIMEOUT).await.expect("comes up");
-        until(WAIT_TIMEOUT, || async {
-            let view = member(&client, &region).await;
-            view["state"] == "expelled" && view["motions"] == json!([])
-        })
-        .await
-        .expect("the expulsion is committed");
+        ring.wait_for(at, &path, |view| view["state"] == "expelled" && view["motions"] == json!([])).await;
     }
 }

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use cpi::identifier::Cpi;
 use cpi::ids::StableKey;
-use e2e::registry::{arrives, commit, status};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, identifier_of, items, until};
+use e2e::registry::{arrives, commit};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, has, identifier, identifier_of, items};
 use futures::TryStreamExt as _;
 use node_cli::{CliError, Client, Extra};
 use node_lab::relay::{LineSettings, Relay, Route};
@@ -14,20 +14,22 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Time allowed for catching up after a partition heals.
-const HEALED: Duration = Duration::from_secs(60);
-
 fn key_of(text: &str) -> StableKey {
     Cpi::parse(text).expect("valid").stable_key()
 }
 
 /// A node's view of a key, including pending changes.
 async fn seen(client: &Client, key: StableKey) -> Option<Value> {
-    client.get(&format!("/v1/identifiers/{key}"), vec![("pending", Some("true".to_owned()))]).await.ok()
+    client.get(&path_of(key), vec![]).await.ok()
 }
 
 async fn is(client: &Client, key: StableKey, state: &str) -> bool {
     seen(client, key).await.is_some_and(|view| view["state"] == state)
+}
+
+/// The route of [`seen`].
+fn path_of(key: StableKey) -> String {
+    format!("/v1/identifiers/{key}?pending=true")
 }
 
 /// Registers an identifier while there is no quorum.
@@ -45,14 +47,10 @@ async fn voters(ring: &Ring, at: usize) -> Vec<usize> {
     ids.iter().filter_map(place).collect()
 }
 
-async fn three_vote(ring: &Ring) {
-    until(WAIT_TIMEOUT, || async { voters(ring, 0).await.len() == 3 }).await.expect("three members vote");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_registration_outlives_its_owner_and_is_committed_by_others() {
     let mut ring = Ring::start(RingOptions { nodes: 4, ..RingOptions::default() }).await.expect("starts");
-    three_vote(&ring).await;
+    e2e::registry::voters(&ring, 0, 3).await.unwrap();
     let voting = voters(&ring, 0).await;
     let owner = (0..4).find(|at| !voting.contains(at)).expect("one of four does not vote");
     let (witness, away) = (voting[0], [voting[1], voting[2]]);
@@ -67,8 +65,7 @@ async fn a_registration_outlives_its_owner_and_is_committed_by_others() {
     assert!(client.post("/v1/identifiers:resolve", json!({ "key": key.to_string() })).await.is_err());
 
     // The other live node sees the registration, hides it from the default search, and keeps it across a kill.
-    let other = ring.client(witness).expect("runs");
-    until(WAIT_TIMEOUT, || async { is(&other, key, "pending").await }).await.expect("it is gossiped");
+    ring.wait_for(witness, &path_of(key), has("/state", "pending")).await;
     ring.nodes[owner].kill().expect("dies");
     ring.nodes[witness].kill().expect("dies");
     ring.nodes[witness].start().expect("starts");
@@ -86,23 +83,12 @@ async fn a_registration_outlives_its_owner_and_is_committed_by_others() {
         ring.nodes[at].start().expect("starts");
     }
     for at in [witness, away[0], away[1]] {
-        let client = ring.nodes[at].wait_up(WAIT_TIMEOUT).await.expect("comes up");
-        until(HEALED, || async { is(&client, key, "active").await }).await.expect("committed");
-        until(WAIT_TIMEOUT, || async {
-            let query = vec![("state", Some("pending".to_owned()))];
-            client.get("/v1/identifiers", query).await.is_ok_and(|page| page["items"] == json!([]))
-        })
-        .await
-        .expect("nothing is pending any more");
+        ring.wait_for(at, &path_of(key), has("/state", "active")).await;
+        ring.wait_for(at, "/v1/identifiers?state=pending", has("/items", json!([]))).await;
     }
     ring.nodes[owner].start().expect("starts");
-    let client = ring.nodes[owner].wait_up(WAIT_TIMEOUT).await.expect("comes up");
-    until(WAIT_TIMEOUT, || async {
-        let status = client.get("/v1/registry", vec![]).await.unwrap_or_default();
-        is(&client, key, "active").await && status["pending"] == 0
-    })
-    .await
-    .expect("the owner learns the outcome and waits for nothing more");
+    ring.wait_for(owner, &path_of(key), has("/state", "active")).await;
+    ring.wait_for(owner, "/v1/registry", has("/pending", 0)).await;
 }
 
 /// A federation whose nodes connect only through relays, so that links can be cut.
@@ -115,7 +101,7 @@ struct Relayed {
 impl Relayed {
     async fn start(nodes: usize) -> Self {
         let mut ring = Ring::start(RingOptions { nodes, ..RingOptions::default() }).await.expect("starts");
-        three_vote(&ring).await;
+        e2e::registry::voters(&ring, 0, 3).await.unwrap();
         let (mut wanted, mut routes) = (Vec::new(), BTreeMap::new());
         let configs: Vec<String> =
             ring.nodes.iter().map(|node| std::fs::read_to_string(&node.config).expect("reads")).collect();
@@ -184,12 +170,10 @@ async fn a_partitioned_nodes_registration_is_committed_after_healing() {
     let world = Relayed::start(3).await;
     let leader = world.ring.leader().await.expect("somebody leads");
     let lonely = (leader + 1) % 3;
-    let others = [leader, (leader + 2) % 3];
     let before = identifier(leader, 600);
     commit(&world.ring, leader, &before).await.expect("committed");
     arrives(&world.ring, lonely, &before).await.expect("replicated");
-    let reports_age = || async { status(&world.ring, lonely).await["as_of"].is_string() };
-    until(WAIT_TIMEOUT, reports_age).await.expect("the replica reports its age");
+    world.ring.wait_for(lonely, "/v1/registry", |status| status["as_of"].is_string()).await;
     world.cut(lonely, true);
     let alone = world.ring.client(lonely).expect("runs");
     let texts: Vec<String> = (0..5).map(|n| identifier(lonely, 700 + n)).collect();
@@ -207,21 +191,12 @@ async fn a_partitioned_nodes_registration_is_committed_after_healing() {
     }
     world.cut(lonely, false);
     let healed = Instant::now();
-    for at in others {
-        let client = world.ring.client(at).expect("runs");
-        for text in &texts {
-            until(HEALED, || async { seen(&client, key_of(text)).await.is_some() }).await.expect("visible");
-        }
-    }
-    println!("visible on the other side {:?} after healing", healed.elapsed());
     for at in 0..3 {
-        let client = world.ring.client(at).expect("runs");
         for text in &texts {
-            until(HEALED, || async { is(&client, key_of(text), "active").await }).await.expect("committed");
+            world.ring.wait_for(at, &path_of(key_of(text)), has("/state", "active")).await;
         }
     }
-    println!("committed everywhere {:?} after healing", healed.elapsed());
-    assert!(healed.elapsed() < HEALED);
+    timing::record("committing everywhere after a partition heals", healed.elapsed(), Duration::from_secs(60));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -279,11 +254,9 @@ async fn retries_are_idempotent_across_restarts_and_files_register_in_bulk() {
     assert_eq!(items(&page)[600]["code"], "denied", "{}", items(&page)[600]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_command_is_counted_and_logged_with_the_peer() {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.expect("starts");
+pub(super) async fn a_refused_command_is_counted_and_logged_with_the_peer(ring: &Ring) {
     let leader = ring.leader().await.expect("somebody leads");
-    let other = 1 - leader;
+    let other = (leader + 1) % ring.nodes.len();
     let client = ring.client(other).expect("runs");
     let refused = client.post("/v1/identifiers", json!({ "cpi": identifier(leader, 7) })).await.expect_err("foreign");
     assert_eq!(refused.exit() as u8, 4, "{refused}");

@@ -1,8 +1,7 @@
 //! Automatic identifiers of pools, in a federation that starts with dictionary release 1.
 
-use crate::federation::governance::shows;
 use consensus::registry::command::GOVERNANCE_FROM;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, has, identifier, items, until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -26,14 +25,9 @@ async fn reconfigure(ring: &mut Ring, original: &str, pool: &str) {
 
 /// Waits until the first node lists an active identifier that contains `part`, and returns it.
 async fn registered(ring: &Ring, part: &str) -> Value {
-    let client = ring.client(0).unwrap();
-    let find = async || {
-        let all = items(&client.get("/v1/identifiers", vec![]).await.unwrap_or_default());
-        all.into_iter().find(|one| one["state"] == "active" && one["cpi"].as_str().unwrap().contains(part))
-    };
-    let found = until(WAIT_TIMEOUT, || async { find().await.is_some() }).await;
-    found.unwrap_or_else(|_| panic!("no identifier has {part}\n{}", ring.nodes[0].last_words()));
-    find().await.unwrap()
+    let is_wanted = |one: &Value| one["state"] == "active" && one["cpi"].as_str().unwrap().contains(part);
+    let page = ring.wait_for(0, "/v1/identifiers", |page| items(page).iter().any(is_wanted)).await;
+    items(&page).into_iter().find(is_wanted).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -57,14 +51,12 @@ async fn identifiers_follow_the_pools_with_one_write_for_each_change() {
     let key = first["key"].as_str().unwrap();
 
     // Any slow command is stored as pending, and its removal becomes durable only with a later write.
-    shows(&ring, 0, "/v1/registry", "/ring_version", json!(GOVERNANCE_FROM)).await;
-    shows(&ring, 0, "/v1/registry", "/pending", json!(0)).await;
+    ring.wait_for(0, "/v1/registry", has("/ring_version", GOVERNANCE_FROM)).await;
+    ring.wait_for(0, "/v1/registry", has("/pending", 0)).await;
     ring.client(0).unwrap().post("/v1/users", json!({ "name": "ann" })).await.unwrap();
 
     // Changes without a quorum queue nothing, and only the last one is written.
-    let has_three_voters =
-        async || get(&ring, "/v1/registry").await["voters"].as_array().is_some_and(|all| all.len() == 3);
-    until(WAIT_TIMEOUT, has_three_voters).await.unwrap();
+    e2e::registry::voters(&ring, 0, 3).await.unwrap();
     for node in &mut ring.nodes[1..] {
         node.kill().unwrap();
     }
@@ -82,8 +74,7 @@ async fn identifiers_follow_the_pools_with_one_write_for_each_change() {
     // Other hardware is another resource. If the first returns, it needs a new key, because its own is retired.
     reconfigure(&mut ring, &original, &pool("AMEP9554", 4)).await;
     registered(&ring, "-AMEP9554-").await;
-    let is_retired = || async { get(&ring, &format!("/v1/identifiers/{key}")).await["state"] == "retired" };
-    until(WAIT_TIMEOUT, is_retired).await.unwrap();
+    ring.wait_for(0, &format!("/v1/identifiers/{key}"), has("/state", "retired")).await;
     reconfigure(&mut ring, &original, &pool("MYOWNCPU", 4)).await;
     assert_ne!(registered(&ring, "-GENCPU-").await["key"], key);
     assert_eq!(registered(&ring, &identifier(0, 0)).await["revision"], 1);

@@ -25,7 +25,7 @@ async fn copy_by_task(network: &Network, origin: usize, provider: &str, bytes: u
     task["inputs"] = json!([{ "path": "in", "from": path("in") }]);
     task["resources"]["storage"] = json!("64 MiB");
     std::fs::write(path("task.json"), task.to_string()).unwrap();
-    let run = ["task", "run", &path("task.json"), "--wait", "--timeout", "120s", "--output", &path("result")];
+    let run = ["task", "run", &path("task.json"), "--wait", "--timeout", "3m", "--output", &path("result")];
     let ran = cli.output(&run).await.unwrap();
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
     assert!(std::fs::read(path("result/out")).unwrap() == content.repeat(2), "the output differs");

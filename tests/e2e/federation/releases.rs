@@ -5,12 +5,11 @@ use cpi::dictionary::{Dictionary, ReleaseDocument};
 use cpi::identifier::{Cpi, NewerCpi};
 use cpi::ids::StableKey;
 use e2e::registry::{arrives, commit, status};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, enterprise, identifier, items, until};
+use e2e::ring::{Ring, RingOptions, causeway, enterprise, has, identifier, items};
 use node_cli::Client;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 /// A chip that the second release adds.
 const CHIP: &str = "NVR300S288";
@@ -70,15 +69,6 @@ async fn resolve_on(client: Arc<Client>, keys: Vec<StableKey>, stop: Arc<AtomicB
     (count, failures)
 }
 
-/// Time from release 2 becoming active in this node's registry until responses use it.
-async fn reload(client: &Client) -> Duration {
-    let active = |page: &Value| items(page).iter().any(|one| one["release"] == 2 && one["state"] == "active");
-    while !client.get("/v1/dictionary/releases", vec![]).await.is_ok_and(|page| active(&page)) {}
-    let committed = Instant::now();
-    while client.get("/v1/dictionary", vec![]).await.is_ok_and(|answer| answer["release"] != 2) {}
-    committed.elapsed()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dictionary_release_takes_effect_without_failing_requests() {
     let pools = vec![None, None, Some(pool_of_tomorrow())];
@@ -105,21 +95,21 @@ async fn a_dictionary_release_takes_effect_without_failing_requests() {
     let client = ring.client(2).expect("runs");
     assert!(client.post("/v1/identifiers", json!({ "cpi": new })).await.is_err(), "no such chip yet");
 
-    // Another node resolves and watches while the first one publishes.
+    // Another node resolves while the first one publishes.
     let watcher = Arc::new(ring.client(1).expect("runs"));
     let stop = Arc::new(AtomicBool::new(false));
-    let resolving = tokio::spawn(resolve_on(watcher.clone(), vec![key_of(&old), key_of(&ended)], stop.clone()));
-    let reloading = tokio::spawn(async move { reload(&watcher).await });
+    let resolving = tokio::spawn(resolve_on(watcher, vec![key_of(&old), key_of(&ended)], stop.clone()));
     let (data_dir, document) = (ring.nodes[0].data_dir.clone(), release.display().to_string());
     let published = tokio::task::spawn_blocking(move || causeway(&data_dir, &["dict", "publish", &document]));
     let published = published.await.expect("ends").expect("runs");
     assert!(published.status.success(), "{published:?}");
-    let took = tokio::time::timeout(WAIT_TIMEOUT, reloading).await.expect("the release arrives").expect("ends");
+    let is_active = |release: &Value| release["release"] == 2 && release["state"] == "active";
+    ring.wait_for(1, "/v1/dictionary/releases", |page| items(page).iter().any(is_active)).await;
+    ring.wait_for(1, "/v1/dictionary", has("/release", 2)).await;
     commit(&ring, 2, &new).await.expect("the new code registers");
     arrives(&ring, 1, &new).await.expect("replicated");
     stop.store(true, Ordering::Relaxed);
     let (resolved, failures) = resolving.await.expect("ends");
-    println!("{resolved} resolutions meanwhile; the release took effect {took:?} after its commit");
     assert!(failures.is_empty() && resolved > 0, "{failures:?}");
 
     // The retired city accepts no new identifiers, but existing ones still resolve.
@@ -127,19 +117,16 @@ async fn a_dictionary_release_takes_effect_without_failing_requests() {
     assert!(client.post("/v1/identifiers", json!({ "cpi": identifier(1, 103) })).await.is_err());
     let resolved = client.post("/v1/identifiers:resolve", json!({ "cpi": ended })).await.expect("resolves");
     assert_eq!(resolved["identifier"]["cpi"], ended);
-    until(WAIT_TIMEOUT, || async { plan().status.code() == Some(1) }).await.unwrap_or_else(|_| panic!("{:?}", plan()));
-    let late = plan();
+    let late = ring.wait_for_value("a plan with an offer", async || plan(), |plan| plan.status.code() == Some(1)).await;
     assert!(String::from_utf8_lossy(&late.stdout).contains("r2"), "the region with the chip offers it: {late:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn identifiers_of_later_versions_are_stored_and_resolved_unchanged() {
-    let ring = Ring::start(RingOptions { backend: "fake", ..RingOptions::default() }).await.expect("starts");
+pub(super) async fn identifiers_of_later_versions_are_stored_and_resolved_unchanged(ring: &Ring) {
     // An extension that this release does not know.
     let body = identifier(0, 100);
     let extended = Cpi::seal(&format!("{}~ZZ9", body.rsplit_once('~').expect("a checksum").0)).expect("valid");
-    commit(&ring, 0, extended.as_str()).await.expect("committed");
-    arrives(&ring, 2, extended.as_str()).await.expect("the identifier is replicated unchanged");
+    commit(ring, 0, extended.as_str()).await.expect("committed");
+    arrives(ring, 2, extended.as_str()).await.expect("the identifier is replicated unchanged");
 
     // A version that no node can decode. It is accepted once all members support storing such identifiers.
     let newer = NewerCpi::seal(&format!("cpi:2:{}-New.Field/x", enterprise(0))).expect("the identifier is well formed");
@@ -147,28 +134,23 @@ async fn identifiers_of_later_versions_are_stored_and_resolved_unchanged() {
     let client = ring.client(0).expect("runs");
     let unnamed = client.post("/v1/identifiers", json!({ "cpi": newer.as_str() })).await;
     assert!(unnamed.is_err(), "no node can derive its stable key: {unnamed:?}");
-    let risen = || async { status(&ring, 0).await["ring_version"].as_u64() >= Some(2) };
-    until(WAIT_TIMEOUT, risen).await.unwrap_or_else(|_| {
-        panic!("the ring version does not rise:\n{}", ring.nodes[0].last_words());
-    });
+    ring.wait_for(0, "/v1/registry", |status| status["ring_version"].as_u64() >= Some(2)).await;
     let register = ["id", "register", newer.as_str(), "--key", &key];
     let registered = causeway(&ring.nodes[0].data_dir, &register).expect("runs");
     assert!(registered.status.success(), "{registered:?}");
     let other = ring.client(2).expect("runs");
     for query in [json!({ "key": key }), json!({ "cpi": newer.as_str() })] {
         let resolve = || async { other.post("/v1/identifiers:resolve", query.clone()).await.unwrap_or_default() };
-        until(WAIT_TIMEOUT, || async { resolve().await["identifier"]["cpi"] == newer.as_str() })
-            .await
-            .unwrap_or_else(|_| panic!("r2 does not resolve {query}:\n{}", ring.nodes[2].last_words()));
-        assert!(resolve().await["description"].is_null(), "an undecodable identifier has no description");
+        let resolved =
+            ring.wait_for_value("a resolution at r2", resolve, |it| it["identifier"]["cpi"] == newer.as_str()).await;
+        assert!(resolved["description"].is_null(), "an undecodable identifier has no description");
     }
     // All replicas have the same state, and it passes verification.
-    until(WAIT_TIMEOUT, || async {
-        let (here, there) = (status(&ring, 0).await, status(&ring, 2).await);
+    ring.wait_until("one hash", || async {
+        let (here, there) = (status(ring, 0).await, status(ring, 2).await);
         here["applied_index"] == there["applied_index"] && here["state_hash"] == there["state_hash"]
     })
-    .await
-    .expect("one hash");
+    .await;
     let made = client.post("/v1/registry/snapshots", json!({})).await.expect("a snapshot");
     let path = made["path"].as_str().expect("a path");
     let verified = causeway(&ring.nodes[0].data_dir, &["registry", "verify", path]).expect("runs");

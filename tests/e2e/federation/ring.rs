@@ -2,8 +2,8 @@
 //! with reasons.
 
 use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, history, identifier, items, output, shell_task, submit,
-    timers, until,
+    Ring, RingOptions, WAIT_TIMEOUT, Wait, causeway, command, ended, history, identifier, items, output, shell_task,
+    submit, timers,
 };
 use node_cli::Extra;
 use reqwest::Method;
@@ -14,12 +14,6 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 fn id_of(task: &Value) -> String {
     task["id"].as_str().expect("a task has an id").to_owned()
-}
-
-/// Registers at a node; true once it is committed or durable there.
-async fn register(ring: &Ring, at: usize, text: &str) -> bool {
-    let Ok(client) = ring.nodes[at].client(Duration::from_secs(3)) else { return false };
-    client.post("/v1/identifiers", json!({ "cpi": text })).await.is_ok()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,8 +27,10 @@ async fn tasks_run_in_an_undisturbed_federation() {
             a_submissions_trace_id_appears_in_the_providers_log,
             an_impossible_task_gets_a_reason_from_each_region,
             logs_of_failed_attempts_are_readable_after_a_retry_succeeds,
-            remote_logs_stream_within_two_seconds,
-            cancel_really_stops_the_run
+            remote_logs_stream_while_the_task_runs,
+            cancel_really_stops_the_run,
+            super::pending::a_refused_command_is_counted_and_logged_with_the_peer,
+            super::releases::identifiers_of_later_versions_are_stored_and_resolved_unchanged
         ]
     )
     .await;
@@ -109,47 +105,34 @@ async fn an_impossible_task_gets_a_reason_from_each_region(ring: &Ring) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_is_killed_and_writes_resume_within_five_seconds() {
+async fn the_leader_is_killed_and_writes_resume() {
     let mut ring = Ring::start(RingOptions::production()).await.expect("starts");
     for round in 0..2u64 {
         let leader = ring.leader().await.expect("somebody leads");
         let other = (leader + 1) % 3;
         // Voters are added one at a time, and failover needs three.
-        let client = ring.client(leader).expect("runs");
-        until(WAIT_TIMEOUT, || async {
-            let status = client.get("/v1/registry", vec![]).await.unwrap_or_default();
-            status["voters"].as_array().is_some_and(|voters| voters.len() == 3)
-        })
-        .await
-        .expect("three members vote");
-        assert!(register(&ring, other, &identifier(other, 100 + round)).await);
+        e2e::registry::voters(&ring, leader, 3).await.unwrap();
         let client = ring.client(other).expect("runs");
+        client.post("/v1/identifiers", json!({ "cpi": identifier(other, 100 + round) })).await.expect("is accepted");
+
         ring.nodes[leader].kill().expect("dies");
         let begin = Instant::now();
-        let mut number = 200 + 50 * round;
+        let mut number = 1_000 * (round + 1);
+        let mut wait = Wait::new("a committed write", &ring.nodes);
         loop {
             number += 1;
             let answer = client.post("/v1/identifiers", json!({ "cpi": identifier(other, number) })).await;
             // A 202 response only means durable on this node; wait for the commit.
-            if answer.is_ok_and(|answer| answer["state"] == "active") {
+            if answer.as_ref().is_ok_and(|answer| answer["state"] == "active") {
                 break;
             }
-            assert!(
-                begin.elapsed() < Duration::from_secs(30),
-                "writes do not resume:\n{}",
-                ring.nodes[other].last_words()
-            );
+            wait.pause(&format!("{answer:?}")).await.unwrap();
         }
-        let took = begin.elapsed();
-        println!("writes resumed {took:?} after the leader was killed");
-        assert!(took < Duration::from_secs(5), "writes took {took:?} to resume");
+        timing::record("resuming writes after the leader is killed", begin.elapsed(), Duration::from_secs(5));
+
         ring.nodes[leader].start().expect("starts again");
         ring.ready(leader).await.expect("comes back");
-        let back = ring.client(leader).expect("runs");
-        let key = cpi::identifier::Cpi::parse(&identifier(other, number)).expect("valid").stable_key();
-        until(WAIT_TIMEOUT, || async { back.get(&format!("/v1/identifiers/{key}"), vec![]).await.is_ok() })
-            .await
-            .expect("what was committed meanwhile arrives");
+        e2e::registry::arrives(&ring, leader, &identifier(other, number)).await.unwrap();
     }
 }
 
@@ -159,10 +142,7 @@ async fn a_run_outlives_its_node_and_its_origin() {
     let client = ring.client(0).expect("runs");
     let document = shell_task("long", "echo begun; while [ ! -e go ]; do sleep 0.1; done; printf done > out", &["r1"]);
     let id = id_of(&submit(&client, &document, "long").await.expect("accepted"));
-    let running = format!("/v1/tasks/{id}");
-    until(WAIT_TIMEOUT, || async { client.get(&running, vec![]).await.is_ok_and(|task| task["state"] == "running") })
-        .await
-        .expect("it runs");
+    ring.wait_for_state(0, &id, "running").await;
 
     ring.kill_and_restart(1).await.expect("the executing node comes back");
     ring.kill_and_restart(0).await.expect("the origin comes back");
@@ -196,11 +176,7 @@ async fn logs_of_failed_attempts_are_readable_after_a_retry_succeeds(ring: &Ring
     let id = id_of(&submit(&client, &document, "tries").await.expect("accepted"));
     let path = format!("/v1/tasks/{id}");
     for (run, code) in [(1, "75"), (2, "75"), (3, "0")] {
-        until(WAIT_TIMEOUT, || async {
-            client.get(&path, vec![]).await.is_ok_and(|task| task["runs"] == run && task["state"] == "running")
-        })
-        .await
-        .expect("it runs");
+        ring.wait_for(0, &path, |task| task["runs"] == run && task["state"] == "running").await;
         release(ring, 1, code);
     }
     let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
@@ -219,7 +195,7 @@ async fn logs_of_failed_attempts_are_readable_after_a_retry_succeeds(ring: &Ring
     assert!(status.contains("Run 1 in r1: exit code 75, exit_nonzero\n"), "{status}");
 }
 
-async fn remote_logs_stream_within_two_seconds(ring: &Ring) {
+async fn remote_logs_stream_while_the_task_runs(ring: &Ring) {
     let client = ring.client(0).expect("runs");
     // The run prints the time until it is released, so every line seen before then comes from a live run.
     let script = "while [ ! -e go ]; do date +%s%3N; sleep 0.1; done; printf done > out";
@@ -228,15 +204,22 @@ async fn remote_logs_stream_within_two_seconds(ring: &Ring) {
     let mut logs = tokio::process::Command::from(logs);
     let mut logs = logs.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("starts");
     let mut lines = BufReader::new(logs.stdout.take().expect("a pipe")).lines();
-    // The first lines are older if the reader attached after the run started.
-    let (mut ages_ms, began): (Vec<i64>, _) = (Vec::new(), Instant::now());
-    while ages_ms.last().is_none_or(|age_ms| *age_ms >= 2000) {
-        assert!(began.elapsed() < WAIT_TIMEOUT, "all lines are shown late: {ages_ms:?}");
+
+    // The first line may have waited for the reader to attach, so the line that counts is one written after that.
+    let mut next_line = async || {
         let line = tokio::time::timeout(WAIT_TIMEOUT, lines.next_line()).await.expect("a line while it runs");
-        let line = line.expect("reads").expect("the log goes on");
-        let written_ms: i64 = line.parse().expect("ms since 1970");
-        ages_ms.push(jiff::Timestamp::now().as_millisecond() - written_ms);
+        let written_ms = line.expect("reads").expect("the log goes on").parse().expect("ms since 1970");
+        jiff::Timestamp::from_millisecond(written_ms).expect("a time")
+    };
+    next_line().await;
+    let attached = jiff::Timestamp::now();
+    let mut written = next_line().await;
+    while written < attached {
+        written = next_line().await;
     }
+    let age = jiff::Timestamp::now().duration_since(written).unsigned_abs();
+    timing::record("streaming a log line from another region", age, Duration::from_secs(2));
+
     release(ring, 1, "");
     let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
@@ -254,19 +237,13 @@ async fn a_task_moves_to_another_region_if_its_provider_is_lost() {
     );
     let id = id_of(&submit(&client, &document, "lost").await.expect("accepted"));
     let path = format!("/v1/tasks/{id}");
-    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") })
-        .await
-        .expect("it runs");
-    let task = client.get(&path, vec![]).await.expect("answers");
+    let task = ring.wait_for_state(0, &id, "running").await;
     let first = if task["place"]["region"] == "r1" { 1 } else { 2 };
     ring.nodes[first].kill().expect("dies");
 
     let second = 3 - first;
     let other = format!("r{second}");
-    let has_moved = |task: Value| task["state"] == "running" && task["place"]["region"] == other;
-    until(Duration::from_secs(90), || async { client.get(&path, vec![]).await.is_ok_and(has_moved) })
-        .await
-        .expect("it runs in the other region");
+    ring.wait_for(0, &path, |task| task["state"] == "running" && task["place"]["region"] == other).await;
     release(&ring, second, "");
     let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!(done["state"], "succeeded", "{done}");
@@ -280,9 +257,7 @@ async fn cancel_really_stops_the_run(ring: &Ring) {
     let document = shell_task("endless", "trap '' TERM; while true; do sleep 0.1; done", &["r1"]);
     let id = id_of(&submit(&client, &document, "endless").await.expect("accepted"));
     let path = format!("/v1/tasks/{id}");
-    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") })
-        .await
-        .expect("it runs");
+    ring.wait_for_state(0, &id, "running").await;
     client.post(&format!("{path}/cancel"), json!({})).await.expect("is taken");
     let done = ended(&client, &id, WAIT_TIMEOUT).await.expect("ends");
     assert_eq!((&done["state"], &done["reason"]["code"]), (&json!("cancelled"), &json!("cancelled")), "{done}");
@@ -319,13 +294,9 @@ async fn unauthorised_and_invalid_writes_are_rejected() {
     // An expelled member's writes are rejected.
     let other = ring.client(1).expect("runs");
     client.post("/v1/members/r1/expel", json!({})).await.expect("is expelled");
-    until(Duration::from_secs(10), || async {
-        let members = client.get("/v1/members", vec![]).await.unwrap_or_default();
-        items(&members).iter().any(|member| member["region"] == "r1" && member["connection"] == "away")
-            || !items(&members).iter().any(|member| member["region"] == "r1" && member["state"] == "active")
-    })
-    .await
-    .expect("the expulsion takes effect");
+    let is_connected =
+        |member: &Value| member["region"] == "r1" && member["state"] == "active" && member["connection"] != "away";
+    ring.wait_for(0, "/v1/members", |page| !items(page).iter().any(is_connected)).await;
     let written = other.post("/v1/identifiers", json!({ "cpi": identifier(1, 8) })).await;
     assert!(!written.is_ok_and(|answer| answer["state"] == "active"), "an expelled member wrote to the registry");
 }

@@ -1,9 +1,10 @@
 //! Key rotation on running nodes.
 
-use crate::federation::governance::{get, replicated, run, shows};
+use crate::durability::custody::release;
+use crate::federation::governance::{get, replicated, run};
 use e2e::ports::Port;
 use e2e::registry::{arrives, commit, voters};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, identifier, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, has, identifier, output, shell_task, submit};
 use node_identity::KeyFiles;
 use serde_json::{Value, json};
 
@@ -13,14 +14,10 @@ async fn signing_key(ring: &Ring, at: usize) -> Value {
 
 /// Waits until node `at` has replaced the key `old`, and the running nodes accept only the new one.
 async fn has_rotated(ring: &Ring, at: usize, old: &Value) {
-    let finished = || async {
-        let keys = get(ring, at, "/v1/keys").await;
-        keys["state"] == "current" && keys["signing_key"] != *old
-    };
-    until(WAIT_TIMEOUT, finished).await.unwrap_or_else(|_| panic!("{}", ring.nodes[at].last_words()));
-    let new = signing_key(ring, at).await;
+    let keys = ring.wait_for(at, "/v1/keys", |keys| keys["state"] == "current" && keys["signing_key"] != *old).await;
+    let new = &keys["signing_key"];
     for other in (0..ring.nodes.len()).filter(|other| ring.nodes[*other].pid().is_some()) {
-        shows(ring, other, &format!("/v1/members/r{at}"), "/signing_keys", json!([new])).await;
+        ring.wait_for(other, &format!("/v1/members/r{at}"), has("/signing_keys", json!([new]))).await;
     }
 }
 
@@ -32,7 +29,8 @@ async fn rotate(ring: &Ring, at: usize, options: &[&str]) {
 
 /// Submits a task at `origin` that runs `script` at `provider`, and returns its id.
 async fn start_task(ring: &Ring, origin: usize, provider: usize, name: &str, script: &str) -> String {
-    let document = shell_task(name, script, &[&format!("r{provider}")]);
+    let mut document = shell_task(name, script, &[&format!("r{provider}")]);
+    document["max_runtime"] = json!("10m");
     let task = submit(&ring.client(origin).unwrap(), &document, name).await.unwrap();
     task["id"].as_str().unwrap().to_owned()
 }
@@ -54,14 +52,15 @@ async fn tasks_votes_and_registrations_survive_a_rotation_and_the_old_keys_are_r
     let keys = ring.nodes[1].data_dir.join("keys");
     let old_files =
         ["transport.key", "signing.key"].map(|name| (keys.join(name), std::fs::read(keys.join(name)).unwrap()));
-    let running = start_task(&ring, 0, 1, "running", "sleep 8; echo done > out").await;
-    shows(&ring, 0, &format!("/v1/tasks/{running}"), "/state", json!("running")).await;
+    let running = start_task(&ring, 0, 1, "running", "until [ -e go ]; do sleep 0.1; done; echo done > out").await;
+    ring.wait_for_state(0, &running, "running").await;
 
     // The provider, and then the origin, which founded the federation.
     for at in [1, 0] {
         rotate(&ring, at, &[]).await;
         ring.all_see_all().await.unwrap();
     }
+    release(&ring, 1);
     for id in [&earlier, &running] {
         succeeds(&ring, 0, id).await;
     }
@@ -71,7 +70,7 @@ async fn tasks_votes_and_registrations_survive_a_rotation_and_the_old_keys_are_r
     commit(&ring, 1, &identifier(1, 100)).await.unwrap();
     arrives(&ring, 2, &identifier(1, 100)).await.unwrap();
     run(&ring, 1, &["member", "policy", "--learners", "3"]);
-    shows(&ring, 2, "/v1/policy", "/learners", json!(3)).await;
+    ring.wait_for(2, "/v1/policy", has("/learners", 3)).await;
 
     ring.nodes[1].stop().await.unwrap();
     for (path, content) in old_files {
@@ -82,11 +81,11 @@ async fn tasks_votes_and_registrations_survive_a_rotation_and_the_old_keys_are_r
     let log = ring.nodes[2].log.clone();
     ring.nodes[1].start().unwrap();
     let refused = || async { std::fs::read_to_string(&log).unwrap().matches("non-member connected").count() > before };
-    until(WAIT_TIMEOUT, refused).await.expect("the old transport key belongs to no member");
-    shows(&ring, 2, "/v1/members/r1", "/connection", json!("away")).await;
+    ring.wait_until("the old transport key belongs to no member", refused).await;
+    ring.wait_for(2, "/v1/members/r1", has("/connection", "away")).await;
     ring.nodes[1].wait_up(WAIT_TIMEOUT).await.unwrap();
     let reported = || async { std::fs::read_to_string(&ring.nodes[1].log).unwrap().contains("keys were retired") };
-    until(WAIT_TIMEOUT, reported).await.expect("the node says why it is refused");
+    ring.wait_until("the node says why it is refused", reported).await;
 }
 
 /// The founder is the only voter and cannot dial the other member, which must find its new peer id by itself.
@@ -97,7 +96,7 @@ async fn a_rotation_continues_after_a_crash() {
     let config = std::fs::read_to_string(&ring.nodes[0].config).unwrap();
     let dial_map = format!("[mesh]\ndial_map = {{ r1 = \"/ip4/127.0.0.1/tcp/{}\" }}", closed.number);
     std::fs::write(&ring.nodes[0].config, config.replace("[mesh]", &dial_map)).unwrap();
-    shows(&ring, 1, "/v1/registry", "/ring_version", json!(consensus::registry::command::GOVERNANCE_FROM)).await;
+    ring.wait_for(1, "/v1/registry", has("/ring_version", consensus::registry::command::GOVERNANCE_FROM)).await;
     let files = KeyFiles::new(ring.nodes[0].data_dir.join("keys"));
     let old = signing_key(&ring, 0).await;
 
@@ -111,7 +110,7 @@ async fn a_rotation_continues_after_a_crash() {
     ring.nodes[0].kill().unwrap();
     files.stage().unwrap();
     ring.nodes[0].start().unwrap();
-    shows(&ring, 0, "/v1/keys", "/waiting_for", json!("r1 to accept the new keys")).await;
+    ring.wait_for(0, "/v1/keys", has("/waiting_for", "r1 to accept the new keys")).await;
     // A crash after they were registered.
     ring.kill_and_restart(0).await.unwrap();
     assert_eq!(signing_key(&ring, 0).await, old);
@@ -125,7 +124,7 @@ async fn a_rotation_continues_after_a_crash() {
 async fn a_member_that_missed_a_forced_rotation_catches_up() {
     let mut ring = Ring::start(RingOptions { backend: "fake", ..RingOptions::default() }).await.unwrap();
     voters(&ring, 0, 3).await.unwrap();
-    shows(&ring, 0, "/v1/registry", "/ring_version", json!(consensus::registry::command::GOVERNANCE_FROM)).await;
+    ring.wait_for(0, "/v1/registry", has("/ring_version", consensus::registry::command::GOVERNANCE_FROM)).await;
     replicated(&ring, 0).await;
     ring.nodes[2].stop().await.unwrap();
     let old = signing_key(&ring, 0).await;

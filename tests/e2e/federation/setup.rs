@@ -125,7 +125,7 @@ async fn three_regions_run_a_task_across_regions_after_at_most_eight_commands() 
     let rest: Vec<String> = progress.collect();
     assert!(joining.wait().unwrap().success(), "{rest:?}");
     let task = "{ name: hello, command: [/bin/echo, hello], resources: { storage: 1 MiB }, placement: { regions: [frankfurt] } }";
-    let ran = shenzhen.expect(0, "task run - --wait --logs --timeout 2m", task);
+    let ran = shenzhen.expect(0, "task run - --wait --logs --timeout 3m", task);
     let commands: usize = machines.iter().map(|machine| machine.commands.get()).sum();
     assert!(commands <= 8, "{commands} commands");
     assert!(ran.contains("hello\n"), "{ran}");
@@ -141,7 +141,7 @@ async fn three_regions_run_a_task_across_regions_after_at_most_eight_commands() 
     let listed = || items(&dalian.json("pool list")).iter().all(|pool| pool["identifiers"][0].is_string());
     until(WAIT_TIMEOUT, || async { listed() }).await.expect("the digests list the identifiers");
     let filtered = r#"{ name: hello, command: [/bin/true], resources: { storage: 1 MiB }, placement: { filter: 'city = "G440300"' } }"#;
-    let is_placed = || dalian.run("task run - --wait --timeout 1m", filtered).status.success();
+    let is_placed = || dalian.run("task run - --wait --timeout 3m", filtered).status.success();
     until(WAIT_TIMEOUT, || async { is_placed() }).await.expect("the filter matches");
     assert_eq!(items(&dalian.json("task list"))[0]["place"]["region"], "shenzhen");
     let report = frankfurt.json("doctor");

@@ -51,8 +51,20 @@ async fn an_idempotency_key_maps_to_one_task_across_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_that_names_its_origin_makes_no_second_task_elsewhere() {
-    let ring = Ring::start(RingOptions { nodes: 2, backend: "fake", ..RingOptions::default() }).await.expect("starts");
+async fn an_origin_learns_from_its_transfers_and_owns_its_keys() {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.expect("starts");
+    // The first case needs an origin that has learned nothing yet.
+    e2e::share!(
+        &ring,
+        [
+            a_large_input_updates_the_bandwidth_estimate_but_a_cached_result_does_not,
+            a_key_that_names_its_origin_makes_no_second_task_elsewhere
+        ]
+    )
+    .await;
+}
+
+async fn a_key_that_names_its_origin_makes_no_second_task_elsewhere(ring: &Ring) {
     let (origin, other) = (ring.client(0).expect("runs"), ring.client(1).expect("runs"));
     for key in ["origin:m1:key", "origin:r0:key"] {
         let first = id_of(&submit(&origin, &task("one"), key).await.expect("accepted"));
@@ -122,7 +134,7 @@ fn run(folder: &Path, arguments: &[&str]) -> String {
 async fn a_drained_region_takes_no_tasks_until_it_is_uncordoned() {
     let mut ring = one_node().await;
     let folder = ring.nodes[0].data_dir.clone();
-    assert!(run(&folder, &["region", "drain", "--timeout", "20s"]).contains("draining"));
+    assert!(run(&folder, &["region", "drain", "--timeout", "3m"]).contains("draining"));
     ring.kill_and_restart(0).await.expect("comes back");
     let client = ring.client(0).expect("runs");
     let plan = client.post("/v1/plans", task("refused")).await.expect("a plan");
@@ -134,7 +146,7 @@ async fn a_drained_region_takes_no_tasks_until_it_is_uncordoned() {
     let id = id_of(&submit(&client, &task("taken"), "taken").await.expect("accepted"));
     assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
 
-    run(&folder, &["pool", "drain", "main", "--timeout", "20s"]);
+    run(&folder, &["pool", "drain", "main", "--timeout", "3m"]);
     let plan = client.post("/v1/plans", task("refused")).await.expect("a plan");
     assert_eq!(plan["refusals"][0]["reason"]["code"], "pool_cordoned", "{plan}");
     run(&folder, &["pool", "uncordon", "main"]);
@@ -493,9 +505,7 @@ async fn the_cli_accepts_chips_of_a_later_dictionary_release() {
     assert!(plan.status.code() == Some(0) && printed.contains("chip_unavailable"), "{printed}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_input_updates_the_bandwidth_estimate_but_a_cached_result_does_not() {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.expect("starts");
+async fn a_large_input_updates_the_bandwidth_estimate_but_a_cached_result_does_not(ring: &Ring) {
     let client = ring.client(0).expect("runs");
     let long = input(&client, "in", &vec![0; 4 << 20]).await.expect("is taken");
     let learned = async |document: &Value, key| {

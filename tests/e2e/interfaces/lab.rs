@@ -7,13 +7,10 @@ use nix::unistd::Pid;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
-/// Maximum gap between output lines. A task may be computing in between, on a busy machine.
-const SILENCE_MAX: Duration = Duration::from_secs(150);
 /// The first of the lab's mesh ports; each region has one.
 const FIRST_PORT: u16 = 7490;
 const REGIONS: u16 = 5;
@@ -97,7 +94,7 @@ struct Lab {
 impl Lab {
     /// The next line of output, or `None` after the process has exited.
     async fn line(&mut self) -> Option<String> {
-        let line = tokio::time::timeout(SILENCE_MAX, self.lines.next_line()).await;
+        let line = tokio::time::timeout(WAIT_TIMEOUT, self.lines.next_line()).await;
         let line = line
             .unwrap_or_else(|_| panic!("timed out waiting for the lab's output:\n{}", self.printed))
             .expect("it is text")?;

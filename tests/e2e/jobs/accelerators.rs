@@ -1,7 +1,7 @@
 //! Accelerators on a plain machine, with stand-ins for the vendors' tools and device nodes. Needs root, for `mknod`.
 
 use super::secrets::ok;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, shell_task, submit};
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use serde_json::{Value, json};
 use std::fs::Permissions;
@@ -61,10 +61,11 @@ pub(super) async fn start(ring: &Ring, task: &Value) -> String {
 
 /// Waits for a whole line in the task's standard output, and returns all of that.
 pub(super) async fn printed(ring: &Ring, id: &str) -> String {
-    let log = || causeway(&ring.nodes[0].data_dir, &["task", "logs", id, "--stdout"]).unwrap().stdout;
-    let waited = until(WAIT_TIMEOUT, || async { log().ends_with(b"\n") }).await;
-    assert!(waited.is_ok(), "{}", ok(ring, 0, &format!("task events {id}")));
-    String::from_utf8(log()).unwrap()
+    let read = async || {
+        let log = causeway(&ring.nodes[0].data_dir, &["task", "logs", id, "--stdout"]).unwrap().stdout;
+        String::from_utf8(log).unwrap()
+    };
+    ring.wait_for_value(&format!("a line from task {id}"), read, |log| log.ends_with('\n')).await
 }
 
 /// Starts a task that keeps its chips and tries to choose others. Returns its id and its report.

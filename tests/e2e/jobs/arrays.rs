@@ -1,7 +1,7 @@
 //! Arrays, dependencies, and the short ids and names of tasks, on real nodes.
 
 use crate::accounts::ownership::{User, refusal, text};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, has, input, items, output, shell_task, submit};
 use node_cli::Client;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -69,11 +69,11 @@ async fn an_array_and_its_dependents_survive_a_crash_and_pass_outputs_on() {
     let waiting = get(&client, "report").await;
     assert_eq!((&waiting["state"], &waiting["reason"]["code"]), (&json!("pending"), &json!("waiting_for_tasks")));
 
-    until(WAIT_TIMEOUT, || async { list(&client, Some(&array)).await.len() > 4 }).await.unwrap();
+    ring.wait_for(0, &format!("/v1/tasks?array={array}"), |page| items(page).len() > 4).await;
     ring.kill_and_restart(0).await.unwrap();
     let client = ring.client(0).unwrap();
     assert_eq!(start(&client, &sweep).await, array, "the idempotency key is still known");
-    let done = ended(&client, &last, 2 * WAIT_TIMEOUT).await.unwrap();
+    let done = ended(&client, &last, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(done["state"], "succeeded", "{done}");
     assert_eq!(output(&client, &done, "out").await.unwrap(), b"684\nx\nx\nran\n");
 
@@ -95,35 +95,45 @@ async fn an_array_and_its_dependents_survive_a_crash_and_pass_outputs_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_elements_are_retried_and_waiting_work_is_cancelled() {
+async fn arrays_run_on_an_undisturbed_node() {
     let ring = one_node().await;
+    e2e::share!(
+        &ring,
+        [
+            failed_elements_are_retried_and_waiting_work_is_cancelled,
+            paths_have_variables_and_the_results_of_a_stopped_array_are_gathered,
+            names_and_quotas_stay_within_a_project
+        ]
+    )
+    .await;
+}
+
+async fn failed_elements_are_retried_and_waiting_work_is_cancelled(ring: &Ring) {
     let client = ring.client(0).unwrap();
     let array = start(&client, &task("flaky", "test $CAUSEWAY_ARRAY_INDEX != 2", json!({ "array": "0-3" }))).await;
     start(&client, &task("next", "true", json!({ "after": [array] }))).await;
-    assert!(cli(&ring, 7, &["wait", "flaky"]).contains("1 of 4 elements did not succeed, such as index 2"));
-    cli(&ring, 7, &["wait", "next"]);
+    assert!(cli(ring, 7, &["wait", "flaky"]).contains("1 of 4 elements did not succeed, such as index 2"));
+    cli(ring, 7, &["wait", "next"]);
     assert_eq!(get(&client, "next").await["reason"]["code"], "dependency_failed");
     let ids = async || [get(&client, "flaky.1").await["id"].clone(), get(&client, "flaky.2").await["id"].clone()];
     let before = ids().await;
-    assert!(cli(&ring, 7, &["retry", "flaky", "--wait"]).contains("retrying 1 of 4 elements"));
+    assert!(cli(ring, 7, &["retry", "flaky", "--wait"]).contains("retrying 1 of 4 elements"));
     let after = ids().await;
     assert!(before[0] == after[0] && before[1] != after[1], "only the failed element ran again");
     assert_eq!(get(&client, &array).await["array"]["failed_indices"], "2");
-    cli(&ring, 5, &["retry", "flaky.1"]);
+    cli(ring, 5, &["retry", "flaky.1"]);
 
     let large = start(&client, &task("large", "sleep 50", json!({ "array": "0-9999%2" }))).await;
     let waiting = start(&client, &task("waiting", "true", json!({ "after": ["large"] }))).await;
-    assert!(cli(&ring, 0, &["cancel", &waiting, "--yes"]).contains("cancelled"));
-    until(WAIT_TIMEOUT, || async { get(&client, &large).await["array"]["states"]["running"] == 2 }).await.unwrap();
+    assert!(cli(ring, 0, &["cancel", &waiting, "--yes"]).contains("cancelled"));
+    ring.wait_for(0, &format!("/v1/tasks/{large}"), has("/array/states/running", 2)).await;
     assert_eq!(get(&client, &large).await["array"]["summary"], "9998 pending, 2 running");
-    assert!(cli(&ring, 0, &["cancel", "large", "--yes", "--wait"]).contains("10000 cancelled"));
+    assert!(cli(ring, 0, &["cancel", "large", "--yes", "--wait"]).contains("10000 cancelled"));
     let elements = list(&client, Some(&large)).await;
     assert!(elements.len() == 2 && elements.iter().all(|task| task["state"] == "cancelled"), "{elements:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn paths_have_variables_and_the_results_of_a_stopped_array_are_gathered() {
-    let ring = one_node().await;
+async fn paths_have_variables_and_the_results_of_a_stopped_array_are_gathered(ring: &Ring) {
     let client = ring.client(0).unwrap();
     for (index, text) in ["a", "b", "", "d"].iter().enumerate() {
         std::fs::write(ring.folder().join(format!("7-{index}.txt")), text).unwrap();
@@ -137,17 +147,17 @@ async fn paths_have_variables_and_the_results_of_a_stopped_array_are_gathered() 
     });
     let file = ring.folder().join("sweep.json");
     std::fs::write(&file, task("sweep", "test -s in && cp in r7-$CAUSEWAY_ARRAY_INDEX", fields).to_string()).unwrap();
-    cli(&ring, 0, &["run", file.to_str().unwrap()]);
+    cli(ring, 0, &["run", file.to_str().unwrap()]);
     let reader = |name: &str, source: &str, script: &str, array: Value| {
         let inputs = json!([{ "path": "in", "from": format!("task:{source}/r$SEED-$CAUSEWAY_ARRAY_INDEX") }]);
         task(name, script, json!({ "after_any": "sweep", "array": array, "inputs": inputs, "outputs": ["out"] }))
     };
     start(&client, &reader("all", "sweep", "cat in/*/* > out", Value::Null)).await;
     start(&client, &reader("each", "sweep.$CAUSEWAY_ARRAY_INDEX", "cat in > out; true", json!("1,3"))).await;
-    assert!(cli(&ring, 7, &["wait", "sweep"]).contains("`max_failures` was reached"));
+    assert!(cli(ring, 7, &["wait", "sweep"]).contains("`max_failures` was reached"));
     assert_eq!(get(&client, "sweep").await["array"]["summary"], "2 succeeded, 1 failed, 1 cancelled");
-    cli(&ring, 0, &["wait", "all"]);
-    cli(&ring, 0, &["wait", "each"]);
+    cli(ring, 0, &["wait", "all"]);
+    cli(ring, 0, &["wait", "each"]);
     for (name, expected) in [("all", "ab"), ("each.1", "b"), ("each.3", ""), ("sweep.1", "b")] {
         let done = get(&client, name).await;
         assert_eq!(output(&client, &done, &text(&done["artifacts"][0]["path"])).await.unwrap(), expected.as_bytes());
@@ -165,12 +175,10 @@ async fn paths_have_variables_and_the_results_of_a_stopped_array_are_gathered() 
     assert_eq!(output(&client, &ended(&client, &id, WAIT_TIMEOUT).await.unwrap(), &id).await.unwrap(), b"x");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn names_and_quotas_stay_within_a_project() {
-    let ring = one_node().await;
+async fn names_and_quotas_stay_within_a_project(ring: &Ring) {
     let admin = ring.client(0).unwrap();
-    let ann = User::create(&ring, 0, "ann", "submitter", Some("vision")).await;
-    let bob = User::create(&ring, 0, "bob", "submitter", Some("speech")).await;
+    let ann = User::create(ring, 0, "ann", "submitter", Some("vision")).await;
+    let bob = User::create(ring, 0, "bob", "submitter", Some("speech")).await;
     let plain = task("train", "true", json!({}));
     let older = start(&ann, &plain).await;
     ended(&ann, &older, WAIT_TIMEOUT).await.unwrap();
@@ -192,9 +200,8 @@ async fn names_and_quotas_stay_within_a_project() {
     let limit = ["quota", "set", "--project", "speech", "--open-tasks", "2"];
     assert!(causeway(&ring.nodes[0].data_dir, &limit).unwrap().status.success());
     let array = start(&bob, &task("limited", "sleep 50", json!({ "array": "1-5" }))).await;
-    let is_held = || async { get(&bob, &array).await["reason"]["code"] == "quota_exceeded" };
-    until(WAIT_TIMEOUT, is_held).await.unwrap();
-    until(WAIT_TIMEOUT, || async { list(&bob, Some(&array)).await.len() == 2 }).await.unwrap();
+    ring.wait_for(0, &format!("/v1/tasks/{array}"), has("/reason/code", "quota_exceeded")).await;
+    ring.wait_until("two elements exist", || async { list(&bob, Some(&array)).await.len() == 2 }).await;
     assert_eq!(refusal(ann.get("/v1/tasks", vec![("array", Some(array.clone()))]).await).0, 404);
     assert_eq!(refusal(ann.post(&format!("/v1/tasks/{array}/cancel"), json!({})).await).0, 404);
     admin.post("/v1/tasks/limited/cancel", json!({})).await.unwrap();
@@ -210,7 +217,7 @@ async fn the_usage_and_receipts_of_an_array_lead_to_its_elements() {
         let running = list(&client, Some(&array)).await.iter().filter(|task| task["state"] == "running").count();
         running == 2 && get(&client, &array).await["state"] == "running"
     };
-    until(WAIT_TIMEOUT, both_run).await.unwrap();
+    ring.wait_until("both elements run", both_run).await;
     let elements = list(&client, Some(&array)).await;
     for top in [cli(&ring, 0, &["top"]), cli(&ring, 0, &["top", "sweep"])] {
         assert!(elements.iter().all(|element| top.contains(&text(&element["short_id"]))), "{top}");
@@ -228,11 +235,8 @@ async fn a_running_array_shows_why_all_its_elements_wait() {
     let ring = one_node().await;
     let client = ring.client(0).unwrap();
     let array = start(&client, &task("sweep", "sleep 0.2", json!({ "array": "1-1000%1" }))).await;
-    until(WAIT_TIMEOUT, || async { list(&client, Some(&array)).await.len() > 1 }).await.unwrap();
+    ring.wait_for(0, &format!("/v1/tasks?array={array}"), |page| items(page).len() > 1).await;
     assert!(causeway(&ring.nodes[0].data_dir, &["pool", "cordon", "main"]).unwrap().status.success());
-    let shows_reason = || async {
-        let task = get(&client, &array).await;
-        task["state"] == "running" && task["reason"]["code"] == "pool_cordoned"
-    };
-    assert!(until(WAIT_TIMEOUT, shows_reason).await.is_ok(), "{}", get(&client, &array).await);
+    let shows_reason = |task: &Value| task["state"] == "running" && task["reason"]["code"] == "pool_cordoned";
+    ring.wait_for(0, &format!("/v1/tasks/{array}"), shows_reason).await;
 }

@@ -1,7 +1,7 @@
 //! A task resumes from its checkpoint in another region, after the loss of its provider and then of its origin.
 
 use super::secrets::{impatient_ring, ok};
-use e2e::ring::{Ring, WAIT_TIMEOUT, ended, history, kill_runs_below, shell_task, submit, until};
+use e2e::ring::{Ring, WAIT_TIMEOUT, ended, history, kill_runs_below, shell_task, submit};
 use serde_json::{Value, json};
 
 /// Rewrites 1 MiB of state several times a second, and lists how each run began and how the last one ended.
@@ -15,12 +15,10 @@ const MIB: u64 = 1 << 20;
 
 /// Waits until node `at` knows of a checkpoint of `region` with at least this sequence number.
 async fn saved(ring: &Ring, at: usize, id: &str, region: &str, sequence: u64) {
-    let (client, path) = (ring.client(at).unwrap(), format!("/v1/tasks/{id}"));
-    let is_saved = |task: Value| {
+    let is_saved = |task: &Value| {
         task["checkpoint"]["region"] == region && task["checkpoint"]["sequence"].as_u64() >= Some(sequence)
     };
-    let waited = until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(is_saved) }).await;
-    assert!(waited.is_ok(), "no checkpoint {sequence} of {region}: {:#?}", history(&client, id).await);
+    ring.wait_for(at, &format!("/v1/tasks/{id}"), is_saved).await;
 }
 
 /// Kills a node with its runs, and lets only `next` take the task.
@@ -48,9 +46,8 @@ async fn a_task_resumes_elsewhere_and_its_last_checkpoint_can_be_downloaded() {
 
     lose(&mut ring, 1, 0);
     // Only the latest checkpoint counts towards the project's quota.
-    let keeps_one = |quota: Value| quota["stored_bytes"]["used"].as_u64().is_some_and(|used| used / MIB == 1);
-    let quota = || async { origin.get("/v1/quotas/projects/default", vec![]).await.is_ok_and(keeps_one) };
-    until(WAIT_TIMEOUT, quota).await.unwrap();
+    let keeps_one = |quota: &Value| quota["stored_bytes"]["used"].as_u64().is_some_and(|used| used / MIB == 1);
+    ring.wait_for(0, "/v1/quotas/projects/default", keeps_one).await;
     saved(&ring, 2, &id, "r0", 1).await;
     let events = history(&origin, &id).await.unwrap();
     let has = |start: &str, part: &str| events.iter().any(|event| event.starts_with(start) && event.contains(part));

@@ -1,11 +1,9 @@
 //! `causeway run` and `--env`.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, submit};
+use e2e::ring::{Ring, WAIT_TIMEOUT, command, ended, submit};
 use futures::TryStreamExt as _;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_runs_with_the_current_folder_and_its_results_come_back() {
-    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+pub(super) async fn a_command_runs_with_the_current_folder_and_its_results_come_back(ring: &Ring) {
     let home = tempfile::tempdir().unwrap();
     let project = home.path().join("project");
     std::fs::create_dir(&project).unwrap();
@@ -29,8 +27,8 @@ async fn a_command_runs_with_the_current_folder_and_its_results_come_back() {
     let (code, stdout, stderr) = run(&project, "task run task.yaml --env B --wait --logs");
     assert_eq!((code, stdout.lines().next()), (0, Some("documentshell")), "{stderr}");
 
-    a_terminal_shows_the_program_and_not_the_protocol(&ring, &project);
-    a_follower_that_is_behind_gets_every_attempt(&ring).await;
+    a_terminal_shows_the_program_and_not_the_protocol(ring, &project);
+    a_follower_that_is_behind_gets_every_attempt(ring).await;
 
     assert!(run(&project, "run --time 30 --print -- true").2.contains("30 seconds"));
     for (start, is_joined) in [("", true), (" echo", true), (" |", false), (" >", false)] {
@@ -67,18 +65,18 @@ fn a_terminal_shows_the_program_and_not_the_protocol(ring: &Ring, project: &std:
         assert!(done.status.success(), "{done:?}");
         String::from_utf8(done.stdout).unwrap()
     };
-    std::fs::write(project.join("train.sh"), "echo epoch 1").unwrap();
-    let run = shown("run --memory 64M -- sh train.sh");
+    std::fs::write(project.join("epochs.sh"), "echo epoch 1").unwrap();
+    let run = shown("run --memory 64M -- sh epochs.sh");
     assert!(
         run.contains("epoch 1\r\n")
-            && run.contains("train.sh~")
+            && run.contains("epochs.sh~")
             && run.contains(" succeeded in r0")
             && !run.contains("origin:"),
         "{run}"
     );
-    let status = shown("task status train.sh");
+    let status = shown("task status epochs.sh");
     let rows: Vec<&str> = status.lines().skip(2).collect();
-    assert!(rows[0].ends_with("sh train.sh") && rows[1].contains("64 MiB") && rows[2].ends_with("1h"), "{status}");
+    assert!(rows[0].ends_with("sh epochs.sh") && rows[1].contains("64 MiB") && rows[2].ends_with("1h"), "{status}");
 }
 
 async fn a_follower_that_is_behind_gets_every_attempt(ring: &Ring) {

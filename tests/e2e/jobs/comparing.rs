@@ -1,14 +1,12 @@
 //! A submitter leaves a sweep running, comes back to it, and finds its best run.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, until};
+use e2e::ring::{Ring, command};
 
 /// It lasts long enough for a cost that is not rounded down to nothing.
 const SCRIPT: &str = r#"sleep 0.1
 test $CAUSEWAY_ARRAY_INDEX != 2 && echo "{\"loss\": $((5 - CAUSEWAY_ARRAY_INDEX))}" > metrics.json"#;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sweep_is_fetched_later_and_sorted_by_its_own_results() {
-    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+pub(super) async fn a_sweep_is_fetched_later_and_sorted_by_its_own_results(ring: &Ring) {
     let folder = tempfile::tempdir().unwrap();
     let cli = |line: &str, code| {
         let mut command = command(&ring.nodes[0].data_dir, &line.split(' ').collect::<Vec<_>>()).unwrap();
@@ -26,5 +24,5 @@ async fn a_sweep_is_fetched_later_and_sorted_by_its_own_results() {
 
     let table = cli("ps --array train.sh --sort loss --columns lr,loss", 0);
     assert_eq!(table.split_whitespace().collect::<Vec<_>>(), ["LR", "LOSS", "0.1", "4", "0.1", "5", "0.1", "-"]);
-    until(WAIT_TIMEOUT, || async { cli("cost", 0).contains("train.sh") }).await.unwrap();
+    ring.wait_for_output(0, "cost", "train.sh").await;
 }

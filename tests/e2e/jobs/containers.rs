@@ -3,9 +3,7 @@
 use super::accelerators::{nvidia, pool, printed, script, start};
 use super::secrets::ok;
 use e2e::images::{Registry, podman, push, shell};
-use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, ended, files_below, history, holds, output, processes_below, shell_task, until,
-};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, files_below, holds, output, processes_below, shell_task};
 use serde_json::{Value, json};
 
 const LOGIN: &str = "ada:open sesame";
@@ -95,8 +93,7 @@ async fn a_region_whose_driver_is_too_old_for_the_image_is_passed_over() {
     task["resources"]["gpus"] = json!("H800:1");
     let id = start(&ring, &task).await;
     let events = || ok(&ring, 0, &format!("task events {id}"));
-    let refused = until(WAIT_TIMEOUT, || async { events().contains("the driver is 535.216.01 with CUDA 12.2") }).await;
-    assert!(refused.is_ok(), "{}", events());
+    ring.wait_for_output(0, &format!("task events {id}"), "the driver is 535.216.01 with CUDA 12.2").await;
     ok(&ring, 1, "pool uncordon main");
     let done = end(&ring, &id).await;
     assert_eq!(done["state"], "succeeded", "its only attempt was used: {done}");
@@ -136,8 +133,7 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
         .unwrap();
     ok(&ring, 0, "host exclude @node --move-runs");
     ok(&ring, 0, "host return @node");
-    until(WAIT_TIMEOUT, || async { printed(&ring, &id).await != first }).await.unwrap();
-    let second = printed(&ring, &id).await;
+    let second = ring.wait_for_value("the second run", async || printed(&ring, &id).await, |log| *log != first).await;
     assert!(!second.contains("moved"), "{second}");
     ok(&ring, 0, &format!("task cancel {id} --yes"));
 
@@ -194,8 +190,7 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     }
 
     // A pull and a run both outlast the node. The pull also outlasts its time limit.
-    let is_pulling = || async { history(&client, &waiting).await.unwrap().concat().contains("pulling image") };
-    until(WAIT_TIMEOUT, is_pulling).await.unwrap();
+    ring.wait_for_output(0, &format!("task events {waiting}"), "pulling image").await;
     let lasting =
         start(&ring, &task("lasting", &image, "trap 'echo saved; exit' TERM; echo up; sleep 60 & wait")).await;
     printed(&ring, &lasting).await;
@@ -204,7 +199,7 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
         ok(&ring, 0, &format!("task cancel {id} --yes"));
         assert_eq!(end(&ring, id).await["state"], "cancelled");
     }
-    until(WAIT_TIMEOUT, || async { printed(&ring, &lasting).await == "up\nsaved\n" }).await.unwrap();
+    ring.wait_until("the run has saved", || async { printed(&ring, &lasting).await == "up\nsaved\n" }).await;
     drop((public, private));
 
     // Without its registry, a stored image starts for the login that has pulled it, and for no other.
@@ -218,11 +213,9 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     assert_fails(&ring, &unstored, "transfer_failed").await;
     (unstored["name"], unstored["max_runtime"]) = (json!("patient"), json!("1d"));
     let id = start(&ring, &unstored).await;
-    let events = || ok(&ring, 0, &format!("task events {id}"));
-    let waits = until(WAIT_TIMEOUT, || async { events().contains("waiting for the registry") }).await;
-    assert!(waits.is_ok(), "{}", events());
+    ring.wait_for_output(0, &format!("task events {id}"), "waiting for the registry").await;
     ok(&ring, 0, &format!("task cancel {id} --yes"));
     assert_eq!(end(&ring, &id).await["state"], "cancelled");
-    until(WAIT_TIMEOUT, || async { processes_below(dir).is_empty() }).await.unwrap();
+    ring.wait_until("no process is left", || async { processes_below(dir).is_empty() }).await;
     assert_eq!(shell(dir, "./podman ps --all --quiet").unwrap(), "");
 }

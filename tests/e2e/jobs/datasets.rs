@@ -2,7 +2,7 @@
 
 use super::arrays::start;
 use super::machines::{Machine, cli, expect, invite, ok, one_node, refusal, succeeded};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, has, items, output, shell_task, submit};
 use node_cli::Extra;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
@@ -47,13 +47,8 @@ fn refused(ring: &Ring, line: &str, words: &str) {
 }
 
 async fn await_cache(ring: &Ring, at: usize, expected: &[&str]) {
-    let client = ring.client(at).unwrap();
-    let labels = async || -> Vec<Value> {
-        let cache = client.get("/v1/dataset-cache", vec![]).await.unwrap();
-        items(&cache).iter().map(|item| item["label"].clone()).collect()
-    };
-    let reached = until(WAIT_TIMEOUT, || async { labels().await == expected }).await;
-    assert!(reached.is_ok(), "{:?} instead of {expected:?}", labels().await);
+    let labels = |cache: &Value| items(cache).iter().map(|item| item["label"].clone()).collect::<Vec<_>>();
+    ring.wait_for(at, "/v1/dataset-cache", |cache| labels(cache) == expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,9 +60,7 @@ async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() 
     let first = run(&ring, &reader("first", "words", READ, &["r1"])).await;
     assert!(first.starts_with("one "), "{first}");
     // A hold that a crash leaves would end only after hours.
-    let provider = ring.client(1).unwrap();
-    let is_released = || async { provider.get("/v1/dataset-cache", vec![]).await.unwrap()["items"][0]["runs"] == 0 };
-    until(WAIT_TIMEOUT, is_released).await.unwrap();
+    ring.wait_for(1, "/v1/dataset-cache", has("/items/0/runs", 0)).await;
     ring.kill_and_restart(1).await.unwrap();
     assert_eq!(run(&ring, &reader("second", "words", READ, &["r1"])).await, first);
     assert_eq!(show(&ring, "words")["cached_in"], json!(["r1"]));
@@ -82,7 +75,7 @@ async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() 
     assert_eq!(start(&client, &later).await, waiting, "a repeated submission");
     refused(&ring, "data delete words@1 -y", "has dependants: task");
 
-    crate::money::budgets::wait_for(&client, &format!("/v1/tasks/{sleeper}"), |task| task["state"] == "running").await;
+    ring.wait_for_state(0, &sleeper, "running").await;
     let provider = ring.client(1).unwrap();
     let shrink = Extra { body: Some(json!({ "size_bytes": 1 })), ..Extra::default() };
     provider.call(reqwest::Method::PUT, "/v1/dataset-cache", shrink).await.unwrap();
@@ -104,14 +97,25 @@ async fn a_version_is_pinned_travels_once_and_is_not_evicted_while_it_is_read() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_output_stays_where_it_was_written_with_the_restrictions_of_its_inputs() {
+async fn datasets_stay_where_they_may_be() {
     let each = vec!["[negotiation]\nclassifications = { internal = [\"r0\", \"r1\"] }".to_owned()];
     let ring = Ring::start(RingOptions { each, ..RingOptions::default() }).await.unwrap();
+    e2e::share!(
+        &ring,
+        [
+            an_output_stays_where_it_was_written_with_the_restrictions_of_its_inputs,
+            projects_are_apart_and_a_folder_of_the_site_never_leaves
+        ]
+    )
+    .await;
+}
+
+async fn an_output_stays_where_it_was_written_with_the_restrictions_of_its_inputs(ring: &Ring) {
     let client = ring.client(0).unwrap();
-    folder(&ring, "raw", "raw");
-    refused(&ring, "data put raw raw --residency CN-LN", "cannot be in r0");
-    ok(&ring, "data put raw raw --classification internal");
-    refused(&ring, "data copy raw --to r2", "is classified as internal");
+    folder(ring, "raw", "raw");
+    refused(ring, "data put raw raw --residency CN-LN", "cannot be in r0");
+    ok(ring, "data put raw raw --classification internal");
+    refused(ring, "data copy raw --to r2", "is classified as internal");
     let plan = client.post("/v1/plans", reader("outside", "raw", "true", &["r2"])).await;
     assert!(plan.is_err() || plan.as_ref().is_ok_and(|plan| plan["feasible"] == false), "{plan:?}");
 
@@ -121,52 +125,50 @@ async fn an_output_stays_where_it_was_written_with_the_restrictions_of_its_input
     let writer = start(&client, &writer).await;
     let mut next = reader("next", "clean", "cat in/text > out", &["r1"]);
     next["after"] = json!([writer]);
-    assert_eq!(run(&ring, &next).await, "RAW");
-    let clean = show(&ring, "clean");
+    assert_eq!(run(ring, &next).await, "RAW");
+    let clean = show(ring, "clean");
     assert_eq!((&clean["stored_in"], &clean["classifications"]), (&json!(["r1"]), &json!(["internal"])));
-    assert_eq!(succeeded(&ring, &writer).await["artifacts"], json!([]));
+    assert_eq!(succeeded(ring, &writer).await["artifacts"], json!([]));
 
-    refused(&ring, "data delete clean --from r1 -y", "no region but r1");
-    ok(&ring, "data get clean");
+    refused(ring, "data delete clean --from r1 -y", "no region but r1");
+    ok(ring, "data get clean");
     assert_eq!(std::fs::read(ring.folder().join("clean/text")).unwrap(), b"RAW");
-    ok(&ring, "data delete clean --from r1 -y");
-    ok(&ring, "data copy raw --to r1");
-    ok(&ring, "data delete raw --from r0 -y");
-    assert_eq!(run(&ring, &reader("back", "raw", "cat in/text > out", &["r0"])).await, "raw");
-    ok(&ring, "data delete raw -y");
-    await_cache(&ring, 1, &[]).await;
+    ok(ring, "data delete clean --from r1 -y");
+    ok(ring, "data copy raw --to r1");
+    ok(ring, "data delete raw --from r0 -y");
+    assert_eq!(run(ring, &reader("back", "raw", "cat in/text > out", &["r0"])).await, "raw");
+    ok(ring, "data delete raw -y");
+    await_cache(ring, 1, &[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn projects_are_apart_and_a_folder_of_the_site_never_leaves() {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+async fn projects_are_apart_and_a_folder_of_the_site_never_leaves(ring: &Ring) {
     let admin = ring.client(0).unwrap();
     admin.post("/v1/projects", json!({ "name": "vision" })).await.unwrap();
     admin.post("/v1/users", json!({ "name": "ada" })).await.unwrap();
     admin.post("/v1/grants", json!({ "role": "submitter", "user": "ada", "project": "vision" })).await.unwrap();
     let token = admin.post("/v1/tokens", json!({ "user": "ada" })).await.unwrap();
     let ada = |line: &str| {
-        let mut command = cli(&ring, line);
+        let mut command = cli(ring, line);
         command.env("CAUSEWAY_TOKEN", token["token"].as_str().unwrap());
         command
     };
-    folder(&ring, "site", "here");
+    folder(ring, "site", "here");
     let site = ring.folder().join("site");
     std::fs::set_permissions(site.join("text"), std::fs::Permissions::from_mode(0o644)).unwrap();
     let register = format!("data register site {}", site.display());
     assert!(refusal(ada(&format!("{register} --project vision"))).contains("adapters"));
-    ok(&ring, &register);
-    assert_eq!(run(&ring, &reader("site", "site", "cat in/text > out", &[])).await, "here");
+    ok(ring, &register);
+    assert_eq!(run(ring, &reader("site", "site", "cat in/text > out", &[])).await, "here");
     let plan = admin.post("/v1/plans", reader("away", "site", "true", &["r1"])).await;
     assert!(plan.is_err() || plan.as_ref().is_ok_and(|plan| plan["feasible"] == false), "{plan:?}");
-    refused(&ring, "data copy site --to r1", "never leaves");
-    refused(&ring, "data get site saved", "never leaves");
+    refused(ring, "data copy site --to r1", "never leaves");
+    refused(ring, "data get site saved", "never leaves");
     refusal(ada("data show site --project default"));
     refusal(ada("data show site --project vision"));
 
-    ok(&ring, "quota set --project vision --stored 4MiB");
+    ok(ring, "quota set --project vision --stored 4MiB");
     assert!(ada("data put own site --project vision").output().unwrap().status.success());
-    folder(&ring, "other", "more");
+    folder(ring, "other", "more");
     assert!(refusal(ada("data put other other --project vision")).contains("quota"));
     assert!(admin.call(reqwest::Method::DELETE, "/v1/projects/vision", Extra::default()).await.is_err());
     assert!(ada("data delete own -y --project vision").output().unwrap().status.success());

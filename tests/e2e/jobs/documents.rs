@@ -1,14 +1,12 @@
 //! Documents as people write them, and imported jobs, through the CLI and the API of a real node.
 
-use e2e::ring::{Ring, RingOptions, causeway};
+use e2e::ring::{Ring, causeway};
 use serde_json::{Value, json};
 
 const SBATCH: &str = "#!/bin/bash\r\n#SBATCH --job-name=squares --partition=short\r\n#SBATCH --mem=64 --time=5\r\n\
     #SBATCH --array=2-3\r\nmodule load gcc\r\nsrun -l echo \"square $((SLURM_ARRAY_TASK_ID ** 2))\"\r\n";
 
-#[tokio::test(flavor = "multi_thread")]
-async fn short_forms_and_an_imported_script_run_and_errors_have_lines() {
-    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+pub(super) async fn short_forms_and_an_imported_script_run_and_errors_have_lines(ring: &Ring) {
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         let path = folder.path().join(name);

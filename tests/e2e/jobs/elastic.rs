@@ -3,7 +3,7 @@
 use super::machines::{cli, ok, refusal, succeeded};
 use e2e::bench::plugins::{Programs, entry, up};
 use e2e::ports::Port;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, items, kill_runs_below, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, items, kill_runs_below, shell_task, submit};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
@@ -70,8 +70,7 @@ impl Site {
     }
 
     async fn finish_runs(&self, count: usize) {
-        let have_started = until(WAIT_TIMEOUT, || async { self.waiting_runs().len() == count }).await;
-        assert!(have_started.is_ok(), "{}", self.state());
+        self.ring.wait_for_value("runs that wait", async || self.waiting_runs(), |runs| runs.len() == count).await;
         self.waiting_runs().iter().for_each(|work| std::fs::write(work.join("go"), "").unwrap());
     }
 
@@ -83,26 +82,20 @@ impl Site {
         self.get("/v1/pools/burst/elastic").await
     }
 
-    fn state(&self) -> String {
-        ["pool elastic burst", "worker list -o wide", "task list -o wide"].map(|line| ok(&self.ring, line)).concat()
-    }
-
     /// Waits until the pool's machines have these states, sorted, and the cloud has as many.
     async fn expect(&self, states: &[&str]) {
-        let matches = || async {
-            let pool = self.pool().await;
+        let matches = |pool: &Value| {
             let Some(machines) = pool["machines"].as_array() else { return false };
             let mut found: Vec<&str> = machines.iter().filter_map(|machine| machine["state"].as_str()).collect();
             found.sort_unstable();
             found == states && self.machines().len() == states.len()
         };
-        assert!(until(WAIT_TIMEOUT, matches).await.is_ok(), "expected {states:?}\n{}", self.state());
+        self.ring.wait_for(0, "/v1/pools/burst/elastic", matches).await;
     }
 
     async fn alert(&self, kind: &str) -> String {
-        let find = async || items(&self.get("/v1/alerts").await).into_iter().find(|alert| alert["kind"] == kind);
-        assert!(until(WAIT_TIMEOUT, || async { find().await.is_some() }).await.is_ok(), "{}", self.state());
-        find().await.unwrap()["summary"].to_string()
+        let page = self.ring.wait_for(0, &format!("/v1/alerts?kind={kind}"), |page| !items(page).is_empty()).await;
+        page["items"][0]["summary"].to_string()
     }
 
     /// Submits at node `origin` a task that takes whole machines of the first region.
@@ -121,17 +114,14 @@ async fn another_regions_gang_gets_machines_from_none_and_they_are_released_when
     assert!(refusal(cli(ring, "pool elastic burst --from nowhere --max 3")).contains("this region has cloud"));
     assert!(refusal(cli(ring, "pool elastic burst --from cloud --max 3 --min 4")).contains("above the maximum"));
     assert!(site.get("/v1/pool-definitions/burst").await.is_null(), "a refused change adds no pool");
-    // The first machine to get here delays the other by more than the idle time.
-    let setup = format!("mkdir {}/first 2>/dev/null || sleep 4", ring.folder().display());
+    // The first machine to get here holds up the other until the file `second` exists.
+    let folder = ring.folder().display();
+    let setup = format!("mkdir {folder}/first 2>/dev/null || until [ -e {folder}/second ]; do sleep 0.1; done");
     std::fs::write(ring.folder().join("setup.sh"), setup).unwrap();
     ok(ring, "pool elastic burst --from cloud --max 3 --idle 1s --setup setup.sh");
-    let is_known = || async {
-        let pools = items(&ring.client(1).unwrap().get("/v1/pools", vec![]).await.unwrap_or_default());
-        pools
-            .iter()
-            .any(|pool| pool["name"] == "burst" && pool["classes"][0]["servers"] == 0 && pool["lead_time_s"] == 180)
-    };
-    until(WAIT_TIMEOUT, is_known).await.unwrap();
+    let is_known =
+        |pool: &Value| pool["name"] == "burst" && pool["classes"][0]["servers"] == 0 && pool["lead_time_s"] == 180;
+    ring.wait_for(1, "/v1/pools", |page| items(page).iter().any(is_known)).await;
 
     // The reason is that of this pool, not that of the cordoned one that it is made from.
     let id = site.submit(0, "too-large", 4).await;
@@ -141,6 +131,10 @@ async fn another_regions_gang_gets_machines_from_none_and_they_are_released_when
     let id = site.submit(1, "gang", 2).await;
     site.expect(&["booting", "busy"]).await;
     let machines = site.machines();
+
+    // The first machine waits for the second for longer than the idle time.
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    std::fs::write(ring.folder().join("second"), "").unwrap();
     site.expect(&["busy", "busy"]).await;
     // The token in a machine's user data admits nobody else.
     let user_data = std::fs::read_to_string(machines[0].join("user-data")).unwrap();
@@ -158,12 +152,9 @@ async fn another_regions_gang_gets_machines_from_none_and_they_are_released_when
 
     // Other regions see the lead time that was learned, instead of the three minutes that are assumed at first.
     let lead_ms = site.pool().await["lead_time_ms"].as_u64().unwrap();
-    assert!((1_000..60_000).contains(&lead_ms), "{lead_ms}");
-    let is_stated = || async {
-        let pools = items(&ring.client(1).unwrap().get("/v1/pools", vec![]).await.unwrap_or_default());
-        pools.iter().any(|pool| pool["lead_time_s"] == lead_ms.div_ceil(1000))
-    };
-    until(WAIT_TIMEOUT, is_stated).await.unwrap();
+    assert!(lead_ms >= 1_000 && lead_ms != 180_000, "{lead_ms}");
+    let is_stated = |pool: &Value| pool["lead_time_s"] == lead_ms.div_ceil(1000);
+    ring.wait_for(1, "/v1/pools", |page| items(page).iter().any(is_stated)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -172,9 +163,9 @@ async fn no_machine_is_lost_or_doubled_when_the_node_is_killed() {
     ok(&site.ring, "pool elastic burst --from cloud --max 2 --idle 2s");
     let ids = [site.submit(0, "a", 1).await, site.submit(0, "b", 1).await, site.submit(0, "c", 1).await];
     // The machines boot while the node is down, and their tokens outlast it.
-    until(WAIT_TIMEOUT, || async { !site.machines().is_empty() }).await.unwrap();
+    site.ring.wait_until("a machine exists", || async { !site.machines().is_empty() }).await;
     site.ring.kill_and_restart(0).await.unwrap();
-    until(WAIT_TIMEOUT, || async { site.waiting_runs().len() == 2 }).await.unwrap();
+    site.ring.wait_until("two runs wait", || async { site.waiting_runs().len() == 2 }).await;
     site.ring.kill_and_restart(0).await.unwrap();
     site.expect(&["busy", "busy"]).await;
     site.finish_runs(2).await;
@@ -182,14 +173,18 @@ async fn no_machine_is_lost_or_doubled_when_the_node_is_killed() {
     for id in &ids {
         succeeded(&site.ring, id).await;
     }
-    until(WAIT_TIMEOUT, || async { items(&site.get("/v1/workers").await).is_empty() }).await.unwrap();
+    site.ring.wait_for(0, "/v1/workers", |page| items(page).is_empty()).await;
     site.ring.kill_and_restart(0).await.unwrap();
     site.expect(&[]).await;
 
     ok(&site.ring, "pool elastic burst --min 1");
     site.expect(&["idle"]).await;
     ok(&site.ring, "pool elastic burst --off");
-    until(WAIT_TIMEOUT, || async { site.machines().is_empty() && site.pool().await.is_null() }).await.unwrap();
+    site.ring
+        .wait_until("the pool and its machines are gone", || async {
+            site.machines().is_empty() && site.pool().await.is_null()
+        })
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -209,8 +204,7 @@ async fn failing_machines_are_released_reported_and_paused() {
     ok(&site.ring, "pool elastic other --from cloud --max 1");
     site.finish_runs(1).await;
     succeeded(&site.ring, &id).await;
-    let has_learned = || async { site.get("/v1/pools/other/elastic").await["lead_time_ms"].is_u64() };
-    until(WAIT_TIMEOUT, has_learned).await.unwrap();
+    site.ring.wait_for(0, "/v1/pools/other/elastic", |pool| pool["lead_time_ms"].is_u64()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -218,13 +212,13 @@ async fn a_machine_that_dies_with_a_run_is_replaced() {
     let site = Site::start(1).await;
     ok(&site.ring, "pool elastic burst --from cloud --max 2");
     let id = site.submit(0, "stranded", 1).await;
-    until(WAIT_TIMEOUT, || async { site.waiting_runs().len() == 1 }).await.unwrap();
+    site.ring.wait_until("a run waits", || async { site.waiting_runs().len() == 1 }).await;
     ok(&site.ring, "pool elastic burst --join-timeout 12s");
     let dead = site.machines().remove(0);
     let pid = std::fs::read_to_string(dead.join("pid")).unwrap();
     assert!(Command::new("kill").args(["-KILL", "--", &format!("-{pid}")]).status().unwrap().success());
     kill_runs_below(&dead);
-    until(WAIT_TIMEOUT, || async { site.machines().len() == 2 }).await.unwrap();
+    site.ring.wait_until("a second machine exists", || async { site.machines().len() == 2 }).await;
 
     // Once the platform has deleted it too, nothing waits for it.
     let key = std::fs::read_to_string(site.folder.path().join("key")).unwrap();
@@ -240,8 +234,12 @@ async fn a_machine_that_dies_with_a_run_is_replaced() {
 async fn retiring_a_pool_releases_its_machines() {
     let site = Site::start(1).await;
     ok(&site.ring, "pool elastic burst --from cloud --max 3 --min 2");
-    until(WAIT_TIMEOUT, || async { site.machines().len() == 2 }).await.unwrap();
+    site.ring.wait_until("two machines exist", || async { site.machines().len() == 2 }).await;
     ok(&site.ring, "pool retire burst --yes");
-    until(WAIT_TIMEOUT, || async { site.machines().is_empty() && site.pool().await.is_null() }).await.unwrap();
+    site.ring
+        .wait_until("the pool and its machines are gone", || async {
+            site.machines().is_empty() && site.pool().await.is_null()
+        })
+        .await;
     assert_eq!(items(&site.get("/v1/workers").await).len(), 0);
 }

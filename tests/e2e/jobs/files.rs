@@ -1,7 +1,7 @@
 //! Folders, patterns, links and pipes as inputs and outputs, through the CLI and three regions.
 
 use cpi::ids::ContentDigest;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, files_below, input, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, files_below, input, shell_task, submit};
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
@@ -118,12 +118,12 @@ async fn a_project_arrives_as_it_is_and_only_changes_are_sent_again(ring: &Ring)
     let stored = || ring.nodes.iter().map(|node| parts(&node.data_dir));
     // The third region is a custodian.
     let is_copied = || std::future::ready(stored().min() == stored().max());
-    until(WAIT_TIMEOUT, is_copied).await.unwrap();
+    ring.wait_until("every region has the parts", is_copied).await;
     let before: Vec<usize> = stored().collect();
     user.shell("echo new > many/500.txt");
     user.cli(&["task", "plan", "task.json"], "from a pipe\n").expect(1, "not uploaded yet");
     user.run(script, fields, "from a pipe\n").expect(0, "");
-    until(WAIT_TIMEOUT, is_copied).await.unwrap();
+    ring.wait_until("every region has the new parts", is_copied).await;
     // One archive and the file index.
     assert_eq!(stored().zip(before).map(|(now, before)| now - before).collect::<Vec<_>>(), [2, 2, 2]);
 

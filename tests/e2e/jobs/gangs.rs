@@ -2,7 +2,7 @@
 
 use super::machines::{Machine, cli, expect, invite, ok, one_node, refusal, succeeded};
 
-use e2e::ring::{Network, Ring, RingOptions, WAIT_TIMEOUT, ended, items, output, shell_task, submit, until};
+use e2e::ring::{Network, Ring, RingOptions, WAIT_TIMEOUT, ended, items, output, shell_task, submit};
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 
@@ -14,9 +14,12 @@ async fn start(ring: &Ring, name: &str, ranks: u32, script: &str) -> String {
 }
 
 /// Waits until each machine has a run that waits for the file `go`, and gives those the contents `codes`.
-async fn finish(machines: [&Machine; 2], codes: [&str; 2]) {
+async fn finish(ring: &Ring, machines: [&Machine; 2], codes: [&str; 2]) {
     let waiting = |machine: &Machine| machine.runs().into_iter().find(|work| !work.join("go").exists());
-    until(WAIT_TIMEOUT, || async { machines.into_iter().all(|machine| waiting(machine).is_some()) }).await.unwrap();
+    ring.wait_until("each machine has a run that waits", || async {
+        machines.into_iter().all(|machine| waiting(machine).is_some())
+    })
+    .await;
     for (work, code) in machines.map(waiting).into_iter().flatten().zip(codes) {
         std::fs::write(work.join("go"), code).unwrap();
     }
@@ -37,14 +40,13 @@ async fn ranks_start_in_one_domain_and_restart_together() {
         until [ -s go ]; do sleep 0.05; done; exit $(cat go)";
     let id = start(&ring, "gang", 2, script).await;
     // One rank fails, which stops the other. The second run continues through a restart of the node.
-    finish([&a, &c], ["", "75"]).await;
+    finish(&ring, [&a, &c], ["", "75"]).await;
     let is_waiting = |machine: &Machine| machine.runs().iter().any(|work| !work.join("go").exists());
-    until(WAIT_TIMEOUT, || async { is_waiting(&a) && is_waiting(&c) }).await.unwrap();
+    ring.wait_until("the second run waits", || async { is_waiting(&a) && is_waiting(&c) }).await;
     ring.kill_and_restart(0).await.unwrap();
     expect(&ring, "a:ready:1 b:ready:0 c:ready:1", 3).await;
-    let is_live = || async { ok(&ring, &format!("task logs {id} --rank 1")).contains("1 of 2") };
-    until(WAIT_TIMEOUT, is_live).await.unwrap();
-    finish([&a, &c], ["0", "0"]).await;
+    ring.wait_for_output(0, &format!("task logs {id} --rank 1"), "1 of 2 at").await;
+    finish(&ring, [&a, &c], ["0", "0"]).await;
     let task = succeeded(&ring, &id).await;
     assert_eq!((task["runs"].as_u64(), b.runs().len()), (Some(2), 0));
     assert_eq!(output(&ring.client(0).unwrap(), &task, "out").await.unwrap(), b"0 of 2 at 127.0.0.1\n");
@@ -74,16 +76,19 @@ async fn checkpoints_and_outputs_have_the_files_of_every_rank() {
     expect(&ring, "a:ready:0 b:drained:0", 1).await;
     let client = ring.client(0).unwrap();
     let is_short = |plan: Value| plan["reason"].to_string().contains("1 servers in service");
-    until(WAIT_TIMEOUT, || async { client.post("/v1/plans", task.clone()).await.is_ok_and(is_short) }).await.unwrap();
+    ring.wait_until("a plan counts one server", || async {
+        client.post("/v1/plans", task.clone()).await.is_ok_and(is_short)
+    })
+    .await;
     let task = submit(&client, &task, "sharded").await.unwrap();
     let id = task["id"].as_str().unwrap();
-    until(WAIT_TIMEOUT, || async { ok(&ring, &format!("task events {id}")).contains("in service") }).await.unwrap();
+    ring.wait_for_output(0, &format!("task events {id}"), "in service").await;
     ok(&ring, "worker uncordon b");
     // The first run ends after a periodic checkpoint, and the second before one.
     let is_saved = || cli(&ring, &format!("task checkpoint {id} --output first")).output().unwrap().status.success();
-    until(WAIT_TIMEOUT, || async { is_saved() }).await.unwrap();
-    finish([&a, &b], ["75", "75"]).await;
-    finish([&a, &b], ["0", "75"]).await;
+    ring.wait_until("a checkpoint is saved", || async { is_saved() }).await;
+    finish(&ring, [&a, &b], ["75", "75"]).await;
+    finish(&ring, [&a, &b], ["0", "75"]).await;
     succeeded(&ring, id).await;
     ok(&ring, &format!("task artifacts {id} --output results"));
     let read = |path: &str| std::fs::read_to_string(ring.folder().join(path)).unwrap_or_else(|_| format!("no {path}"));
@@ -105,17 +110,12 @@ async fn only_a_short_task_passes_a_gang_that_waits() {
         task["priority"] = json!(if ranks > 1 { 60 } else { 50 });
         submit(&client, &task, name).await.unwrap()["id"].as_str().unwrap().to_owned()
     };
-    let explains = async |id: &str, text: &str| {
-        let explained = || ok(&ring, &format!("task explain {id}"));
-        let shown = until(WAIT_TIMEOUT, || async { explained().contains(text) }).await;
-        assert!(shown.is_ok(), "{text:?} is not in {}", explained());
-    };
     run("first", 1, "1h", "touch out started; until [ -e go ]; do sleep 0.05; done").await;
-    until(WAIT_TIMEOUT, || async { a.runs().len() + b.runs().len() == 1 }).await.unwrap();
+    ring.wait_until("the first task runs", || async { a.runs().len() + b.runs().len() == 1 }).await;
     let gang = run("gang", 2, "10m", "touch out").await;
-    explains(&gang, "expects to start it in").await;
+    ring.wait_for_output(0, &format!("task explain {gang}"), "expects to start it in").await;
     let long = run("long", 1, "2h", "touch out").await;
-    explains(&long, "reserved for another task").await;
+    ring.wait_for_output(0, &format!("task explain {long}"), "reserved for another task").await;
     succeeded(&ring, &run("short", 1, "1m", "touch out").await).await;
     for id in [&gang, &long] {
         assert_eq!(client.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap()["state"], "pending");

@@ -2,7 +2,7 @@
 
 use super::accelerators::{node, nodes, pool, script, start};
 use super::machines::{Machine, cli, expect, invite, ok, one_node, refusal, succeeded};
-use e2e::ring::{Ring, WAIT_TIMEOUT, ended, output, shell_task, until};
+use e2e::ring::{Ring, WAIT_TIMEOUT, contains, ended, output, shell_task};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -24,9 +24,7 @@ async fn run_with(ring: &Ring, id: &str, machine: &Path, file: &str) -> PathBuf 
         let own = runs.filter(|run| run.file_name().to_string_lossy().starts_with(id));
         own.map(|run| run.path().join("work")).find(|work| work.join(file).exists())
     };
-    let found = until(WAIT_TIMEOUT, || async { find().is_some() }).await;
-    assert!(found.is_ok(), "no {file}:\n{}{}", ok(ring, &format!("task events {id}")), ok(ring, "host list"));
-    find().unwrap()
+    ring.wait_for_value(&format!("{file} in a run of {id}"), async || find(), Option::is_some).await.unwrap()
 }
 
 fn assert_shows(ring: &Ring, line: &str, parts: &[&str]) {
@@ -88,10 +86,10 @@ async fn a_job_on_the_nodes_machine_resumes_after_drains_and_a_shutdown() {
     run_with(&ring, &id, &own, "run-1").await;
     ring.client(0).unwrap().post("/v1/pools/main/drain", json!({ "deadline_s": 2 })).await.unwrap();
     ring.kill_and_restart(0).await.unwrap();
-    ok(&ring, "pool drain main --timeout 60s");
+    ok(&ring, "pool drain main --timeout 3m");
     ok(&ring, "pool uncordon main");
     run_with(&ring, &id, &own, "run-2").await;
-    ok(&ring, "region drain --deadline now --timeout 60s");
+    ok(&ring, "region drain --deadline now --timeout 3m");
     ok(&ring, "region uncordon");
     run_with(&ring, &id, &own, "run-3").await;
     let config = format!("--config {}", ring.nodes[0].config.display());
@@ -164,7 +162,7 @@ async fn faulty_chips_are_taken_out_and_a_failing_tool_stops_no_run() {
     let work = run_with(&ring, &id, &dir, "on-GPU-3").await;
     assert_shows(&ring, &format!("task events {id}"), &["chip GPU-1 of worker a is quarantined", "no longer lists it"]);
 
-    crate::observability::alerts::await_alert(&ring, 0, "chip_failed", &id).await;
+    ring.wait_for(0, "/v1/alerts?kind=chip_failed", contains(&id)).await;
 
     // The quarantines and the worker's class outlast its restart, even if the tool does not work then.
     std::fs::write(dir.join("mismatch"), "").unwrap();

@@ -3,7 +3,7 @@
 use super::machines::{Machine, expect, invite, ok, one_node};
 use super::models::{assert_says, run};
 use crate::money::tariffs::{cli, file, prints};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, shell_task, submit};
 use serde_json::{Value, json};
 
 const TARIFF: &str = "name = 'disk'\npool = 'main'\ncurrency = 'CNY'\nfirst_day = 2020-01-01\n\
@@ -18,13 +18,6 @@ fn task(script: &str, volumes: &[&str]) -> Value {
 async fn start(ring: &Ring, task: &Value) -> String {
     let accepted = submit(&ring.client(0).unwrap(), task, &rand::random::<u64>().to_string()).await.unwrap();
     accepted["id"].as_str().unwrap().to_owned()
-}
-
-async fn reaches(ring: &Ring, id: &str, state: &str) {
-    let client = ring.client(0).unwrap();
-    let task = async || client.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap();
-    let reached = until(WAIT_TIMEOUT, || async { task().await["state"] == state }).await;
-    assert!(reached.is_ok(), "{}", task().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,12 +58,13 @@ async fn a_volume_in_another_region_keeps_files_has_a_size_and_is_charged() {
     assert!(volume["used_bytes"].as_u64().is_some_and(|used| used >= 20_000_000), "{volume}");
 
     let user = start(&ring, &task("sleep 50", &["cache:c"])).await;
-    reaches(&ring, &user, "running").await;
+    ring.wait_for_state(0, &user, "running").await;
     prints(&ring, 0, "volume delete cache -y", 5, &user);
     prints(&ring, 0, &format!("cancel {user} --yes"), 0, "");
-    until(WAIT_TIMEOUT, || async { cli(&ring, 0, "volume delete cache -y").0 == 0 }).await.unwrap();
+    ring.wait_until("the volume is deleted", || async { cli(&ring, 0, "volume delete cache -y").0 == 0 }).await;
     let id = volume["id"].as_str().unwrap();
-    until(WAIT_TIMEOUT, || async { !cli(&ring, 1, "volume list --hosted").1.contains(id) }).await.unwrap();
+    ring.wait_until("its host has removed it", || async { !cli(&ring, 1, "volume list --hosted").1.contains(id) })
+        .await;
     assert!(!e2e::ring::files_below(&ring.nodes[1].data_dir).iter().any(|path| path.ends_with("large")));
 
     // Each size is one receipt, which both regions sign.
@@ -80,10 +74,9 @@ async fn a_volume_in_another_region_keeps_files_has_a_size_and_is_charged() {
         let figures = |it: Value| (it["price_hour_micro"].as_u64().unwrap(), it["amount_micro"].to_string());
         confirmed.map(figures).collect::<std::collections::BTreeMap<_, _>>()
     };
-    let are_signed = until(WAIT_TIMEOUT, || async { signed(0).await.len() == 2 && signed(1).await.len() == 2 }).await;
-    assert!(are_signed.is_ok(), "{}", cli(&ring, 0, "receipt list -o wide").1);
-    let bought = signed(0).await;
-    assert_eq!(bought, signed(1).await);
+    let both = async || [signed(0).await, signed(1).await];
+    let [bought, sold] = ring.wait_for_value("two receipts", both, |both| both.iter().all(|it| it.len() == 2)).await;
+    assert_eq!(bought, sold);
     assert!(bought.keys().eq(&[1_000_000, 2_000_000]) && bought.values().all(|amount| amount != "0"), "{bought:?}");
 }
 
@@ -96,9 +89,7 @@ async fn a_saved_volume_is_charged_where_it_is_stored_and_fills_another() {
         "mkdir h/.ssh; head -c 4000000 /dev/zero > h/.ssh/key; chmod 600 h/.ssh/key; ln -s /bin/sh h/sh; echo ok > out";
     assert_says(&ring, "default", &task(write, &["home:h"]), "ok").await;
     prints(&ring, 0, "volume save home backup", 0, "stays in r1");
-    until(WAIT_TIMEOUT, || async { cli(&ring, 0, "data show backup").1.contains("the copy in r1 costs 5.7") })
-        .await
-        .unwrap();
+    ring.wait_for_output(0, "data show backup", "the copy in r1 costs 5.7").await;
     prints(&ring, 0, "volume delete home -y", 0, "");
     prints(&ring, 0, "volume create new --size 16MiB", 0, "ready");
     prints(&ring, 0, "volume restore new backup -y", 0, "succeeded");
@@ -115,9 +106,9 @@ async fn a_saved_volume_is_charged_where_it_is_stored_and_fills_another() {
     let has_price = || cli(&ring, 0, "data show backup").1.contains("costs");
     prints(&ring, 0, "data copy backup --to r0", 0, "");
     prints(&ring, 0, "data delete backup --from r1 -y", 0, "");
-    until(WAIT_TIMEOUT, || async { !has_price() }).await.unwrap();
+    ring.wait_until("the copy has no price", || async { !has_price() }).await;
     prints(&ring, 0, "data copy backup --to r1", 0, "");
-    until(WAIT_TIMEOUT, || async { has_price() }).await.unwrap();
+    ring.wait_until("the new copy has a price", || async { has_price() }).await;
     prints(&ring, 0, "data delete backup -y", 0, "");
     let signed = async |at: usize| {
         let page = ring.client(at).unwrap().get("/v1/receipts", vec![]).await.unwrap();
@@ -125,8 +116,7 @@ async fn a_saved_volume_is_charged_where_it_is_stored_and_fills_another() {
         let confirmed = items(&page).into_iter().filter(|it| it["state"] == "confirmed" && it["kind"] == "volume");
         confirmed.filter(is_copy).filter(|it| it["amount_micro"] != 0).count()
     };
-    let are_signed = until(WAIT_TIMEOUT, || async { signed(0).await == 2 && signed(1).await == 2 }).await;
-    assert!(are_signed.is_ok(), "{}", cli(&ring, 0, "receipt list -o json").1);
+    ring.wait_for_value("two receipts", async || [signed(0).await, signed(1).await], |counts| *counts == [2, 2]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -185,22 +175,20 @@ async fn a_volume_moves_to_another_worker_and_outlives_it_in_a_snapshot() {
     prints(&ring, 0, "worker remove a --cascade -y", 1, "no other place");
     b.start(&ring);
     let is_back = || async { cli(&ring, 0, "worker list").1.split_whitespace().any(|word| word == "ready") };
-    until(WAIT_TIMEOUT, is_back).await.unwrap();
+    ring.wait_until("the worker is back", is_back).await;
     let user = start(&ring, &task("cp h/key out", &["home:h", "near:n"])).await;
     prints(&ring, 0, "worker remove a --cascade -y", 0, "");
 
     // Its task has waited, and follows it.
-    let client = ring.client(0).unwrap();
     let path = format!("/v1/tasks/{user}/checkpoints");
-    let retry = async || client.get(&path, vec![]).await.unwrap()["retried_as"].as_str().map(str::to_owned);
-    until(WAIT_TIMEOUT, || async { retry().await.is_some() }).await.unwrap();
-    reaches(&ring, &retry().await.unwrap(), "succeeded").await;
+    let retried = ring.wait_for(0, &path, |list| list["retried_as"].is_string()).await;
+    ring.wait_for_state(0, retried["retried_as"].as_str().unwrap(), "succeeded").await;
 
     // The same holds for its pool, and its neighbour stays with it.
     let invitation = ok(&ring, "worker invite --pool spare");
     let _c = Machine::join(&ring, "c", invitation.trim_end().strip_prefix("causeway worker join ").unwrap());
     let has_room = || async { cli(&ring, 0, "volume create more --size 4MiB --pool spare --dry-run").0 == 0 };
-    until(WAIT_TIMEOUT, has_room).await.unwrap();
+    ring.wait_until("the new pool has room", has_room).await;
     prints(&ring, 0, "pool retire workers -y", 5, "volume home (moves)");
     prints(&ring, 0, "pool retire workers --cascade -y", 0, "");
     assert_says(&ring, "default", &task("ls h | xargs > out", &["home:h", "near:n"]), "key later sh").await;

@@ -1,6 +1,6 @@
 //! A task's logs: both streams in their order, their last lines, their times, and both ends of a long log.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, shell_task, submit};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::Stdio;
@@ -37,8 +37,8 @@ fn release(ring: &Ring, name: &str) {
 }
 
 async fn until_shown(ring: &Ring, id: &str, last: &str) {
-    let shown = || async { cli(ring, &format!("task logs {id} --merge --tail 1")).0 == last };
-    until(WAIT_TIMEOUT, shown).await.unwrap();
+    let read = async || cli(ring, &format!("task logs {id} --merge --tail 1")).0;
+    ring.wait_for_value(&format!("the line {last:?}"), read, |line| line == last).await;
 }
 
 async fn both_streams_keep_their_order(ring: &Ring) {
@@ -172,8 +172,7 @@ async fn a_log_outlives_its_provider_and_a_restart_of_the_origin() {
     check(&ring, " --run 1");
 
     let path = format!("/v1/tasks/{id}");
-    let is_lost = || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "pending") };
-    until(WAIT_TIMEOUT, is_lost).await.unwrap();
+    ring.wait_for_state(0, &id, "pending").await;
     check(&ring, " --run 1");
 
     // No other region may run the task, so the origin waits for the run until the task ends.
@@ -184,7 +183,7 @@ async fn a_log_outlives_its_provider_and_a_restart_of_the_origin() {
         let files = e2e::ring::files_below(&ring.nodes[0].data_dir.join("artifacts/sha256"));
         files.len() >= 3
     };
-    until(WAIT_TIMEOUT, is_stored).await.unwrap();
+    ring.wait_until("the origin has stored the log", is_stored).await;
     // A read waits for the save in flight.
     check(&ring, " --run 1");
 

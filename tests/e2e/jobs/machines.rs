@@ -2,7 +2,7 @@
 
 use e2e::ports::Port;
 use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, command, ended, input, items, kill_runs_below, output, shell_task, submit, until,
+    Ring, RingOptions, WAIT_TIMEOUT, command, ended, input, items, kill_runs_below, output, shell_task, submit,
 };
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -87,8 +87,7 @@ pub(crate) async fn expect(ring: &Ring, states: &str, servers: u64) {
         Some((workers.iter().map(state).collect::<Vec<_>>().join(" "), counts))
     };
     let wanted = Some((states.to_owned(), vec![servers]));
-    let reached = until(WAIT_TIMEOUT, || async { current().await == wanted }).await;
-    assert!(reached.is_ok(), "{:?} instead of {wanted:?}\n{}", current().await, ok(ring, "worker list -o wide"));
+    ring.wait_for_value(&format!("the workers {wanted:?}"), current, |current| *current == wanted).await;
 }
 
 /// Submits a task that takes a whole worker and waits for the file `go`. It then copies its input to its output.
@@ -102,10 +101,10 @@ async fn start(ring: &Ring, name: &str, content: &[u8]) -> String {
     submit(&client, &task, name).await.unwrap()["id"].as_str().unwrap().to_owned()
 }
 
-async fn release(machine: &Machine) {
+async fn release(ring: &Ring, machine: &Machine) {
     let waiting = || machine.runs().into_iter().find(|work| !work.join("go").exists());
-    until(WAIT_TIMEOUT, || async { waiting().is_some() }).await.unwrap();
-    std::fs::write(waiting().unwrap().join("go"), "").unwrap();
+    let work = ring.wait_for_value("a run that waits", async || waiting(), Option::is_some).await.unwrap();
+    std::fs::write(work.join("go"), "").unwrap();
 }
 
 pub(crate) async fn succeeded(ring: &Ring, id: &str) -> Value {
@@ -144,17 +143,17 @@ async fn two_machines_form_one_pool_and_their_runs_survive_restarts() {
     // Each machine gets one run. The input spans several pieces.
     let content: Vec<u8> = (0..2_500_000_u32).map(|n| (n % 251) as u8).collect();
     let ids = [start(&ring, "first", &content).await, start(&ring, "second", &content).await];
-    until(WAIT_TIMEOUT, || async { a.runs().len() == 1 && b.runs().len() == 1 }).await.unwrap();
+    ring.wait_until("each machine has a run", || async { a.runs().len() == 1 && b.runs().len() == 1 }).await;
     assert!(refusal(cli(&ring, "worker remove a --yes")).contains("has dependants: task"));
 
     // One run ends while both its worker's process and the node are down.
     a.kill();
     expect(&ring, "a:offline:1 b:ready:1", 1).await;
-    release(&a).await;
+    release(&ring, &a).await;
     ring.kill_and_restart(0).await.unwrap();
     expect(&ring, "a:offline:1 b:ready:1", 1).await;
     a.start(&ring);
-    release(&b).await;
+    release(&ring, &b).await;
     for id in &ids {
         let task = succeeded(&ring, id).await;
         assert!(output(&ring.client(0).unwrap(), &task, "out").await.unwrap() == content);
@@ -171,7 +170,7 @@ async fn two_machines_form_one_pool_and_their_runs_survive_restarts() {
     expect(&ring, "b:ready:1 c:ready:0", 2).await;
     assert_eq!(ring.client(0).unwrap().get("/v1/workers/c", vec![]).await.unwrap()["server"], 0);
     ok(&ring, "worker remove b --force --yes");
-    release(&c).await;
+    release(&ring, &c).await;
     succeeded(&ring, &id).await;
     expect(&ring, "c:ready:0", 1).await;
 }
@@ -195,15 +194,13 @@ async fn folders_secrets_and_checkpoints_travel_to_and_from_a_worker() {
     expect(&ring, "a:ready:0", 1).await;
     let id = ok(&ring, "task run task.json -o name").trim().to_owned();
 
-    let path = format!("/v1/tasks/{id}");
-    let is_saved = || async { client.get(&path, vec![]).await.is_ok_and(|task| task["checkpoint"].is_object()) };
-    until(WAIT_TIMEOUT, is_saved).await.unwrap();
+    ring.wait_for(0, &format!("/v1/tasks/{id}"), |task| task["checkpoint"].is_object()).await;
     ok(&ring, &format!("task checkpoint {id} --output saved"));
     assert_eq!(std::fs::read_to_string(folder.join("saved/words")).unwrap(), "one two");
     let modified = |root: &std::path::Path| root.join("data/words").metadata().unwrap().modified().unwrap();
-    until(WAIT_TIMEOUT, || async { !machine.runs().is_empty() }).await.unwrap();
+    ring.wait_until("the run has started", || async { !machine.runs().is_empty() }).await;
     assert_eq!(modified(&machine.runs()[0]), modified(folder));
-    release(&machine).await;
+    release(&ring, &machine).await;
     succeeded(&ring, &id).await;
     assert_eq!(ok(&ring, &format!("task logs {id}")), "***\n");
     ok(&ring, &format!("task artifacts {id} --output fetched"));

@@ -33,3 +33,21 @@ mod storage_engine;
 mod transfers;
 mod undelivered;
 mod usage;
+
+use e2e::ring::{Ring, RingOptions};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_documents_and_retries_run_on_an_undisturbed_node() {
+    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+    // The first case reads the cost of all tasks.
+    e2e::share!(
+        &ring,
+        [
+            comparing::a_sweep_is_fetched_later_and_sorted_by_its_own_results,
+            documents::short_forms_and_an_imported_script_run_and_errors_have_lines,
+            command::a_command_runs_with_the_current_folder_and_its_results_come_back,
+            retries::retries_and_resumed_tasks_start_from_a_kept_checkpoint
+        ]
+    )
+    .await;
+}

@@ -2,7 +2,7 @@
 
 use super::hub::{COMMITS, Fault, Hub, TOKEN, WEIGHT_BYTES, WEIGHTS, content, sha256};
 use crate::money::tariffs::prints;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, history, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, history, output, shell_task, submit};
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::process::Stdio;
@@ -37,7 +37,7 @@ pub(super) async fn run(ring: &Ring, project: &str, task: &Value, limit: Duratio
     if done["state"] != "succeeded" {
         return format!("failed: {record}");
     }
-    until(WAIT_TIMEOUT, || async { output(&client, &done, "out").await.is_ok() }).await.unwrap();
+    ring.wait_until("the output arrives", || async { output(&client, &done, "out").await.is_ok() }).await;
     String::from_utf8(output(&client, &done, "out").await.unwrap()).unwrap()
 }
 

@@ -83,7 +83,7 @@ async fn run(ring: &Ring, task: &Value) -> String {
     if done["state"] != "succeeded" {
         return format!("{}: {}", done["reason"]["code"].as_str().unwrap(), done["reason"]["detail"].as_str().unwrap());
     }
-    until(WAIT_TIMEOUT, || async { output(&client, &done, "out").await.is_ok() }).await.unwrap();
+    ring.wait_until("the output arrives", || async { output(&client, &done, "out").await.is_ok() }).await;
     String::from_utf8(output(&client, &done, "out").await.unwrap()).unwrap()
 }
 

@@ -1,6 +1,6 @@
 //! Nothing that a run produced is lost: files left behind, oversized outputs, links, and uploads that did not arrive.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, shell_task, submit};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
@@ -50,9 +50,7 @@ async fn all_that_a_run_wrote_can_be_fetched() {
     let cancelled = start(&ring, "cancelled", &format!("{script}; exec sleep 600"), uploaded).await;
     let script = "echo hi; head -c 3000000 /dev/zero > big; echo w > 3.pt; ln -s $PWD/3.pt best";
     let large = start(&ring, "large", script, json!(["big", "best"])).await;
-    until(WAIT_TIMEOUT, || async { cli(&ring, &format!("task logs {cancelled}")).0.contains("written") })
-        .await
-        .unwrap();
+    ring.wait_for_output(0, &format!("task logs {cancelled}"), "written").await;
     cli(&ring, &format!("task cancel {cancelled} -y"));
     for (id, reason) in [(&refused, "output_missing"), (&cancelled, "cancelled")] {
         let task = ended(&client, id, WAIT_TIMEOUT).await.unwrap();

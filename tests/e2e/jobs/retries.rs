@@ -1,7 +1,7 @@
 //! Every way of running a task again starts from its checkpoint.
 
 use super::secrets::ok;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, shell_task, submit, until};
+use e2e::ring::{Ring, WAIT_TIMEOUT, ended, shell_task, submit};
 use serde_json::{Value, json};
 
 /// Counts its runs in its checkpoint, and requests a retry until the sixth.
@@ -15,18 +15,16 @@ fn document(name: &str, script: &str, attempts: u32) -> Value {
     task
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn retries_and_resumed_tasks_start_from_a_kept_checkpoint() {
-    let ring = Ring::start(RingOptions { nodes: 1, ..RingOptions::default() }).await.unwrap();
+pub(super) async fn retries_and_resumed_tasks_start_from_a_kept_checkpoint(ring: &Ring) {
     let client = ring.client(0).unwrap();
     let start = async |task: Value| {
         submit(&client, &task, task["name"].as_str().unwrap()).await.unwrap()["id"].as_str().unwrap().to_owned()
     };
     let finish = async |id: &str| ended(&client, id, WAIT_TIMEOUT).await.unwrap();
     let log_of = async |command: String| {
-        let id = ok(&ring, 0, &format!("{command} -q -o name"));
+        let id = ok(ring, 0, &format!("{command} -q -o name"));
         finish(id.trim()).await;
-        ok(&ring, 0, &format!("task logs {}", id.trim()))
+        ok(ring, 0, &format!("task logs {}", id.trim()))
     };
     let (first, once) = (start(document("count", COUNTER, 4)).await, start(document("once", COUNTER, 1)).await);
     let (mut array, mut dependent) = (document("array", COUNTER, 1), document("dependent", "echo ran", 1));
@@ -36,9 +34,9 @@ async fn retries_and_resumed_tasks_start_from_a_kept_checkpoint() {
         assert_eq!(finish(id).await["state"], "failed");
     }
 
-    let kept = ok(&ring, 0, "task checkpoint count --list -o name");
+    let kept = ok(ring, 0, "task checkpoint count --list -o name");
     let [_, _, oldest] = kept.lines().collect::<Vec<_>>()[..] else { panic!("{kept}") };
-    ok(&ring, 0, &format!("task checkpoint count --at {oldest} --output oldest"));
+    ok(ring, 0, &format!("task checkpoint count --at {oldest} --output oldest"));
     assert_eq!(std::fs::read_to_string(ring.folder().join("oldest/n")).unwrap(), "2\n");
     std::fs::write(ring.folder().join("new.json"), document("new", "cat state/n", 1).to_string()).unwrap();
     assert_eq!(log_of(format!("task run new.json --resume {first} --at {oldest}")).await, "2\n");
@@ -48,13 +46,13 @@ async fn retries_and_resumed_tasks_start_from_a_kept_checkpoint() {
     for (flags, count) in [("", "2\n"), ("", "3\n"), (" --fresh", "1\n")] {
         assert_eq!(log_of(format!("task retry {once}{flags}")).await, count);
     }
-    ok(&ring, 0, &format!("task retry {array}"));
+    ok(ring, 0, &format!("task retry {array}"));
     finish(&array).await;
-    assert_eq!(ok(&ring, 0, &format!("task logs {array}.1")), "2\n");
+    assert_eq!(ok(ring, 0, &format!("task logs {array}.1")), "2\n");
 
     let idle = start(document("idle", "sleep 600", 1)).await;
     let path = format!("/v1/tasks/{idle}/checkpoints");
-    let warns = |list: Value| list["warning"].as_str().is_some_and(|text| text.contains("\"state\" does not exist"));
-    until(WAIT_TIMEOUT, || async { client.get(&path, vec![]).await.is_ok_and(warns) }).await.unwrap();
-    ok(&ring, 0, &format!("task cancel {idle} --yes --wait"));
+    let warns = |list: &Value| list["warning"].as_str().is_some_and(|text| text.contains("\"state\" does not exist"));
+    ring.wait_for(0, &path, warns).await;
+    ok(ring, 0, &format!("task cancel {idle} --yes --wait"));
 }

@@ -3,7 +3,6 @@
 use cpi::ids::ContentDigest;
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, command, ended, files_below, history, holds, output, shell_task, submit, timers,
-    until,
 };
 use serde_json::{Value, json};
 use std::io::Write as _;
@@ -55,7 +54,7 @@ async fn assert_got_secrets(ring: &Ring, id: &str) {
     let client = ring.client(0).unwrap();
     let done = ended(&client, id, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(done["state"], "succeeded", "{done}\n{:?}", history(&client, id).await);
-    until(WAIT_TIMEOUT, || async { output(&client, &done, "out").await.is_ok() }).await.unwrap();
+    ring.wait_until("the output arrives", || async { output(&client, &done, "out").await.is_ok() }).await;
     let expected = ContentDigest::of(format!("{TOKEN}{KEY}").as_bytes()).hex();
     assert_eq!(output(&client, &done, "out").await.unwrap(), format!("{expected}  -\n").as_bytes());
     assert!(ok(ring, 0, &format!("task logs {id}")).contains("token="));
@@ -102,7 +101,10 @@ async fn secrets_reach_only_the_run_and_wait_for_their_origin() {
     let mut lasting = task("lasting", "r1");
     lasting["command"][2] = json!(r#"echo "token=$HF_TOKEN"; sleep 600"#);
     let lasting = start(&ring, &lasting).await;
-    until(WAIT_TIMEOUT, || async { ok(&ring, 0, &format!("task logs {lasting}")).contains("token=") }).await.unwrap();
+    ring.wait_until("the run has printed", || async {
+        ok(&ring, 0, &format!("task logs {lasting}")).contains("token=")
+    })
+    .await;
     assert_no_file_has_a_value(&ring);
     ok(&ring, 0, &format!("task cancel {lasting} --yes"));
 
@@ -122,10 +124,8 @@ async fn secrets_reach_only_the_run_and_wait_for_their_origin() {
     let adopted = start(&ring, &task("adopted", "r1")).await;
     ring.nodes[0].kill().unwrap();
     ok(&ring, 1, "pool uncordon main");
-    let (custodian, path) = (ring.client(2).unwrap(), format!("/v1/tasks/{adopted}"));
-    let waits = |task: Value| task["state"] == "staging" && task["reason"]["code"] == "origin_unreachable";
-    let waited = until(WAIT_TIMEOUT, || async { custodian.get(&path, vec![]).await.is_ok_and(waits) }).await;
-    assert!(waited.is_ok(), "{:?}", history(&custodian, &adopted).await);
+    let waits = |task: &Value| task["state"] == "staging" && task["reason"]["code"] == "origin_unreachable";
+    ring.wait_for(2, &format!("/v1/tasks/{adopted}"), waits).await;
     ring.nodes[0].start().unwrap();
     ring.ready(0).await.unwrap();
     assert_got_secrets(&ring, &adopted).await;

@@ -1,6 +1,6 @@
 //! The default amounts of tasks with chips, through the CLI and the API.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, has, submit};
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,14 +35,8 @@ async fn a_task_gets_its_chips_share_and_shows_what_it_buys() {
 
     // On a busy machine, a region may answer too late for a plan.
     let plan = async || {
-        let found = std::sync::Mutex::new(Value::Null);
-        let is_feasible = async || {
-            let plan = client.post("/v1/plans", document.clone()).await.unwrap();
-            found.lock().unwrap().clone_from(&plan);
-            plan["feasible"] == true
-        };
-        until(WAIT_TIMEOUT, is_feasible).await.unwrap();
-        found.into_inner().unwrap()
+        let request = async || client.post("/v1/plans", document.clone()).await.unwrap();
+        ring.wait_for_value("a feasible plan", request, has("/feasible", true)).await
     };
     let planned = plan().await;
     assert_eq!(amounts(&planned["purchase"]), share);
@@ -53,8 +47,7 @@ async fn a_task_gets_its_chips_share_and_shows_what_it_buys() {
     let [_, shown] = cli(&format!("task run {} --plan {id}", file.display()));
     assert!(shown.contains("2.21 CNY per hour in r1") && shown.contains("chips are only declared"), "{shown}");
     assert_eq!(bought(id).await, share);
-    let has_receipt = async || cli(&format!("receipt show {id}"))[0].contains("the chips were only declared");
-    until(WAIT_TIMEOUT, has_receipt).await.unwrap();
+    ring.wait_for_output(0, &format!("receipt show {id}"), "the chips were only declared").await;
     let agreement: Value = serde_json::from_str(&cli(&format!("receipt agreement {id} -o json"))[0]).unwrap();
     assert_eq!(agreement["items"][0]["charging"]["declared_chips"], true, "{agreement}");
 

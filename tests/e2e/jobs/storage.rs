@@ -2,9 +2,9 @@
 
 use super::arrays::{get, start, task};
 use crate::accounts::ownership::text;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, input, output, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, has, input, output};
 use futures::TryStreamExt as _;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Runs a command at the first node, expects `code`, and returns both streams.
 #[track_caller]
@@ -25,20 +25,21 @@ async fn results_wait_in_a_full_store_until_others_are_deleted() {
         let fields = json!({ "inputs": [data], "outputs": ["large", "small"], "placement": { "regions": ["r1"] } });
         task(name, &format!("echo log; printf s > small; head -c {bytes} /dev/zero > large"), fields)
     };
-    let waits = async |name: &str| get(&client, name).await["reason"]["code"] == "disk_full";
     let mut twins = job("twins", 600_000);
     twins["array"] = json!("0-1");
     let first = start(&client, &job("first", 600_000)).await;
     let first = ended(&client, &first, WAIT_TIMEOUT).await.unwrap();
     ended(&client, &start(&client, &twins).await, WAIT_TIMEOUT).await.unwrap();
     let (second, huge) = (start(&client, &job("second", 600_001)).await, start(&client, &job("huge", 2_000_000)).await);
-    until(WAIT_TIMEOUT, || async { waits("second").await && waits("huge").await }).await.unwrap();
+    for id in [&second, &huge] {
+        ring.wait_for(0, &format!("/v1/tasks/{id}"), has("/reason/code", "disk_full")).await;
+    }
     for command in ["task status second", "task explain second", "task events second"] {
         let printed = cli(&ring, 0, command);
         assert!(printed.contains("store is full") && printed.contains("causeway result list"), "{printed}");
     }
     assert!(cli(&ring, 1, "doctor").contains("results wait for space"));
-    until(WAIT_TIMEOUT, || async { cli(&ring, 0, "alert list").contains("store_full") }).await.unwrap();
+    ring.wait_for_output(0, "alert list", "store_full").await;
     assert_eq!(cli(&ring, 0, "task logs second -q"), "log\n");
     cli(&ring, 0, "task cancel second --yes");
     assert!(cli(&ring, 5, "result delete second --yes").contains("has not ended"));
@@ -53,8 +54,7 @@ async fn results_wait_in_a_full_store_until_others_are_deleted() {
     assert!(cli(&ring, 3, "task logs first").contains("were deleted"));
     assert_eq!(get(&client, "first/artifacts").await["items"][1]["expired"], true);
     assert!(cli(&ring, 0, "audit list -o json").contains("freed_bytes"));
-    let (custodian, path) = (ring.client(2).unwrap(), format!("{}/artifacts", text(&first["id"])));
-    until(WAIT_TIMEOUT, || async { get(&custodian, &path).await["items"][0]["expired"] == true }).await.unwrap();
+    ring.wait_for(2, &format!("/v1/tasks/{}/artifacts", text(&first["id"])), has("/items/0/expired", true)).await;
 
     cli(&ring, 0, "result delete huge --waiting --yes");
     for (id, name, bytes) in [(&second, "large", 600_001), (&huge, "small", 1)] {
@@ -77,9 +77,8 @@ async fn a_large_result_has_a_second_copy_is_repaired_from_it_and_becomes_a_data
     let id = start(&client, &task("model", "mkdir out; head -c 65M /dev/zero > out/weights", fields)).await;
     assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
 
-    let has_two_copies = || async { get(&client, "model/results").await["outputs_in"].as_array().unwrap().len() == 2 };
-    until(WAIT_TIMEOUT, has_two_copies).await.unwrap();
-    let before = get(&client, "model/results").await;
+    let has_two_copies = |results: &Value| results["outputs_in"].as_array().unwrap().len() == 2;
+    let before = ring.wait_for(0, "/v1/tasks/model/results", has_two_copies).await;
     assert!(before["fetched"] == false && before["copied_bytes"].as_u64() > Some(0), "{before}");
 
     for folder in std::fs::read_dir(ring.nodes[0].data_dir.join("artifacts/objects")).unwrap() {
@@ -88,8 +87,8 @@ async fn a_large_result_has_a_second_copy_is_repaired_from_it_and_becomes_a_data
         }
     }
     cli(&ring, 0, "result verify");
-    until(WAIT_TIMEOUT, || async { cli(&ring, 0, "result list").contains("verification ended") }).await.unwrap();
-    until(WAIT_TIMEOUT, has_two_copies).await.unwrap();
+    ring.wait_for_output(0, "result list", "verification ended").await;
+    ring.wait_for(0, "/v1/tasks/model/results", has_two_copies).await;
 
     cli(&ring, 0, "result keep model --for 90d");
     cli(&ring, 0, "data put weights task:model/out --copies 1");
@@ -116,5 +115,5 @@ async fn a_checkpoint_at_the_only_custodian_is_reported_as_one_copy() {
         let pieces: Vec<_> = pieces.try_collect().await.unwrap();
         String::from_utf8_lossy(&pieces.concat()).contains(r#"causeway_faults{kind="one_copy"} 1"#)
     };
-    until(WAIT_TIMEOUT, is_reported).await.unwrap();
+    ring.wait_until("the metrics report one copy", is_reported).await;
 }

@@ -1,7 +1,7 @@
 //! Large files between a client and two regions.
 
 use super::machines::succeeded;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, history, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, has, history, shell_task, submit};
 use serde_json::{Value, json};
 use std::io::Read as _;
 
@@ -40,8 +40,20 @@ fn fetched(ring: &Ring, at: usize, field: &str) -> Vec<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_changes_travel_within_a_project_and_a_download_continues() {
+async fn two_regions_send_only_the_chunks_that_changed() {
     let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    // The first case reads all fetches of the origin.
+    e2e::share!(
+        &ring,
+        [
+            a_checkpoint_and_an_output_reuse_the_chunks_of_an_earlier_checkpoint,
+            only_changes_travel_within_a_project_and_a_download_continues
+        ]
+    )
+    .await;
+}
+
+async fn only_changes_travel_within_a_project_and_a_download_continues(ring: &Ring) {
     let (client, mut content) = (ring.client(0).unwrap(), random(64 * MIB));
     for name in ["one", "two"] {
         client.post("/v1/projects", json!({ "name": name })).await.unwrap();
@@ -50,10 +62,10 @@ async fn only_changes_travel_within_a_project_and_a_download_continues() {
     for (project, is_reused) in [("one", false), ("one", true), ("two", false)] {
         content.insert(20 * MIB, 7);
         let messages;
-        (id, messages) = start(&ring, shell_task("copy", "(echo; cat input) > out", &["r1"]), &content, project);
+        (id, messages) = start(ring, shell_task("copy", "(echo; cat input) > out", &["r1"]), &content, project);
         assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
         assert_eq!(messages.contains("the node had the rest"), is_reused, "{project}: {messages}");
-        let (input, output) = (fetched(&ring, 1, "received_bytes").pop(), fetched(&ring, 0, "received_bytes").pop());
+        let (input, output) = (fetched(ring, 1, "received_bytes").pop(), fetched(ring, 0, "received_bytes").pop());
         assert!(if is_reused { input < Some(9 * MIB) } else { input == Some(content.len()) }, "{project}: {input:?}");
         assert!(output.is_some_and(|bytes| bytes < 9 * MIB), "the origin has the input: {output:?}");
     }
@@ -61,11 +73,11 @@ async fn only_changes_travel_within_a_project_and_a_download_continues() {
     let kept = ring.folder().join("results/.causeway");
     std::fs::create_dir_all(&kept).unwrap();
     std::fs::write(kept.join(format!("download-{}", cpi::ids::ContentDigest::of(&out).hex())), &out[..MIB]).unwrap();
-    cli(&ring, &["task", "artifacts", &id, "--output", "results"]);
+    cli(ring, &["task", "artifacts", &id, "--output", "results"]);
     assert!(std::fs::read(ring.folder().join("results/out")).unwrap() == out && !kept.exists());
     std::fs::create_dir(ring.folder().join("older")).unwrap();
     std::fs::write(ring.folder().join("older/out"), &content[MIB..]).unwrap();
-    let (_, messages) = cli(&ring, &["task", "artifacts", &id, "--output", "older"]);
+    let (_, messages) = cli(ring, &["task", "artifacts", &id, "--output", "older"]);
     assert!(downloaded_mib(&messages) < 13.0, "{messages}");
 }
 
@@ -108,10 +120,7 @@ async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_attracts_tasks(
 
     // After a restart, the origin has to ask who holds it.
     cli(&ring, &["data", "delete", "set", "--from", "r1", "-y"]);
-    let other = ring.client(1).unwrap();
-    until(WAIT_TIMEOUT, || async { other.get("/v1/dataset-cache", vec![]).await.unwrap()["guest_bytes"] == 0 })
-        .await
-        .unwrap();
+    ring.wait_for(1, "/v1/dataset-cache", has("/guest_bytes", 0)).await;
     ring.kill_and_restart(0).await.unwrap();
     ring.all_see_all().await.unwrap();
     let client = ring.client(0).unwrap();
@@ -138,9 +147,7 @@ async fn a_dataset_comes_from_all_its_holders_within_the_cap_and_attracts_tasks(
     assert_eq!(std::fs::read_dir(ring.folder().join("saved")).unwrap().count(), 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_checkpoint_and_an_output_reuse_the_chunks_of_an_earlier_checkpoint() {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+async fn a_checkpoint_and_an_output_reuse_the_chunks_of_an_earlier_checkpoint(ring: &Ring) {
     let script = "mkdir -p state; head -c 33554432 /dev/urandom > base; trap 'cp state/weights out; exit 0' TERM; \
         while :; do (date +%N; cat base) > next; mv next state/weights; sleep 1; done";
     let mut task = shell_task("training", script, &["r1"]);
@@ -148,12 +155,11 @@ async fn a_checkpoint_and_an_output_reuse_the_chunks_of_an_earlier_checkpoint() 
     (task["resources"]["storage"], task["resources"]["cpu"]) = (json!("1 GiB"), json!(1));
     let client = ring.client(0).unwrap();
     let id = submit(&client, &task, "training").await.unwrap()["id"].as_str().unwrap().to_owned();
-    let has_two = until(WAIT_TIMEOUT, || async { fetched(&ring, 0, "received_bytes").len() >= 2 }).await;
-    assert!(has_two.is_ok(), "{:?}", history(&client, &id).await);
-    cli(&ring, &["task", "cancel", &id, "--yes"]);
+    ring.wait_for_value("two checkpoints", async || fetched(ring, 0, "received_bytes"), |all| all.len() >= 2).await;
+    cli(ring, &["task", "cancel", &id, "--yes"]);
     ended(&client, &id, WAIT_TIMEOUT).await.unwrap();
-    cli(&ring, &["task", "artifacts", &id, "--output", "results"]);
-    let (received, sizes) = (fetched(&ring, 0, "received_bytes"), fetched(&ring, 0, "size_bytes"));
+    cli(ring, &["task", "artifacts", &id, "--output", "trained"]);
+    let (received, sizes) = (fetched(ring, 0, "received_bytes"), fetched(ring, 0, "size_bytes"));
     assert!(sizes.contains(&(32 * MIB + 10)), "the output is not among {sizes:?}");
     assert!(received[0] >= 32 * MIB && received[1..].iter().all(|bytes| *bytes < 17 * MIB), "{received:?}");
 }
@@ -171,12 +177,11 @@ async fn a_slow_transfer_lends_its_chips_shows_its_progress_and_survives_both_no
     };
     let client = ring.client(0).unwrap();
     let (id, _) = start(&ring, with_chips("large", "1h"), &random(48 * MIB), "default");
-    let progress = async || client.get(&format!("/v1/tasks/{id}/transfer"), Vec::new()).await.unwrap();
-    until(WAIT_TIMEOUT, || async { progress().await["region"] == "r1" }).await.unwrap();
+    let transfer = format!("/v1/tasks/{id}/transfer");
+    ring.wait_for(0, &transfer, has("/region", "r1")).await;
     let short = submit(&client, &with_chips("short", "5s"), "short").await.unwrap();
     assert_eq!(ended(&client, short["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
-    until(WAIT_TIMEOUT, || async { progress().await["done_bytes"].as_u64() > Some(5 << 20) }).await.unwrap();
-    let view = progress().await;
+    let view = ring.wait_for(0, &transfer, |view| view["done_bytes"].as_u64() > Some(5 << 20)).await;
     assert_eq!((&view["region"], &view["total_bytes"]), (&json!("r1"), &json!(48 * MIB)), "{view}");
     assert!(view["seconds_left"].as_u64() > Some(0), "{view}");
 

@@ -1,7 +1,7 @@
 //! A worker dies after its run has succeeded, but before the node has the output.
 
 use super::machines::{Machine, expect, invite, ok, one_node};
-use e2e::ring::{Ring, WAIT_TIMEOUT, ended, output, shell_task, submit, until};
+use e2e::ring::{Ring, WAIT_TIMEOUT, ended, output, shell_task, submit};
 use serde_json::json;
 use std::time::Duration;
 
@@ -25,9 +25,7 @@ async fn strand_output(ring: &Ring) -> String {
     task["retry"] = json!({ "max_attempts": 1 });
     let task = submit(&client, &task, "short").await.unwrap();
     let id = task["id"].as_str().unwrap();
-    let events = || ok(ring, &format!("task events {id}"));
-    let is_held_up = until(WAIT_TIMEOUT, || async { events().contains("the results are kept") }).await;
-    assert!(is_held_up.is_ok(), "{}", events());
+    ring.wait_for_output(0, &format!("task events {id}"), "the results are kept").await;
 
     drop(first);
     std::fs::remove_file(&objects).unwrap();

@@ -2,7 +2,7 @@
 
 use super::accelerators::{nvidia, pool, script, start};
 use super::machines::{Machine, expect, invite, ok, one_node};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, shell_task, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, shell_task};
 use serde_json::{Value, json};
 
 /// Holds 20 MB of memory and 3 MB of disk, and uses a little of a core.
@@ -18,15 +18,11 @@ fn job(name: &str) -> Value {
 
 /// Waits until the task's current usage shows [`JOB`], and `is_complete`.
 async fn measured(ring: &Ring, id: &str, is_complete: impl Fn(&Value) -> bool) -> Value {
-    let client = ring.client(0).unwrap();
-    let usage = async || client.get(&format!("/v1/tasks/{id}/usage"), vec![]).await.unwrap();
-    let is_measured = async || {
-        let usage = usage().await;
+    let is_measured = |usage: &Value| {
         let least = [("cpu_milli", 1), ("memory_bytes", 20_000_000), ("disk_bytes", 3_000_000)];
-        least.iter().all(|(name, least)| usage["now"][*name].as_u64() >= Some(*least)) && is_complete(&usage)
+        least.iter().all(|(name, least)| usage["now"][*name].as_u64() >= Some(*least)) && is_complete(usage)
     };
-    assert!(until(WAIT_TIMEOUT, is_measured).await.is_ok(), "{}", usage().await);
-    usage().await
+    ring.wait_for(0, &format!("/v1/tasks/{id}/usage"), is_measured).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,10 +1,9 @@
 //! Billing with real nodes: buyer and provider hold the same signed amounts, whatever is restarted.
 
 use crate::compatibility::upgrade::{is_first_release, old_program};
-use crate::federation::governance::shows;
 use consensus::store::{RecordBatch, Records};
 use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, ended, items, shell_task, submit, timers, until,
+    Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, contains, ended, has, items, shell_task, submit, timers,
 };
 use node_cli::Client;
 use node_lab::process::NodeProcess;
@@ -38,15 +37,8 @@ pub async fn start(client: &Client, name: &str, script: &str, region: &str) -> S
 
 /// Waits until node `at` shows a receipt of `task` that satisfies `wanted`, and returns it.
 pub async fn receipt_where(ring: &Ring, at: usize, task: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    let client = ring.client(at).unwrap();
-    let found = std::sync::Mutex::new(Value::Null);
-    let has_it = || async {
-        let page = client.get("/v1/receipts", vec![("task", Some(task.to_owned()))]).await.unwrap_or_default();
-        *found.lock().unwrap() = page["items"][0].clone();
-        wanted(&page["items"][0])
-    };
-    until(WAIT_TIMEOUT, has_it).await.unwrap_or_else(|_| panic!("r{at} shows {}", found.lock().unwrap()));
-    found.into_inner().unwrap()
+    let page = ring.wait_for(at, &format!("/v1/receipts?task={task}"), |page| wanted(&page["items"][0])).await;
+    page["items"][0].clone()
 }
 
 async fn receipt(ring: &Ring, at: usize, task: &str, state: &str) -> Value {
@@ -98,8 +90,8 @@ async fn a_node_whose_billing_failed_takes_no_work_and_bills_its_runs_after_a_re
         let Ok(client) = ring.client(1) else { return false };
         client.readiness().await.is_ok_and(|it| it["ready"] == false && it.to_string().contains("failed: billing;"))
     };
-    until(WAIT_TIMEOUT, has_failed).await.unwrap();
-    crate::observability::alerts::await_alert(&ring, 1, "background_task_failed", "billing").await;
+    ring.wait_until("the node reports that billing has failed", has_failed).await;
+    ring.wait_for(1, "/v1/alerts?kind=background_task_failed", contains("billing")).await;
     let doctor = causeway(&ring.nodes[1].data_dir, &["doctor"]).unwrap();
     assert!(!doctor.status.success() && String::from_utf8_lossy(&doctor.stdout).contains("failed: billing;"));
 
@@ -111,10 +103,7 @@ async fn a_node_whose_billing_failed_takes_no_work_and_bills_its_runs_after_a_re
         assert!(refusal.contains("billing has failed"), "{refusal}");
     }
     let declined = start(&buyer, "new", "true", "r1").await;
-    let waiting = format!("/v1/tasks/{declined}/explain");
-    let is_declined =
-        || async { buyer.get(&waiting, vec![]).await.is_ok_and(|it| it.to_string().contains("region_draining")) };
-    until(WAIT_TIMEOUT, is_declined).await.unwrap();
+    ring.wait_for(0, &format!("/v1/tasks/{declined}/explain"), contains("region_draining")).await;
 
     // One run ends while billing is down, the other afterwards. Both are charged for exactly the time that they ran.
     let cancel = async |task: &str| {
@@ -241,8 +230,20 @@ async fn buyer_and_provider_hold_the_same_signed_amount_across_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn projects_see_their_own_cost_and_disputes_are_settled_by_both() {
+async fn receipts_are_signed_in_an_undisturbed_federation() {
     let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+    // The first case counts all receipts.
+    e2e::share!(
+        &ring,
+        [
+            projects_see_their_own_cost_and_disputes_are_settled_by_both,
+            super::machine_billing::a_receipt_shows_allocated_time_and_the_bytes_that_left_the_region
+        ]
+    )
+    .await;
+}
+
+async fn projects_see_their_own_cost_and_disputes_are_settled_by_both(ring: &Ring) {
     let client = ring.client(0).unwrap();
     client.post("/v1/projects", json!({ "name": "vision" })).await.unwrap();
     client.post("/v1/users", json!({ "name": "ada" })).await.unwrap();
@@ -255,10 +256,10 @@ async fn projects_see_their_own_cost_and_disputes_are_settled_by_both() {
     let local = start(&client.clone().in_project(Some("vision".to_owned())), "local", "sleep 0.1", "r0").await;
     let remote = start(&client, "remote", "sleep 0.1", "r1").await;
     let sold = start(&ring.client(1).unwrap(), "sold", "sleep 0.1", "r0").await;
-    let own = receipt(&ring, 0, &local, "confirmed").await;
-    let others = [receipt(&ring, 0, &remote, "confirmed").await, receipt(&ring, 0, &sold, "confirmed").await];
-    assert_eq!(balance(&ring, 0, "project:vision"), own["amount_micro"]);
-    assert_eq!(items(&cli_json(&ring, 0, &["receipt", "list"])).len(), 3);
+    let own = receipt(ring, 0, &local, "confirmed").await;
+    let others = [receipt(ring, 0, &remote, "confirmed").await, receipt(ring, 0, &sold, "confirmed").await];
+    assert_eq!(balance(ring, 0, "project:vision"), own["amount_micro"]);
+    assert_eq!(items(&cli_json(ring, 0, &["receipt", "list"])).len(), 3);
 
     let listed = |arguments| items(&serde_json::from_str(&text(as_ada(arguments))).unwrap());
     assert_eq!(listed(&["receipt", "list"]), std::slice::from_ref(&own));
@@ -274,9 +275,9 @@ async fn projects_see_their_own_cost_and_disputes_are_settled_by_both() {
     let exit = |at: usize, arguments: &[&str]| causeway(&ring.nodes[at].data_dir, arguments).unwrap().status.code();
     let raise = ["receipt", "correct", &remote, "--amount", "12.5", "--note", "support"];
     assert_eq!(exit(0, &raise), Some(3), "only the provider corrects");
-    cli(&ring, 1, &raise);
+    cli(ring, 1, &raise);
     for at in [0, 1] {
-        let disputed = receipt(&ring, at, &remote, "disputed").await;
+        let disputed = receipt(ring, at, &remote, "disputed").await;
         assert_eq!(disputed["dispute"]["ground"], "needs_approval");
         assert_eq!(
             (&disputed["amount_micro"], &disputed["agreed_micro"]),
@@ -284,12 +285,12 @@ async fn projects_see_their_own_cost_and_disputes_are_settled_by_both() {
         );
     }
     assert_eq!(exit(0, &["receipt", "approve", &remote, "--amount", "12"]), Some(5));
-    cli(&ring, 0, &["receipt", "approve", &remote, "--amount", "12.5"]);
-    assert_eq!(agreed(&ring, &remote).await, 12_500_000);
-    cli(&ring, 1, &["receipt", "correct", &remote, "--amount", "2", "--note", "refund"]);
-    assert_eq!(agreed(&ring, &remote).await, 2_000_000);
-    assert_eq!(balance(&ring, 0, "partner:r1"), -balance(&ring, 1, "partner:r0"));
-    check_exports(&ring, 1);
+    cli(ring, 0, &["receipt", "approve", &remote, "--amount", "12.5"]);
+    assert_eq!(agreed(ring, &remote).await, 12_500_000);
+    cli(ring, 1, &["receipt", "correct", &remote, "--amount", "2", "--note", "refund"]);
+    assert_eq!(agreed(ring, &remote).await, 2_000_000);
+    assert_eq!(balance(ring, 0, "partner:r1"), -balance(ring, 1, "partner:r0"));
+    check_exports(ring, 1);
 }
 
 /// r1 cannot sign: r0 shows the runs in both directions as unconfirmed, and posts nothing to r1's account.
@@ -335,5 +336,5 @@ async fn runs_with_an_earlier_release_are_confirmed_once_both_sides_have_billing
         }
     }
     // The upgraded buyer checks the waiting receipt against the task that the old release stored.
-    shows(&ring, 0, "/v1/receipts?side=provider", "/items/0/state", json!("confirmed")).await;
+    ring.wait_for(0, "/v1/receipts?side=provider", has("/items/0/state", "confirmed")).await;
 }

@@ -1,9 +1,9 @@
 //! Bookings between real nodes: one sale per server across crashes, runs on a booking, and its bill.
 
 use crate::durability::backup;
-use crate::money::budgets::{document, start, wait_for};
+use crate::money::budgets::{document, start};
 use crate::money::tariffs::{cli, prints};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items};
 use serde_json::{Value, json};
 
 /// Saves only when it is stopped, and succeeds only from that checkpoint.
@@ -32,14 +32,14 @@ async fn a_server_is_sold_once_across_crashes_and_a_restore() {
     backup::start(&mut ring, 1).await;
     let buyer = ring.client(0).unwrap();
     let named = |page: &Value, state: &str| items(page).into_iter().find(|booking| booking["state"] == state);
-    wait_for(&buyer, "/v1/bookings", |page| named(page, "confirmed").and(named(page, "refused")).is_some()).await;
+    ring.wait_for(0, "/v1/bookings", |page| named(page, "confirmed").and(named(page, "refused")).is_some()).await;
     let sold = named(&buyer.get("/v1/bookings", vec![]).await.unwrap(), "confirmed").unwrap();
     assert_eq!(sold["terms"]["total_micro"], 8_832_000_u64 * 24 * 14);
 
     backup::lose(&mut ring, 1);
     backup::restore(&ring, 1, &saved);
     backup::start(&mut ring, 1).await;
-    wait_for(&ring.client(1).unwrap(), "/v1/restore", |report| report["finished"] == true).await;
+    ring.wait_for(1, "/v1/restore", |report| report["finished"] == true).await;
     let refused = ring.client(1).unwrap().post("/v1/bookings", order("own")).await.unwrap_err();
     assert!(refused.to_string().contains("0 of the 1 servers are free"), "{refused}");
     prints(&ring, 1, &format!("booking create own --provider r1 --from {from} --for 1d -y"), 1, "the earliest start");
@@ -63,11 +63,11 @@ async fn only_its_tasks_run_on_a_booking_and_only_the_booking_is_charged() {
     backup::restore(&ring, 1, &saved);
     backup::start(&mut ring, 1).await;
     let buyer = ring.client(1).unwrap();
-    wait_for(&buyer, "/v1/restore", |report| report["finished"] == true).await;
+    ring.wait_for(1, "/v1/restore", |report| report["finished"] == true).await;
     prints(&ring, 1, "booking list", 0, "423.94 CNY");
 
     let other = start(&seller, &document("touch out", "r0"), "other").await;
-    wait_for(&seller, &format!("/v1/tasks/{other}"), |task| has_reason(task, "book")).await;
+    ring.wait_for(0, &format!("/v1/tasks/{other}"), |task| has_reason(task, "book")).await;
     let mut trainer = document(TRAINER, "r0");
     (trainer["checkpoint"], trainer["grace_period"]) = (json!({ "path": "state" }), json!("5s"));
     (trainer["booking"], trainer["retry"]) = (json!("train"), json!({ "max_attempts": 1 }));
@@ -75,12 +75,12 @@ async fn only_its_tasks_run_on_a_booking_and_only_the_booking_is_charged() {
     assert!(plan["feasible"] == true && plan["offers"][0]["price_hour_micro"] == 0, "{plan}");
     let task = start(&buyer, &trainer, "trainer").await;
     let path = format!("/v1/tasks/{task}");
-    wait_for(&buyer, &path, |task| task["state"] == "running").await;
-    until(WAIT_TIMEOUT, || async { cli(&ring, 1, &format!("task logs {task}")).1.contains("trapped") }).await.unwrap();
+    ring.wait_for(1, &path, |task| task["state"] == "running").await;
+    ring.wait_for_output(1, &format!("task logs {task}"), "trapped").await;
 
     prints(&ring, 1, "booking cancel train -y", 0, "cancelled");
     assert_eq!(ended(&seller, &other, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
-    wait_for(&buyer, &path, |task| has_reason(task, "booking")).await;
+    ring.wait_for(1, &path, |task| has_reason(task, "booking")).await;
     let total = buyer.get("/v1/bookings/train", vec![]).await.unwrap()["terms"]["total_micro"].as_i64().unwrap();
     let is_billed = |page: &Value| {
         let receipts = items(page);
@@ -92,7 +92,7 @@ async fn only_its_tasks_run_on_a_booking_and_only_the_booking_is_charged() {
         let is_confirmed = receipts.iter().all(|receipt| receipt["state"] == "confirmed");
         sum > 0 && (sum + free_micro - total).abs() <= 2 && is_confirmed
     };
-    wait_for(&buyer, &format!("/v1/receipts?task={booking}"), is_billed).await;
+    ring.wait_for(1, &format!("/v1/receipts?task={booking}"), is_billed).await;
 
     prints(&ring, 1, "booking create train --gpus H800:8 --for 1d --provider r0 -y", 0, "active");
     let done = ended(&buyer, &task, WAIT_TIMEOUT).await.unwrap();
@@ -104,7 +104,6 @@ async fn only_its_tasks_run_on_a_booking_and_only_the_booking_is_charged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_booking_ends_with_its_pool_its_project_or_its_buyers_membership() {
     let ring = Ring::start(RingOptions { nodes: 2, servers: 1, ..RingOptions::default() }).await.unwrap();
-    let buyer = ring.client(1).unwrap();
     let pool =
         "pool add old --backend local --servers 1 --cores 1 --memory 1G --storage 1G --currency CNY --core-price 1";
     prints(&ring, 0, pool, 0, "");
@@ -114,7 +113,7 @@ async fn a_booking_ends_with_its_pool_its_project_or_its_buyers_membership() {
     prints(&ring, 0, "pool retire old -y", 5, "of r1 (ends)");
     prints(&ring, 0, "pool retire old --dry-run", 0, "booking");
     prints(&ring, 0, "pool retire old --cascade -y", 0, "");
-    wait_for(&buyer, "/v1/alerts", |page| page.to_string().contains("booking_cancelled")).await;
+    ring.wait_for(1, "/v1/alerts", |page| page.to_string().contains("booking_cancelled")).await;
     prints(&ring, 1, "alert list --project p", 0, "booking first of project p");
     assert!(!cli(&ring, 1, "alert list --project default").1.contains("booking"));
 
@@ -126,8 +125,8 @@ async fn a_booking_ends_with_its_pool_its_project_or_its_buyers_membership() {
     prints(&ring, 0, "booking terms main --reset", 0, "free");
     prints(&ring, 1, "booking cancel later -y", 0, "the fee is 105.98 CNY");
     let is_paid = |receipt: &Value| receipt["agreed_micro"] == 105_984_000;
-    wait_for(&buyer, "/v1/receipts", |page| items(page).iter().any(is_paid)).await;
-    wait_for(&ring.client(0).unwrap(), "/v1/alerts", |page| page.to_string().contains("booking_withdrawn")).await;
+    ring.wait_for(1, "/v1/receipts", |page| items(page).iter().any(is_paid)).await;
+    ring.wait_for(0, "/v1/alerts", |page| page.to_string().contains("booking_withdrawn")).await;
 
     prints(&ring, 1, "booking create second --provider r0 --for 14d --project p -y", 0, "active");
     prints(&ring, 1, "project remove p -y", 5, "booking second (ends)");
@@ -137,5 +136,5 @@ async fn a_booking_ends_with_its_pool_its_project_or_its_buyers_membership() {
     prints(&ring, 1, "booking create third --provider r0 --for 14d -y", 0, "active");
     prints(&ring, 1, "member leave -y", 5, "booking third (ends)");
     prints(&ring, 0, "member expel r1 -y", 0, "");
-    wait_for(&ring.client(0).unwrap(), "/v1/bookings", |page| !page.to_string().contains("active")).await;
+    ring.wait_for(0, "/v1/bookings", |page| !page.to_string().contains("active")).await;
 }

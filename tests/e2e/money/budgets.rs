@@ -1,7 +1,7 @@
 //! Budgets of projects and tasks, enforced by real nodes.
 
 use crate::money::tariffs::{cli, file, prints};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, ended, items, shell_task, submit};
 use node_cli::Client;
 use serde_json::{Value, json};
 
@@ -9,10 +9,8 @@ use serde_json::{Value, json};
 pub(crate) async fn raise_price(ring: &Ring, at: usize) {
     let signal = json!({ "chip_hour_micro": 3_600_000_000_u64, "cpu_core_hour_micro": 0, "memory_gib_hour_micro": 0 });
     ring.client(at).unwrap().post("/v1/pools/main/signal", signal).await.unwrap();
-    let is_listed = |page: Value| items(&page).iter().any(|pool| pool["chip_hour_micro"] == 3_600_000_000_u64);
-    until(WAIT_TIMEOUT, || async { ring.client(0).unwrap().get("/v1/pools", vec![]).await.is_ok_and(is_listed) })
-        .await
-        .unwrap();
+    let is_raised = |pool: &Value| pool["chip_hour_micro"] == 3_600_000_000_u64;
+    ring.wait_for(0, "/v1/pools", |page| items(page).iter().any(is_raised)).await;
 }
 
 /// A run needs 4 s to stop, and money for 8 s to start.
@@ -25,12 +23,6 @@ pub(crate) fn document(script: &str, region: &str) -> Value {
 
 pub(crate) async fn start(client: &Client, document: &Value, key: &str) -> String {
     submit(client, document, key).await.unwrap()["id"].as_str().unwrap().to_owned()
-}
-
-pub(crate) async fn wait_for(client: &Client, path: &str, condition: impl Fn(&Value) -> bool) {
-    let met =
-        until(WAIT_TIMEOUT, || async { client.get(path, vec![]).await.is_ok_and(|found| condition(&found)) }).await;
-    assert!(met.is_ok(), "{:?}", client.get(path, vec![]).await);
 }
 
 pub(crate) async fn stopped_by(client: &Client, task: &str, budget: &str) {
@@ -67,7 +59,7 @@ async fn a_hard_budget_stops_runs_without_receipts_and_holds_the_queue_across_a_
 
     // Under the real limit, the first runs could spend what the last one needs to start.
     for task in &tasks {
-        wait_for(&vision, &format!("/v1/tasks/{task}"), |task| task["state"] == "running").await;
+        ring.wait_for_state(0, task, "running").await;
     }
     prints(&ring, 0, &set("27"), 0, "27.00");
 
@@ -78,14 +70,14 @@ async fn a_hard_budget_stops_runs_without_receipts_and_holds_the_queue_across_a_
     // The rest was kept for the runs to stop.
     let budget = admin.get("/v1/budgets/vision/CNY/total", vec![]).await.unwrap();
     assert!((14_000_000..=27_000_000).contains(&budget["spent_micro"].as_u64().unwrap()), "{budget}");
-    wait_for(&vision, &queued, |task| task["state"] == "pending" && task["reason"]["code"] == "budget_exceeded").await;
+    ring.wait_for(0, &queued, |task| task["state"] == "pending" && task["reason"]["code"] == "budget_exceeded").await;
     prints(&ring, 0, &set("5"), 0, "used_up");
     ring.kill_and_restart(0).await.unwrap();
     let admin = ring.client(0).unwrap();
     let vision = admin.clone().in_project(Some("vision".to_owned()));
     let refusal = submit(&vision, &sleeper, "late").await.unwrap_err().to_string();
     assert!(refusal.contains("the budget of project vision (5.000000 CNY in total) is used up"), "{refusal}");
-    wait_for(&vision, &queued, |task| task["state"] == "pending" && task["reason"]["code"] == "budget_exceeded").await;
+    ring.wait_for(0, &queued, |task| task["state"] == "pending" && task["reason"]["code"] == "budget_exceeded").await;
     let plan = format!("task plan --project vision {}", file(&ring, "task.json", &sleeper.to_string()));
     prints(&ring, 0, &plan, 0, "would not start now: the budget of project vision");
 
@@ -105,7 +97,7 @@ async fn a_hard_budget_stops_runs_without_receipts_and_holds_the_queue_across_a_
     assert_eq!(raised, ["100 ", "50 %", "80 %"].map(|start| (start, Some(1))), "once for each threshold");
 
     prints(&ring, 0, "budget delete --project vision --currency CNY --span total", 0, "deleted");
-    wait_for(&vision, &queued, |task| task["state"] == "running").await;
+    ring.wait_for(0, &queued, |task| task["state"] == "running").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -114,10 +106,10 @@ async fn neither_another_currency_nor_retries_escape_a_budget() {
     let (client, sleeper) = (ring.client(0).unwrap(), document("sleep 600", "r0"));
     raise_price(&ring, 0).await;
     let earlier = start(&client, &sleeper, "earlier").await;
-    wait_for(&client, &format!("/v1/tasks/{earlier}"), |task| task["state"] == "running").await;
+    ring.wait_for_state(0, &earlier, "running").await;
     let set = |rest: &str| assert_eq!(cli(&ring, 0, &format!("budget set --project default {rest}")).0, 0);
     set("--currency EUR --hard --amount 100");
-    wait_for(&client, "/v1/alerts", |page| page["items"][0]["kind"] == "budget_currency").await;
+    ring.wait_for(0, "/v1/alerts", |page| page["items"][0]["kind"] == "budget_currency").await;
     let refused = start(&client, &sleeper, "refused").await;
     assert_eq!(ended(&client, &refused, WAIT_TIMEOUT).await.unwrap()["reason"]["code"], "budget_exceeded");
     prints(&ring, 0, &format!("task explain {refused}"), 0, "may only spend EUR");
@@ -145,18 +137,21 @@ async fn a_run_that_ended_while_the_origin_was_down_stops_no_other() {
     prints(&ring, 0, "budget set --project default --currency CNY --hard --amount 9", 0, "ok");
     let (client, mut cheap) = (ring.client(0).unwrap(), document("sleep 600", "r1"));
     cheap["resources"]["chips"] = json!({ "kind": "GPU", "milli": 10 });
+    let short = document("until [ -e go ]; do sleep 0.1; done; touch out", "r1");
     let mut tasks = Vec::new();
-    for (key, document) in [("cheap", cheap), ("short", document("sleep 2; touch out", "r1"))] {
+    for (key, document) in [("cheap", cheap), ("short", short)] {
         tasks.push(start(&client, &document, key).await);
-        wait_for(&client, &format!("/v1/tasks/{}", tasks[tasks.len() - 1]), |task| task["state"] == "running").await;
+        ring.wait_for_state(0, &tasks[tasks.len() - 1], "running").await;
     }
     ring.nodes[0].kill().unwrap();
+    crate::durability::custody::release(&ring, 1);
+
     // Long enough for the short run to use the budget up, had it gone on.
     tokio::time::sleep(std::time::Duration::from_secs(9)).await;
     crate::durability::backup::start(&mut ring, 0).await;
     let client = ring.client(0).unwrap();
     assert_eq!(ended(&client, &tasks[1], WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
-    wait_for(&client, "/v1/budgets", |page| page["items"][0]["state"] == "ok").await;
+    ring.wait_for(0, "/v1/budgets", |page| page["items"][0]["state"] == "ok").await;
     let events = client.get(&format!("/v1/tasks/{}/events", tasks[0]), vec![]).await.unwrap().to_string();
     assert!(events.contains("resumed") && !events.contains("cancel"), "{events}");
     assert!(!client.get("/v1/alerts", vec![]).await.unwrap().to_string().contains("budget_"));
@@ -172,14 +167,14 @@ async fn a_cancelled_run_counts_for_no_more_than_its_time_to_stop() {
 
     let price = json!({ "cpu_core_hour_micro": 36_000_000 });
     ring.client(1).unwrap().post("/v1/pools/main/signal", price).await.unwrap();
-    wait_for(&client, "/v1/pools", |page| items(page).iter().any(|it| it["cpu_core_hour_micro"] == 36_000_000)).await;
+    ring.wait_for(0, "/v1/pools", |page| items(page).iter().any(|it| it["cpu_core_hour_micro"] == 36_000_000)).await;
     prints(&ring, 0, "budget set --project default --currency CNY --span total --hard --amount 100", 0, "ok");
 
     let mut stuck = shell_task("stuck", "trap '' TERM; echo ready; sleep 600", &["r1"]);
     stuck["max_runtime"] = json!("600s");
     let id = start(&client, &stuck, "stuck").await;
-    until(WAIT_TIMEOUT, || async { cli(&ring, 0, &format!("task logs {id}")).1.contains("ready\n") }).await.unwrap();
-    wait_for(&client, "/v1/budgets", |page| page["items"][0]["spent_micro"].as_u64() > Some(0)).await;
+    ring.wait_for_output(0, &format!("task logs {id}"), "ready\n").await;
+    ring.wait_for(0, "/v1/budgets", |page| page["items"][0]["spent_micro"].as_u64() > Some(0)).await;
     assert_eq!(cli(&ring, 0, &format!("task cancel {id} --yes")).0, 0);
 
     let amounts = async || {
@@ -192,6 +187,6 @@ async fn a_cancelled_run_counts_for_no_more_than_its_time_to_stop() {
         tokio::time::sleep(std::time::Duration::from_secs(3)).await;
         amounts().await == before
     };
-    until(WAIT_TIMEOUT, stand_still).await.unwrap();
+    ring.wait_until("the amounts stop rising", stand_still).await;
     assert_eq!(client.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap()["state"], "running");
 }

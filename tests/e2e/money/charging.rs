@@ -1,6 +1,6 @@
 //! What an interrupted run costs, with real nodes and checkpoints.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, history, items, shell_task, submit, timers, until};
+use e2e::ring::{Ring, RingOptions, causeway, items, shell_task, submit, timers};
 use serde_json::{Value, json};
 
 fn cli(ring: &Ring, at: usize, arguments: &[&str]) -> String {
@@ -11,14 +11,8 @@ fn cli(ring: &Ring, at: usize, arguments: &[&str]) -> String {
 
 /// Waits until node `at` shows a receipt of the task's first run that satisfies `wanted`.
 async fn first_receipt(ring: &Ring, at: usize, task: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    let client = ring.client(at).unwrap();
-    let read = || async {
-        let page = client.get("/v1/receipts", vec![("task", Some(task.to_owned()))]).await.ok();
-        page.and_then(|page| items(&page).pop()).unwrap_or_default()
-    };
-    let found = until(WAIT_TIMEOUT, || async { wanted(&read().await) }).await;
-    assert!(found.is_ok(), "r{at} shows {}", read().await);
-    read().await
+    let is_wanted = |page: &Value| items(page).last().is_some_and(&wanted);
+    items(&ring.wait_for(at, &format!("/v1/receipts?task={task}"), is_wanted).await).pop().unwrap()
 }
 
 /// Starts a task of r0 in r1 that saves one checkpoint after a metered second, and waits until both have signed for two
@@ -37,8 +31,7 @@ async fn start(ring: &Ring, name: &str) -> (String, u64) {
     let run_folder = ring.nodes[1].data_dir.join("runs").join(interim["id"].as_str().unwrap());
     std::fs::write(run_folder.join("work/go"), "").unwrap();
 
-    let is_saved = || async { format!("{:?}", history(&client, &task).await).contains("saved checkpoint 1") };
-    until(WAIT_TIMEOUT, is_saved).await.unwrap();
+    ring.wait_for_output(0, &format!("task events {task}"), "saved checkpoint 1").await;
     let saved_ms = billed_ms(&first_receipt(ring, 1, &task, |receipt| receipt["state"] == "interim").await);
     let later = first_receipt(ring, 0, &task, |receipt| billed_ms(receipt) > saved_ms + 2_000).await;
     (task, billed_ms(&later))

@@ -1,18 +1,13 @@
 //! Credit notes with real nodes: a buyer's dispute, and a provider's credit for an incident.
 
 use crate::money::billing::{agreed, balance, cli, cli_json, receipt_where, start};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, timers, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, contains, ended, items, timers};
 use serde_json::{Value, json};
 
 /// Waits until node `at` shows the note in `state`, and returns it.
 async fn note(ring: &Ring, at: usize, id: &str, state: &str) -> Value {
-    let client = ring.client(at).unwrap();
-    let find = || async {
-        let page = client.get("/v1/credit-notes", vec![("state", Some(state.to_owned()))]).await.unwrap_or_default();
-        page["items"].as_array().and_then(|notes| notes.iter().find(|note| note["id"] == id).cloned())
-    };
-    until(WAIT_TIMEOUT, || async { find().await.is_some() }).await.unwrap_or_else(|_| panic!("r{at}: not {state}"));
-    find().await.unwrap()
+    let find = |page: &Value| items(page).into_iter().find(|note| note["id"] == id);
+    find(&ring.wait_for(at, &format!("/v1/credit-notes?state={state}"), |page| find(page).is_some()).await).unwrap()
 }
 
 fn refusal(ring: &Ring, at: usize, arguments: &[&str]) -> String {
@@ -52,7 +47,7 @@ async fn a_charge_is_reduced_only_by_what_its_provider_approves() {
     ring.nodes[1].start().unwrap();
     ring.ready(1).await.unwrap();
     note(&ring, 1, &first, "requested").await;
-    crate::observability::alerts::await_alert(&ring, 1, "credit_note_requested", &first).await;
+    ring.wait_for(1, "/v1/alerts?kind=credit_note_requested", contains(&first)).await;
     cli(&ring, 1, &["credit-note", "reject", &first, "--note", "it ran at full speed"]);
     cli(&ring, 0, &["credit-note", "withdraw", &first]);
     assert_eq!(note(&ring, 0, &first, "rejected").await["reply"], "it ran at full speed");

@@ -1,7 +1,7 @@
 //! Metering with real nodes: machines and reservations are charged to their project, and receipts show raw usage.
 
 use e2e::bench::inventory::{cloud_of, in_step, node_over};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, shell_task, submit};
 use node_cli::{Client, Extra};
 use serde_json::{Value, json};
 
@@ -17,31 +17,19 @@ fn cli(ring: &Ring, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Waits until `path` returns something that satisfies `wanted`, and returns it.
-async fn get_when(client: &Client, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    let found = std::sync::Mutex::new(Value::Null);
-    let has_it = || async {
-        let reply = client.get(path, vec![]).await.unwrap_or_default();
-        *found.lock().unwrap() = reply.clone();
-        wanted(&reply)
-    };
-    until(WAIT_TIMEOUT, has_it).await.unwrap_or_else(|_| panic!("{path} shows {}", found.lock().unwrap()));
-    found.into_inner().unwrap()
-}
-
 /// Runs an operation to its end.
-async fn operate(client: &Client, body: Value) -> Value {
+async fn operate(ring: &Ring, client: &Client, body: Value) -> Value {
     let extra = Extra { body: Some(body), ..Extra::default() };
     let begun = client.call(reqwest::Method::POST, "/v1/operations", extra).await.unwrap();
-    get_when(client, &format!("/v1/operations/{}", begun["id"].as_str().unwrap()), |now| now["ended_at"].is_string())
+    ring.wait_for(0, &format!("/v1/operations/{}", begun["id"].as_str().unwrap()), |now| now["ended_at"].is_string())
         .await
 }
 
 /// Waits until a task, machine or reservation has `count` receipts, all confirmed. Returns them, the oldest first.
-async fn confirmed(client: &Client, id: &Value, count: usize) -> Vec<Value> {
+async fn confirmed(ring: &Ring, id: &Value, count: usize) -> Vec<Value> {
     let is_complete =
         |page: &Value| items(page).len() == count && items(page).iter().all(|one| one["state"] == "confirmed");
-    let page = get_when(client, &format!("/v1/receipts?task={}", id.as_str().unwrap()), is_complete).await;
+    let page = ring.wait_for(0, &format!("/v1/receipts?task={}", id.as_str().unwrap()), is_complete).await;
     items(&page).into_iter().rev().collect()
 }
 
@@ -58,14 +46,14 @@ async fn machines_and_reservations_are_charged_to_their_project() {
     let order = |verb: &str, cores| json!({ "adapter": "fake", "verb": verb, "pool": "main", "class": "std-8", "need": size(cores) });
     let mut reserve = order("reserve", 4);
     reserve["ttl_s"] = json!(1);
-    let reservation = operate(&client, reserve).await;
-    assert_eq!(operate(&client, order("provision", 64)).await["state"], "failed");
+    let reservation = operate(&ring, &client, reserve).await;
+    assert_eq!(operate(&ring, &client, order("provision", 64)).await["state"], "failed");
     let mut provision = order("provision", 1);
     provision["volumes"] = json!([{ "name": "data", "class": "", "size_bytes": 9 * GIB }]);
-    let mut steps = vec![operate(&client, provision).await];
+    let mut steps = vec![operate(&ring, &client, provision).await];
     let machine = steps[0]["resource"].clone();
     let has_started = |page: &Value| page["items"][0]["state"] == "running";
-    get_when(&client, &format!("/v1/receipts?task={}", machine.as_str().unwrap()), has_started).await;
+    ring.wait_for(0, &format!("/v1/receipts?task={}", machine.as_str().unwrap()), has_started).await;
 
     // A day of the machine is committed, at 2.424.
     let set_budget = |amount: u32| {
@@ -79,18 +67,19 @@ async fn machines_and_reservations_are_charged_to_their_project() {
         assert!(refusal.contains("the budget of project vision leaves 1.5"), "{refusal}");
     }
     set_budget(2);
-    get_when(&admin, "/v1/alerts", |page| items(page).iter().any(|alert| alert["kind"] == "rent_uncovered")).await;
+    ring.wait_for(0, "/v1/alerts", |page| items(page).iter().any(|alert| alert["kind"] == "rent_uncovered")).await;
     set_budget(100);
 
     // The machine keeps the prices of its request.
     admin.post("/v1/pools/main/signal", json!({ "cpu_core_hour_micro": 900_000 })).await.unwrap();
     for (verb, need) in [("modify", size(2)), ("stop", Value::Null), ("start", Value::Null), ("release", Value::Null)] {
         steps.push(
-            operate(&client, json!({ "adapter": "fake", "verb": verb, "resource": machine, "need": need })).await,
+            operate(&ring, &client, json!({ "adapter": "fake", "verb": verb, "resource": machine, "need": need }))
+                .await,
         );
     }
 
-    let periods = confirmed(&client, &machine, 4).await;
+    let periods = confirmed(&ring, &machine, 4).await;
     for (at, (period, (cores, price))) in
         periods.iter().zip([(1, 101_000), (2, 201_000), (0, 0), (2, 201_000)]).enumerate()
     {
@@ -100,18 +89,18 @@ async fn machines_and_reservations_are_charged_to_their_project() {
         let time = ["core_ms", "storage_gib_ms"].map(|field| &period["metered"][field]);
         assert_eq!(json!(time), json!([cores * length, 10 * length]), "{period}");
     }
-    let expired = confirmed(&client, &reservation["resource"], 1).await.remove(0);
+    let expired = confirmed(&ring, &reservation["resource"], 1).await.remove(0);
     let shown = ["kind", "billed_ms", "amount_micro"].map(|field| &expired[field]);
     assert_eq!(json!(shown), json!(["reservation", 1000, 401_000_u64.div_ceil(3600)]));
 
     // The sale is posted after the purchase.
-    get_when(&admin, "/v1/receipts?side=provider&state=confirmed", |page| items(page).len() == 5).await;
+    ring.wait_for(0, "/v1/receipts?side=provider&state=confirmed", |page| items(page).len() == 5).await;
     let all = items(&admin.get("/v1/receipts", vec![]).await.unwrap());
     let total: i64 = all.iter().map(|receipt| receipt["amount_micro"].as_i64().unwrap()).sum();
     assert_eq!(all.len(), 5, "the failed machine has no receipt");
     let is_released =
         |page: &Value| items(page).iter().all(|it| it["account"] != "commitments" || it["balance_micro"] == 0);
-    for balance in items(&get_when(&admin, "/v1/ledger/balances", is_released).await) {
+    for balance in items(&ring.wait_for(0, "/v1/ledger/balances", is_released).await) {
         let expected = match balance["account"].as_str().unwrap() {
             "project:vision" => total,
             "supplier:main" => -total,
@@ -134,23 +123,21 @@ async fn a_meter_outlives_a_crash_and_ends_when_the_machine_is_found_gone() {
     let need = json!({ "cpu_milli": 1000, "memory_bytes": GIB, "storage_bytes": 0, "chip_milli": 0 });
     let provision = json!({ "adapter": "cloud", "verb": "provision", "pool": "vms", "class": "c256-m976-d1000",
         "image": "debian", "need": need });
-    let made = operate(&client, provision).await;
+    let made = operate(&ring, &client, provision).await;
     ring.kill_and_restart(0).await.unwrap();
-    let (client, restarted) = (ring.client(0).unwrap(), jiff::Timestamp::now().as_millisecond());
+    let restarted = jiff::Timestamp::now().as_millisecond();
     let path = format!("/v1/receipts?task={}", made["resource"].as_str().unwrap());
-    get_when(&client, &path, |page| page["items"][0]["billed_ms"].as_i64() >= Some(restarted - ms(&made, "ended_at")))
+    ring.wait_for(0, &path, |page| page["items"][0]["billed_ms"].as_i64() >= Some(restarted - ms(&made, "ended_at")))
         .await;
     cloud.lock().servers.clear();
     let deleted = jiff::Timestamp::now().as_millisecond();
-    let receipt = confirmed(&client, &made["resource"], 1).await.remove(0);
+    let receipt = confirmed(&ring, &made["resource"], 1).await.remove(0);
     let until = ms(&receipt["metered"], "until");
     assert!((restarted..=deleted).contains(&until), "{receipt}");
     assert_eq!(receipt["billed_ms"], until - ms(&made, "ended_at"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_receipt_shows_allocated_time_and_the_bytes_that_left_the_region() {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
+pub(super) async fn a_receipt_shows_allocated_time_and_the_bytes_that_left_the_region(ring: &Ring) {
     let client = ring.client(0).unwrap();
     // The origin already has the third task's output, so it does not fetch it.
     for (name, bytes, region, egress) in
@@ -161,11 +148,11 @@ async fn a_receipt_shows_allocated_time_and_the_bytes_that_left_the_region() {
         document["volumes"] = json!([{ "name": "scratch", "size": "4 GiB", "path": "scratch" }]);
         let id = submit(&client, &document, name).await.unwrap()["id"].clone();
         assert_eq!(ended(&client, id.as_str().unwrap(), WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
-        let metered = confirmed(&client, &id, 1).await.remove(0)["metered"].take();
+        let metered = confirmed(ring, &id, 1).await.remove(0)["metered"].take();
         let time = metered["running_ms"].as_u64().unwrap();
         let fields = ["core_ms", "memory_gib_ms", "chip_ms", "storage_gib_ms", "result_bytes", "egress_bytes"];
         assert_eq!(json!(fields.map(|field| &metered[field])), json!([2 * time, 3 * time, 0, 5 * time, bytes, egress]));
-        let shown = cli(&ring, &["receipt", "show", id.as_str().unwrap()]);
+        let shown = cli(ring, &["receipt", "show", id.as_str().unwrap()]);
         assert!(["Core time", "Storage time", "GiB-s", "Egress"].iter().all(|line| shown.contains(line)), "{shown}");
     }
 }

@@ -1,7 +1,7 @@
 //! Prepaid balances and vouchers of a buyer region and of a project, enforced by real nodes.
 
 use crate::durability::backup;
-use crate::money::budgets::{document, raise_price, start, stopped_by, wait_for};
+use crate::money::budgets::{document, raise_price, start, stopped_by};
 use crate::money::tariffs::{cli, prints};
 use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items};
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ fn has_reason(task: &Value, state: &str, text: &str) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_buyer_is_declined_warned_and_stopped_and_continues_after_a_top_up() {
     let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
-    let (buyer, seller) = (ring.client(0).unwrap(), ring.client(1).unwrap());
+    let buyer = ring.client(0).unwrap();
     let saved = backup::back_up(&ring, 1, &[]);
     raise_price(&ring, 1).await;
     prints(&ring, 1, "balance limit --partner r0 --currency CNY --credit 0", 0, "used_up");
@@ -25,16 +25,16 @@ async fn a_buyer_is_declined_warned_and_stopped_and_continues_after_a_top_up() {
     (trainer["checkpoint"], trainer["grace_period"]) = (json!({ "path": "state" }), json!("2s"));
     let task = start(&buyer, &trainer, "trainer").await;
     let path = format!("/v1/tasks/{task}");
-    wait_for(&buyer, &path, |task| has_reason(task, "pending", "pay r1 in advance")).await;
+    ring.wait_for(0, &path, |task| has_reason(task, "pending", "pay r1 in advance")).await;
 
     let grant = |rest: &str| format!("voucher grant --partner r0 --currency CNY --issuer==廊坊 {rest}");
     prints(&ring, 1, &grant("V-1 --amount 3 --expires 2099-12-31"), 0, "valid");
     prints(&ring, 1, &grant("V-2 --amount 1 --expires 2098-12-31"), 0, "2099-01-01T00:00:00Z");
     prints(&ring, 1, &grant("v-2 --amount 9 --expires 2098-12-31"), 5, "exists with other terms");
     prints(&ring, 1, &grant("V-3 --amount 1 --expires 2020-01-01"), 1, "has passed");
-    wait_for(&buyer, "/v1/prepaid", |page| page["items"][0]["vouchers_micro"] == 4_000_000).await;
+    ring.wait_for(0, "/v1/prepaid", |page| page["items"][0]["vouchers_micro"] == 4_000_000).await;
     prints(&ring, 0, "payment record --to r1 --amount 8 --reference TX-1", 0, "claimed");
-    wait_for(&seller, "/v1/payments", |page| page["items"][0]["state"] == "claimed").await;
+    ring.wait_for(1, "/v1/payments", |page| page["items"][0]["state"] == "claimed").await;
 
     // A project spends its own balance meanwhile.
     raise_price(&ring, 0).await;
@@ -48,27 +48,27 @@ async fn a_buyer_is_declined_warned_and_stopped_and_continues_after_a_top_up() {
     prints(&ring, 1, "payment confirm TX-1 --from r0", 0, "received");
     let own = start(&vision, &document("trap '' TERM; sleep 600", "r0"), "own").await;
 
-    wait_for(&buyer, &path, |task| has_reason(task, "running", "will be stopped at about")).await;
+    ring.wait_for(0, &path, |task| has_reason(task, "running", "will be stopped at about")).await;
     let stopped = ended(&buyer, &task, WAIT_TIMEOUT).await.unwrap();
     assert!(stopped["reason"]["code"] == "budget_exceeded" && has_reason(&stopped, "failed", "r0 at r1"), "{stopped}");
-    for client in [&buyer, &seller] {
+    for at in [0, 1] {
         let is_raised = |alert: &Value| alert["kind"] == "balance_low" && alert.to_string().contains("r0 at r1");
-        wait_for(client, "/v1/alerts", |page| items(page).iter().any(is_raised)).await;
+        ring.wait_for(at, "/v1/alerts", |page| items(page).iter().any(is_raised)).await;
     }
     stopped_by(&vision, &own, "its prepaid balance in CNY").await;
     let charged = async |task: &str| {
         let path = format!("/v1/receipts?task={task}");
-        wait_for(&buyer, &path, |page| page["items"][0]["state"] == "confirmed").await;
+        ring.wait_for(0, &path, |page| page["items"][0]["state"] == "confirmed").await;
         buyer.get(&path, vec![]).await.unwrap()["items"][0]["amount_micro"].as_i64().unwrap()
     };
     let (charged, own) = (charged(&task).await, charged(&own).await);
     assert!((6_000_000..=12_000_000).contains(&charged) && (4_000_000..=9_000_000).contains(&own), "{charged} {own}");
 
     let left = 12_000_000 - charged;
-    for (client, account, sign) in [(&buyer, "partner:r1", 1), (&seller, "partner:r0", -1)] {
+    for (at, account, sign) in [(0, "partner:r1", 1), (1, "partner:r0", -1)] {
         let agrees = |it: &Value| it["account"] == account && it["balance_micro"] == sign * left;
-        wait_for(client, "/v1/ledger/balances", |page| items(page).iter().any(agrees)).await;
-        wait_for(client, "/v1/prepaid?partner=r1", |page| page["items"][0]["balance_micro"] == left).await;
+        ring.wait_for(at, "/v1/ledger/balances", |page| items(page).iter().any(agrees)).await;
+        ring.wait_for(at, "/v1/prepaid?partner=r1", |page| page["items"][0]["balance_micro"] == left).await;
     }
     let report = "\u{feff}issuer,seller,currency,vouchers,amount,used,left,lapsed\n\
         '=廊坊,r1,CNY,2,4.000000,4.000000,0.000000,0.000000\n";
@@ -78,11 +78,10 @@ async fn a_buyer_is_declined_warned_and_stopped_and_continues_after_a_top_up() {
     backup::lose(&mut ring, 1);
     backup::restore(&ring, 1, &saved);
     backup::start(&mut ring, 1).await;
-    let seller = ring.client(1).unwrap();
-    wait_for(&seller, "/v1/restore", |report| report["finished"] == true).await;
+    ring.wait_for(1, "/v1/restore", |report| report["finished"] == true).await;
     let is_back =
         |it: &Value| it["balance_micro"] == left && it["credit_limit_micro"] == 0 && it["vouchers_micro"] == 0;
-    wait_for(&seller, "/v1/prepaid", |page| is_back(&page["items"][0])).await;
+    ring.wait_for(1, "/v1/prepaid", |page| is_back(&page["items"][0])).await;
     assert_eq!(cli(&ring, 1, "voucher report --csv").1, report);
 
     prints(&ring, 1, "balance add --partner r0 --currency CNY --amount 20 --reference TX-2 --yes", 0, "ok");

@@ -1,8 +1,7 @@
 //! Measures and reports with real nodes: both parties compute the same figures, and reports equal the ledger.
 
-use crate::federation::governance::shows;
 use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, enterprise, items, shell_task, submit, until,
+    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, enterprise, has, items, shell_task, submit,
 };
 use serde_json::{Value, json};
 
@@ -47,8 +46,8 @@ fn report(ring: &Ring, at: usize, line: &str) -> Vec<Value> {
 /// Waits until `field` has the values `wanted` in a report's rows.
 async fn reports(ring: &Ring, at: usize, line: &str, field: &str, wanted: Value) {
     let values = || json!(report(ring, at, line).iter().map(|row| &row[field]).collect::<Vec<_>>());
-    let waited = until(WAIT_TIMEOUT, || async { values() == wanted }).await;
-    assert!(waited.is_ok(), "r{at} {line}: {field} is {}, not {wanted}", values());
+    ring.wait_for_value(&format!("{field} {wanted} in `{line}` at r{at}"), async || values(), |found| *found == wanted)
+        .await;
 }
 
 /// Runs a task of r0 in r1, and returns its receipt once both have signed it.
@@ -61,7 +60,7 @@ async fn run(ring: &Ring, project: &str, script: &str, resources: (&str, Value))
     ended(&client, task, WAIT_TIMEOUT).await.unwrap();
     let mut shown = Vec::new();
     for at in [0, 1] {
-        shows(ring, at, &format!("/v1/receipts?task={task}"), "/items/0/state", json!("confirmed")).await;
+        ring.wait_for(at, &format!("/v1/receipts?task={task}"), has("/items/0/state", "confirmed")).await;
         shown.push(serde_json::from_str::<Value>(&cli(ring, at, &format!("receipt show {task} -o json"))).unwrap());
     }
     assert_eq!(shown[0]["measure"], shown[1]["measure"]);
@@ -98,7 +97,7 @@ async fn reports_equal_the_receipts_and_the_ledger_across_restarts() {
 
     // The buyer is killed once before it has counted everything, and once after.
     cli(&ring, 1, &format!("receipt correct {} --amount 0.000007 --note refund", chips["id"].as_str().unwrap()));
-    shows(&ring, 1, "/v1/receipts?limit=2", "/items/1/agreed_micro", json!(7)).await;
+    ring.wait_for(1, "/v1/receipts?limit=2", has("/items/1/agreed_micro", 7)).await;
     for _ in 0..2 {
         ring.kill_and_restart(0).await.unwrap();
         reports(&ring, 0, "tasks --by project", "failed", json!([1, 0])).await;
@@ -146,22 +145,18 @@ async fn capacity_that_is_cordoned_or_down_is_connected_but_not_pooled() {
     let figure = |ring: &Ring, region: &str, name: &str| {
         report(ring, 0, &format!("capacity --only region={region}")).first().and_then(|row| row[name].as_f64())
     };
-    until(WAIT_TIMEOUT, || async { figure(&ring, "r1", "chip_utilisation") > Some(0.0) }).await.unwrap();
+    ring.wait_until("r1's chips are in use", || async { figure(&ring, "r1", "chip_utilisation") > Some(0.0) }).await;
     let own =
         ["chips", "chip_pooling_rate", "chip_utilisation", "pflops_fp16_micro"].map(|name| figure(&ring, "r0", name));
     assert_eq!(own, [8.0, 1.0, 0.0, 7_912_000.0].map(Some));
     cli(&ring, 0, "pool cordon main");
-    until(WAIT_TIMEOUT, || async { figure(&ring, "r0", "core_pooling_rate") < Some(1.0) }).await.unwrap();
+    ring.wait_until("r0's pool counts as closed", || async { figure(&ring, "r0", "core_pooling_rate") < Some(1.0) })
+        .await;
 
     // After its restart, r0 has no digest of r1.
     ring.nodes[1].kill().unwrap();
     ring.nodes[0].kill().unwrap();
     ring.nodes[0].start().unwrap();
     let path = "/v1/reports/capacity?total=true&region=r1";
-    let is_down = || async {
-        let Ok(client) = ring.client(0) else { return false };
-        let page = client.get(path, Vec::new()).await.unwrap_or_default();
-        page["items"][0]["chip_pooling_rate"].as_f64().is_some_and(|rate| rate < 1.0)
-    };
-    until(WAIT_TIMEOUT, is_down).await.unwrap();
+    ring.wait_for(0, path, |page| page["items"][0]["chip_pooling_rate"].as_f64().is_some_and(|rate| rate < 1.0)).await;
 }

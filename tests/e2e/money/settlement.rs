@@ -1,9 +1,7 @@
 //! Settlement with real nodes: from runs to statements, invoices, exports, payments and netting.
 
 use consensus::store::{RecordBatch, Records};
-use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, identifier, items, shell_task, submit, until,
-};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, identifier, items, shell_task, submit};
 use node_storage::tables::RECEIPT_INDEX;
 use serde_json::{Value, json};
 use std::process::{Command, Output};
@@ -73,12 +71,7 @@ fn assert_refused(output: Output, code: i32, message: &str) {
 
 /// Waits until a list at node `at` has `count` items, and returns them.
 async fn listed(ring: &Ring, at: usize, list: &str, count: usize) -> Vec<Value> {
-    let client = ring.client(at).unwrap();
-    let get = || async { items(&client.get(&format!("/v1/{list}"), vec![]).await.unwrap_or_default()) };
-    let waited = until(WAIT_TIMEOUT, || async { get().await.len() == count }).await;
-    let found = get().await;
-    assert!(waited.is_ok(), "r{at} lists {list}: {found:?}");
-    found
+    items(&ring.wait_for(at, &format!("/v1/{list}"), |page| items(page).len() == count).await)
 }
 
 /// Runs a task of `buyer` at `provider`, waits until both have signed its receipt, and returns that.

@@ -1,6 +1,6 @@
 //! Costs beforehand, committed money, and a second person's approval.
 
-use crate::money::budgets::{document, raise_price, wait_for};
+use crate::money::budgets::{document, raise_price};
 use crate::money::tariffs::{cli, file, prints};
 use e2e::ring::{Ring, RingOptions, command, items};
 use serde_json::json;
@@ -65,5 +65,5 @@ async fn orders_that_await_their_provider_share_one_budget() {
 
     let refusal = buyer.post("/v1/bookings", order("two")).await.unwrap_err().to_string();
     assert!(refusal.contains("budget"), "{refusal}");
-    wait_for(&buyer, "/v1/budgets/default/CNY/total", |budget| budget["committed_micro"] == 90_000_000).await;
+    ring.wait_for(0, "/v1/budgets/default/CNY/total", |budget| budget["committed_micro"] == 90_000_000).await;
 }

@@ -1,8 +1,6 @@
 //! Spot capacity, and series of prices and carbon intensity, with real nodes.
 
-use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, history, items, output, shell_task, submit, timers, until,
-};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, history, items, output, shell_task, submit, timers};
 use serde_json::{Value, json};
 
 /// Returns standard output, then standard error.
@@ -31,8 +29,7 @@ async fn a_guest_saves_its_work_for_the_owner_resumes_and_pays_the_spot_price() 
     assert!(cli(&ring, 1, "pool change main --spot-discount 60 --spot-notice 20s").contains("60% off, 20s notice"));
     ring.kill_and_restart(1).await.unwrap();
     ring.all_see_all().await.unwrap();
-    let sells_spot = || async { items(&get(&ring, 0, "/v1/pools").await).iter().any(|pool| pool["spot"].is_object()) };
-    until(WAIT_TIMEOUT, sells_spot).await.unwrap();
+    ring.wait_for(0, "/v1/pools", |page| items(page).iter().any(|pool| pool["spot"].is_object())).await;
 
     // It exits with 0 at SIGTERM, which must not count as a success.
     let script = "[ -e state/saved ] && exec cp state/saved out; \
@@ -43,9 +40,8 @@ async fn a_guest_saves_its_work_for_the_owner_resumes_and_pays_the_spot_price() 
     (guest["resources"]["cpu"], guest["retry"], guest["max_runtime"]) =
         (json!(8), json!({ "max_attempts": 1 }), json!("1h"));
     let (guest, client) = (start(&ring, 0, &guest).await, ring.client(0).unwrap());
-    let is_running = || async { get(&ring, 0, &format!("/v1/tasks/{guest}")).await["state"] == "running" };
-    until(WAIT_TIMEOUT, is_running).await.unwrap();
-    until(WAIT_TIMEOUT, || async { cli(&ring, 0, &format!("task logs {guest}")).contains("ready") }).await.unwrap();
+    ring.wait_for_state(0, &guest, "running").await;
+    ring.wait_for_output(0, &format!("task logs {guest}"), "ready").await;
 
     let mut owner = shell_task("owner", "touch out", &["r1"]);
     owner["resources"]["cpu"] = json!(8);
@@ -59,10 +55,8 @@ async fn a_guest_saves_its_work_for_the_owner_resumes_and_pays_the_spot_price() 
     assert_eq!((&purchase["preemptions"], &purchase["spot"]["notice_ms"]), (&json!(1), &json!(20_000)), "{purchase}");
 
     let spot_price = (owner["place"]["price_hour_micro"].as_u64().unwrap() * 400).div_ceil(1000);
-    let receipts = || async { items(&client.get("/v1/receipts", vec![("task", Some(guest.clone()))]).await.unwrap()) };
-    let are_confirmed = || async { receipts().await.iter().filter(|it| it["state"] == "confirmed").count() == 2 };
-    assert!(until(WAIT_TIMEOUT, are_confirmed).await.is_ok(), "{:#?}", receipts().await);
-    for receipt in receipts().await {
+    let are_confirmed = |page: &Value| items(page).iter().filter(|it| it["state"] == "confirmed").count() == 2;
+    for receipt in items(&ring.wait_for(0, &format!("/v1/receipts?task={guest}"), are_confirmed).await) {
         assert!(spot_price > 0 && receipt["price_hour_micro"] == spot_price, "{receipt}");
         let agreement = get(&ring, 0, &format!("/v1/receipts/{}/agreement", receipt["id"].as_str().unwrap())).await;
         assert_eq!(agreement["items"][0]["spot"]["discount_permille"], 600, "{agreement}");
@@ -87,13 +81,10 @@ async fn a_series_survives_a_restart_and_another_region_waits_for_its_cheap_hour
     let mut task = shell_task("patient", "touch out", &["r1"]);
     task["start"] = json!("best");
     std::fs::write(&document, task.to_string()).unwrap();
-    let plan = || cli(&ring, 0, &format!("task plan {}", document.display()));
-    let names_the_hour = || async { plan().contains(&format!("best start, at {cheap}")) };
-    assert!(until(WAIT_TIMEOUT, names_the_hour).await.is_ok(), "{}", plan());
+    ring.wait_for_output(0, &format!("task plan {}", document.display()), &format!("best start, at {cheap}")).await;
     let id = start(&ring, 0, &task).await;
-    let reason = || async { get(&ring, 0, &format!("/v1/tasks/{id}")).await["reason"].to_string() };
-    let waits = || async { reason().await.contains(&format!("a better start is expected at {cheap}")) };
-    assert!(until(WAIT_TIMEOUT, waits).await.is_ok(), "{}", reason().await);
+    let reason = format!("a better start is expected at {cheap}");
+    ring.wait_for(0, &format!("/v1/tasks/{id}"), |task| task["reason"].to_string().contains(&reason)).await;
 
     (task["name"], task["start"]) =
         (json!("timed"), json!(format!("{:.0}", jiff::Timestamp::now() + jiff::SignedDuration::from_secs(3))));
@@ -111,8 +102,7 @@ async fn prices_of_a_series_or_signal_are_never_charged_in_another_currency() {
             json!(pool.map(|pool| fields.map(|field| pool[field].clone())))
         };
         let expected = json!([currency, core * 1_000_000, memory * 1_000_000, 300]);
-        let is_listed = until(WAIT_TIMEOUT, || async { listed().await == expected }).await.is_ok();
-        assert!(is_listed, "{} instead of {expected}", listed().await);
+        ring.wait_for_value(&format!("the prices {expected}"), listed, |listed| *listed == expected).await;
     }
     let add = |ring: &Ring, column: &str, value: u32| {
         let file = ring.folder().join("series.csv");

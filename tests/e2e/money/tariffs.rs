@@ -1,6 +1,6 @@
 //! Tariffs, set with the CLI at a provider: what a buyer is offered, and what it is charged.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, has, items, shell_task, submit};
 use serde_json::{Value, json};
 
 /// Runs the CLI at a node. Returns its exit code and everything that it printed.
@@ -46,14 +46,11 @@ fn document(max_runtime: &str) -> Value {
 async fn charged(ring: &Ring, listed: u64, max_runtime: &str, key: &str) -> u64 {
     let client = ring.client(0).unwrap();
     let is_listed = |pool: &Value| pool["region"] == "r1" && pool["chip_hour_micro"] == listed;
-    let pools = || async { client.get("/v1/pools", vec![]).await.is_ok_and(|page| items(&page).iter().any(is_listed)) };
-    until(WAIT_TIMEOUT, pools).await.expect("the digest lists the current rate");
+    ring.wait_for(0, "/v1/pools", |page| items(page).iter().any(is_listed)).await;
     let task = submit(&client, &document(max_runtime), key).await.unwrap()["id"].as_str().unwrap().to_owned();
     assert_eq!(ended(&client, &task, WAIT_TIMEOUT).await.unwrap()["state"], "succeeded");
-    let receipt =
-        || async { client.get("/v1/receipts", vec![("task", Some(task.clone()))]).await.unwrap()["items"][0].clone() };
-    until(WAIT_TIMEOUT, || async { receipt().await["state"] == "confirmed" }).await.unwrap();
-    receipt().await["price_hour_micro"].as_u64().unwrap()
+    let page = ring.wait_for(0, &format!("/v1/receipts?task={task}"), has("/items/0/state", "confirmed")).await;
+    page["items"][0]["price_hour_micro"].as_u64().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,12 +96,6 @@ async fn a_run_is_offered_and_charged_the_highest_rate_it_can_reach_less_its_dis
     prints(&ring, 1, "tariff get gpu", 3, "no tariff");
 }
 
-/// Waits until a command prints `wanted`.
-async fn comes_to_print(ring: &Ring, at: usize, line: &str, wanted: &str) {
-    let waited = until(WAIT_TIMEOUT, || async { cli(ring, at, line).1.contains(wanted) }).await;
-    assert!(waited.is_ok(), "{line}: expected {wanted:?} in {}", cli(ring, at, line).1);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn classes_have_their_own_prices_and_nothing_is_free_by_accident() {
     let configured = "[[pools]]\nname = 'kept'\nbackend = 'fake'\nclass = 'IC'\nfirmness = 'held'\nrequire_chips = true\n\
@@ -131,7 +122,7 @@ async fn classes_have_their_own_prices_and_nothing_is_free_by_accident() {
     prints(&ring, 1, &set(&ring, &text.replace("small", "smal")), 1, "no server class \"smal\"");
     prints(&ring, 1, &set(&ring, text), 0, "no tariff from 8000-01-02");
     prints(&ring, 1, "pool change gpu --currency CNY --core-price 5", 0, "a tariff overrides these prices");
-    comes_to_print(&ring, 0, "pool list", "80.00 CNY/server").await;
+    ring.wait_for_output(0, "pool list", "80.00 CNY/server").await;
     prints(&ring, 0, "pool list", 0, "2.00 CNY/chip");
     prints(&ring, 0, "gpus H800:4", 0, "40.00 CNY");
     let plan = |ring: &Ring, resources: Value| {
@@ -146,17 +137,17 @@ async fn classes_have_their_own_prices_and_nothing_is_free_by_accident() {
     prints(&ring, 1, &plan(&ring, json!({ "cpu": 1 })), 1, "gpu");
     prints(&ring, 1, "pool change gpu --require-chips", 0, "only tasks with chips");
     prints(&ring, 1, "pool change kept --require-chips=false", 5, "configuration file");
-    comes_to_print(&ring, 0, &plan(&ring, json!({ "cpu": 1 })), "is kept for tasks with chips").await;
+    ring.wait_for_output(0, &plan(&ring, json!({ "cpu": 1 })), "is kept for tasks with chips").await;
 
     prints(&ring, 1, &set(&ring, &text.replace("8000", "2021")), 0, "declines guests");
-    comes_to_print(&ring, 0, &plan(&ring, chips()), "has no valid tariff").await;
-    comes_to_print(&ring, 1, &plan(&ring, chips()), "4.34 CNY").await;
-    comes_to_print(&ring, 1, "alert list", "pool_unpriced").await;
+    ring.wait_for_output(0, &plan(&ring, chips()), "has no valid tariff").await;
+    ring.wait_for_output(1, &plan(&ring, chips()), "4.34 CNY").await;
+    ring.wait_for_output(1, "alert list", "pool_unpriced").await;
     prints(&ring, 1, "tariff delete t", 0, "declines guests");
     ring.kill_and_restart(1).await.unwrap();
     prints(&ring, 1, "pool list --own", 0, "unpriced");
     prints(&ring, 1, "pool describe gpu", 0, "only tasks with chips");
     prints(&ring, 1, "pool change gpu --chip-price 3", 0, "3.000000");
-    comes_to_print(&ring, 0, "pool list", "3.00 CNY/chip").await;
-    comes_to_print(&ring, 1, "alert list", "closed").await;
+    ring.wait_for_output(0, "pool list", "3.00 CNY/chip").await;
+    ring.wait_for_output(1, "alert list", "closed").await;
 }

@@ -2,7 +2,7 @@
 //! 127.0.0.1 is a trusted proxy.
 
 use crate::platforms::operations::receiver;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, items};
 use node_webhook::sign;
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
@@ -28,13 +28,6 @@ async fn user(ring: &Ring, name: &str) -> String {
 
 async fn alerts(ring: &Ring, kind: &str) -> Vec<Value> {
     items(&ring.client(0).unwrap().get("/v1/alerts", vec![("kind", Some(kind.to_owned()))]).await.unwrap())
-}
-
-/// Waits until node `at` has an alert of `kind` that contains `text`.
-pub(crate) async fn await_alert(ring: &Ring, at: usize, kind: &str, text: &str) {
-    let client = ring.client(at).unwrap();
-    let read = async || client.get("/v1/alerts", vec![("kind", Some(kind.to_owned()))]).await.unwrap().to_string();
-    assert!(until(WAIT_TIMEOUT, || async { read().await.contains(text) }).await.is_ok(), "{kind}: {}", read().await);
 }
 
 /// A client at the address 127.0.0.`host`.
@@ -130,12 +123,11 @@ async fn guessing_is_throttled_and_reported_without_locking_the_user_out() {
     // Without the secret nothing was sent. Delivery resumes after a crash, and the receiver rejects the first request.
     ring.put_secret(0, "webhook/alerts", b"signing secret").unwrap();
     ring.kill_and_restart(0).await.unwrap();
-    let admin = ring.client(0).unwrap();
-    let delivered = || async {
-        let all = items(&admin.get("/v1/alerts", Vec::new()).await.unwrap());
+    let delivered = |page: &Value| {
+        let all = items(page);
         all.len() == 3 && all.iter().all(|alert| alert["delivery"] == "delivered")
     };
-    until(WAIT_TIMEOUT, delivered).await.unwrap();
+    ring.wait_for(0, "/v1/alerts", delivered).await;
     let received = received.lock().unwrap().clone();
     assert!(received.len() >= 4, "{received:?}");
     let mut published = log;
@@ -240,5 +232,8 @@ async fn one_user_cannot_take_all_streams() {
     }
     assert_eq!(host.get("/v1/watch", &bob).await.status(), 200);
     drop(open);
-    until(WAIT_TIMEOUT, || async { host.get("/v1/watch", &ann).await.status() == 200 }).await.unwrap();
+    ring.wait_until("the closed streams no longer count", || async {
+        host.get("/v1/watch", &ann).await.status() == 200
+    })
+    .await;
 }

@@ -1,6 +1,6 @@
 //! Traces, alert rules, the dashboard and the debug bundle.
 
-pub(crate) mod alerts;
+mod alerts;
 mod bundle;
 mod monitoring;
 mod traces;

@@ -74,8 +74,8 @@ async fn one_trace_follows_a_task_into_another_region() {
 
     // `task` is the origin's last span, and `run` the provider's.
     let is_complete =
-        || ["causeway.task.state", "process.exit.code"].iter().all(|key| collector.printed().contains(key));
-    until(WAIT_TIMEOUT, || async { is_complete() }).await.unwrap_or_else(|_| panic!("{}", collector.printed()));
+        |printed: &String| ["causeway.task.state", "process.exit.code"].iter().all(|key| printed.contains(key));
+    ring.wait_for_value("the last spans", async || collector.printed(), is_complete).await;
     let spans = collector.spans();
     let named = |name: &str| {
         spans.iter().find(|span| span["Name"] == name).unwrap_or_else(|| panic!("no {name} in {}", collector.printed()))

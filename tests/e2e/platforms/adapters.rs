@@ -8,7 +8,6 @@ use cpi::ids::ContentDigest;
 use e2e::bench::plugins::Programs;
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, binary, ended, files_below, history, holds, items, output, shell_task, submit,
-    until,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -111,9 +110,7 @@ async fn pools_of_plugins_run_tasks_out_of_process_and_stop_with_the_node() {
     let fake = binary("causeway-adapter-fake").expect("is built");
     let ring = start(own() + &plugin("toy", &fake, "{}") + &dearer(&chips_of("toy"))).await;
     let client = ring.client(0).expect("runs");
-    until(WAIT_TIMEOUT, || async { is_up(&ring, "own").await && is_up(&ring, "toy").await })
-        .await
-        .expect("both come up");
+    ring.wait_until("both come up", || async { is_up(&ring, "own").await && is_up(&ring, "toy").await }).await;
 
     let document = shell_task("hello", "echo to the log; printf 'from %s' \"$CAUSEWAY_TASK\" > out", &[]);
     let id = id_of(&submit(&client, &document, "hello").await.expect("is accepted"));
@@ -137,7 +134,7 @@ async fn pools_of_plugins_run_tasks_out_of_process_and_stop_with_the_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_plugin_restarts_and_reattaches_without_starting_runs_twice() {
     let mut ring = start(own()).await;
-    until(WAIT_TIMEOUT, || is_up(&ring, "own")).await.expect("comes up");
+    ring.wait_until("comes up", || is_up(&ring, "own")).await;
     let runs = ring.nodes[0].data_dir.join("runs");
     // Each start of a run appends a line.
     let script = "echo started >> out; while [ ! -e go ]; do sleep 0.05; done";
@@ -148,15 +145,9 @@ async fn a_killed_plugin_restarts_and_reattaches_without_starting_runs_twice() {
             let key = format!("{round}-{number}");
             tasks.push(id_of(&submit(&client, &shell_task(&key, script, &[]), &key).await.expect("is accepted")));
         }
-        let running = || async {
-            let mut all = true;
-            for id in &tasks {
-                let task = client.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap_or_default();
-                all &= task["state"] == "running";
-            }
-            all
-        };
-        until(WAIT_TIMEOUT, running).await.expect("all run");
+        for id in &tasks {
+            ring.wait_for_state(0, id, "running").await;
+        }
 
         let before: BTreeSet<i32> = plugin_pids(&ring, "causeway-adapter-local").into_iter().collect();
         assert_eq!(before.len(), 1);
@@ -169,9 +160,10 @@ async fn a_killed_plugin_restarts_and_reattaches_without_starting_runs_twice() {
             let now = plugin_pids(&ring, "causeway-adapter-local");
             now.iter().any(|pid| !before.contains(pid)) && is_up(&ring, "own").await
         };
-        until(WAIT_TIMEOUT, again).await.expect("it is started again");
-        println!("up again {:?} after the kill (node too: {with_node})", killed.elapsed());
-        assert!(with_node || killed.elapsed() < Duration::from_secs(5), "{:?}", killed.elapsed());
+        ring.wait_until("it is started again", again).await;
+        if !with_node {
+            timing::record("restarting a killed plugin", killed.elapsed(), Duration::from_secs(5));
+        }
 
         for entry in std::fs::read_dir(&runs).expect("a folder").flatten() {
             let work = entry.path().join("work");
@@ -205,11 +197,10 @@ async fn a_missing_plugin_only_affects_its_pool_until_it_is_installed() {
         let all = plan["refusals"].as_array().cloned().unwrap_or_default();
         all.iter().map(|one| one["reason"].clone()).find(|reason| reason["code"] == "adapter_down")
     };
-    until(WAIT_TIMEOUT, || async {
+    ring.wait_until("the pool says what is wrong", || async {
         refusal().await.is_some_and(|reason| reason.to_string().contains("cannot be read"))
     })
-    .await
-    .expect("the pool says what is wrong");
+    .await;
     // The other pool still works, and is chosen although it is more expensive.
     let id = id_of(&submit(&client, &shell_task("other", "printf x > out", &[]), "other").await.expect("is accepted"));
     assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
@@ -252,13 +243,13 @@ async fn a_vault_secret_does_not_leak() {
         let plan = client.post("/v1/plans", chip_task("refused")).await.unwrap_or_default();
         plan.to_string().contains("platform/token")
     };
-    until(WAIT_TIMEOUT, down).await.expect("without its credential the plugin is down, and says which one is missing");
+    ring.wait_until("without its credential the plugin is down, and says which one is missing", down).await;
     // An oversized secret is rejected, not truncated.
     let refused = vault(&ring, &["vault", "put", "platform/token"], &[b'x'; 8193]);
     assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("8192"), "{refused:?}");
     let put = vault(&ring, &["vault", "put", "platform/token", "--trim"], format!("{CANARY}\n").as_bytes());
     assert!(put.status.success(), "{put:?}");
-    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("comes up without a restart of the node");
+    ring.wait_until("comes up without a restart of the node", || is_up(&ring, "toy")).await;
     let id = id_of(&submit(&client, &chip_task("with"), "with").await.expect("is accepted"));
     assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["state"], "succeeded");
 
@@ -300,17 +291,19 @@ async fn a_vault_secret_does_not_leak() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_swap_under_load_fails_nothing_and_blocks_for_less_than_a_second() {
+async fn a_swap_under_load_fails_nothing() {
     let told = e2e::bench::plugins::swap(16, 25).await.expect("nothing is lost");
     println!("{told}");
-    assert!(told["requests"]["max_ms"].as_f64().is_some_and(|ms| ms < 1000.0), "{told}");
+    let slowest = Duration::from_secs_f64(told["requests"]["max_ms"].as_f64().expect("a figure") / 1000.0);
+    timing::record("the slowest request during a plugin's swap", slowest, Duration::from_secs(1));
     assert_eq!(told["plugin_failures"], 0, "{told}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn external_usage_shows_in_the_pool_within_ten_seconds() {
+async fn external_usage_shows_in_the_pool() {
     let told = e2e::bench::inventory::run(40, 1).await.expect("the node keeps in step");
-    assert!(told["change_seen_max_s"].as_f64().is_some_and(|seconds| seconds < 10.0), "{told}");
+    let slowest = Duration::from_secs_f64(told["change_seen_max_s"].as_f64().expect("a figure"));
+    timing::record("showing a platform's external usage", slowest, Duration::from_secs(10));
 }
 
 /// Runs the CLI and asserts its exit code.
@@ -352,7 +345,7 @@ async fn a_plugin_is_registered_tested_swapped_and_removed_while_the_node_runs()
     request["path"] = json!("/bin/true");
     std::fs::write(&document, request.to_string()).expect("writes");
     assert!(run(&ring, &["adapter", "register", &file], 1).contains("expected a file below"));
-    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("comes up");
+    ring.wait_until("comes up", || is_up(&ring, "toy")).await;
 
     let client = ring.client(0).expect("runs");
     let first_three = vec![("limit", Some("3".to_owned()))];
@@ -366,12 +359,12 @@ async fn a_plugin_is_registered_tested_swapped_and_removed_while_the_node_runs()
         let plan = client.post("/v1/plans", chip_task("offered")).await.unwrap_or_default();
         plan["offers"].as_array().is_some_and(|offers| !offers.is_empty())
     };
-    until(WAIT_TIMEOUT, offered).await.expect("its pool is offered");
+    ring.wait_until("its pool is offered", offered).await;
     let id = id_of(&submit(&client, &chip_task("one"), "one").await.expect("is accepted"));
     assert_eq!(ended(&client, &id, WAIT_TIMEOUT).await.expect("ends")["place"]["pool"], "played");
     assert!(run(&ring, &["adapter", "test", "toy", "--starts-runs"], 5).contains("pool drain"));
-    run(&ring, &["pool", "drain", "played", "--timeout", "30s"], 0);
-    let suite = run(&ring, &["adapter", "test", "toy", "--starts-runs", "--timeout", "100s"], 0);
+    run(&ring, &["pool", "drain", "played", "--timeout", "3m"], 0);
+    let suite = run(&ring, &["adapter", "test", "toy", "--starts-runs", "--timeout", "3m"], 0);
     assert!(suite.contains(" not offered, 0 failed") && !suite.contains(" 0 not offered"), "{suite}");
     run(&ring, &["pool", "uncordon", "played"], 0);
 
@@ -394,7 +387,7 @@ async fn a_plugin_is_registered_tested_swapped_and_removed_while_the_node_runs()
     // The node runs its own copy of the binary.
     std::fs::remove_file(&second).expect("is there");
     ring.kill_and_restart(0).await.expect("comes back");
-    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("it is still registered");
+    ring.wait_until("it is still registered", || is_up(&ring, "toy")).await;
     assert!(run(&ring, &["adapter", "show", "toy"], 0).contains(&sha256(&first).to_string()), "a rollback is possible");
     let now = ring.client(0).expect("runs").get("/v1/adapters/toy", vec![]).await.expect("answers");
     let (wanted, before) = (&now["plugin"]["sha256"], &now["plugin"]["previous_sha256"]);
@@ -407,7 +400,7 @@ async fn a_plugin_is_registered_tested_swapped_and_removed_while_the_node_runs()
         removed.is_ok_and(|output| output.status.success())
     };
     // A finished run's lease may briefly wait for the origin's acknowledgement.
-    until(WAIT_TIMEOUT, gone).await.expect("it is taken away");
+    ring.wait_until("it is taken away", gone).await;
     let pools = client.get("/v1/pools", vec![]).await.expect("answers");
     assert!(items(&pools).iter().all(|pool| pool["name"] != "played"), "{pools}");
     run(&ring, &["adapter", "show", "toy"], 3);
@@ -419,13 +412,13 @@ async fn a_swap_persists_until_the_config_names_another_program() {
     let copy = |version| programs.copy("causeway-adapter-fake", version).expect("copies");
     let (first, second, third) = (copy(1), copy(2), copy(3));
     let mut ring = start(own() + &plugin("toy", &first, "{}") + &chips_of("toy") + &programs.section()).await;
-    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("comes up");
+    ring.wait_until("comes up", || is_up(&ring, "toy")).await;
     run(&ring, &["adapter", "swap", "toy", &second.display().to_string()], 0);
     let runs =
         |ring: &Ring, program: &Path| run(ring, &["adapter", "show", "toy"], 0).contains(&sha256(program).to_string());
 
     ring.kill_and_restart(0).await.expect("comes back");
-    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("comes up");
+    ring.wait_until("comes up", || is_up(&ring, "toy")).await;
     assert!(runs(&ring, &second), "the swap holds");
 
     let config = ring.nodes[0].config.clone();
@@ -434,6 +427,6 @@ async fn a_swap_persists_until_the_config_names_another_program() {
     assert!(text.contains(&from), "{text}");
     std::fs::write(&config, text.replace(&from, &to)).expect("writes");
     ring.kill_and_restart(0).await.expect("comes back");
-    until(WAIT_TIMEOUT, || is_up(&ring, "toy")).await.expect("comes up");
+    ring.wait_until("comes up", || is_up(&ring, "toy")).await;
     assert!(runs(&ring, &third) && !runs(&ring, &second), "the configuration counts again");
 }

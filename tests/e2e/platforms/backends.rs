@@ -4,18 +4,12 @@
 use crate::money::tariffs::prints;
 use cpi::ids::ContentDigest;
 use e2e::ports::Port;
-use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, history, output, shell_task, submit, until,
-};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, command, ended, has, history, output, shell_task, submit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
-
-/// Timeout that allows for queueing in the platforms' schedulers.
-const LONG: Duration = Duration::from_secs(180);
 
 /// A ring is ready once every region has a pool. This one takes no tasks.
 const CORDONED_POOL: &str = r#"[[pools]]
@@ -289,14 +283,8 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
     let mut tasks = Vec::new();
     for case in &CASES {
         let document = document(case, &gate, input);
-        let feasible = || async {
-            let plan = client.post("/v1/plans", document.clone()).await.unwrap_or_default();
-            plan["feasible"] == true
-        };
-        if until(WAIT_TIMEOUT, feasible).await.is_err() {
-            let plan = client.post("/v1/plans", document.clone()).await;
-            panic!("nobody offers a place for {}: {plan:?}\n{}", case.name, ring.nodes[1].last_words());
-        }
+        let plan = async || client.post("/v1/plans", document.clone()).await.unwrap_or_default();
+        ring.wait_for_value(&format!("an offer for {}", case.name), plan, has("/feasible", true)).await;
         let task = submit(&client, &document, case.name).await.expect("is accepted");
         tasks.push(task["id"].as_str().expect("an id").to_owned());
     }
@@ -308,10 +296,7 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
             seen.push(String::new());
             continue;
         }
-        let path = format!("/v1/tasks/{id}");
-        let running = || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") };
-        until(LONG, running).await.unwrap_or_else(|error| panic!("{} does not run: {error}", case.name));
-        let task = client.get(&path, vec![]).await.expect("answers");
+        let task = ring.wait_for_state(0, id, "running").await;
         let says = platform_says(case.on, &task);
         assert!(says.len() == 1 && says[0].contains("RUNNING"), "{}: {:?} says {says:?}", case.name, case.on);
         seen.push(says.concat());
@@ -325,7 +310,7 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
 
     let mut wrong = Vec::new();
     for ((case, id), seen) in CASES.iter().zip(&tasks).zip(seen) {
-        let task = ended(&client, id, LONG).await.expect("ends");
+        let task = ended(&client, id, WAIT_TIMEOUT).await.expect("ends");
         let place = format!(
             "{}/{}",
             task["place"]["region"].as_str().unwrap_or("?"),
@@ -369,9 +354,7 @@ async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
             let says = platform_says(case.on, &task);
             !says.iter().any(|line| line.contains("RUNNING") || line.contains("PENDING") || line.contains("COMPLETING"))
         };
-        until(WAIT_TIMEOUT, over)
-            .await
-            .unwrap_or_else(|_| panic!("{} goes on: {:?}", case.name, platform_says(case.on, &task)));
+        ring.wait_until("the platform has ended the run", over).await;
     }
     println!("{} tasks: all where and as they should be", CASES.len());
     runs_outlive_their_nodes_and_plugins(&mut ring).await;
@@ -397,13 +380,13 @@ async fn a_volume_lasts_on_slurm(ring: &Ring, volumes_dir: &Path) {
         let mut document = shell_task("volume", "echo >> v/lines; wc -l < v/lines > out", &[]);
         document["volumes"] = json!(["kept:v"]);
         let task = submit(&client, &document, &format!("volume {}", count.trim())).await.expect("is accepted");
-        let task = ended(&client, task["id"].as_str().expect("an id"), LONG).await.expect("ends");
-        until(WAIT_TIMEOUT, || async { output(&client, &task, "out").await.is_ok() }).await.expect("has an output");
+        let task = ended(&client, task["id"].as_str().expect("an id"), WAIT_TIMEOUT).await.expect("ends");
+        ring.wait_until("has an output", || async { output(&client, &task, "out").await.is_ok() }).await;
         assert_eq!(output(&client, &task, "out").await.expect("is here"), count.as_bytes());
     }
     prints(ring, 0, "volume delete kept -y", 0, "deleted");
     let is_empty = || async { volumes_dir.read_dir().expect("a folder").next().is_none() };
-    until(LONG, is_empty).await.expect("a job deletes its folder");
+    ring.wait_until("a job deletes its folder", is_empty).await;
 }
 
 /// Kills both providers and their plugins with SIGKILL. Each has two runs: one ends during the outage, one continues.
@@ -431,7 +414,7 @@ async fn runs_outlive_their_nodes_and_plugins(ring: &mut Ring) {
                 && platform_says(on, &task).concat().contains("RUNNING")
                 && !marks_of(&id).is_empty()
         };
-        until(LONG, running).await.unwrap_or_else(|error| panic!("{name} does not run: {error}"));
+        ring.wait_until("the platform runs the task", running).await;
         let task = client.get(&path, vec![]).await.expect("answers");
         runs.push((on, gate, id, platform_says(on, &task), task));
     }
@@ -447,18 +430,16 @@ async fn runs_outlive_their_nodes_and_plugins(ring: &mut Ring) {
     }
     std::fs::write(marks.join("early"), "").expect("writes");
     let over = || async { runs.iter().all(|(_, gate, id, ..)| *gate == "late" || marks_of(id).contains("ended")) };
-    until(WAIT_TIMEOUT, over).await.expect("runs go on without their nodes");
+    ring.wait_until("runs go on without their nodes", over).await;
     for (at, _) in providers {
         ring.nodes[at].start().expect("starts");
     }
     for (at, path) in providers {
         ring.ready(at).await.expect("comes back");
-        let provider = ring.client(at).expect("runs");
-        let up = || async { provider.get(path, vec![]).await.is_ok_and(|shown| shown["adapter"]["ready"] == true) };
-        until(WAIT_TIMEOUT, up).await.expect("its plugin comes back");
+        ring.wait_for(at, path, has("/adapter/ready", true)).await;
     }
     for (_, _, id, ..) in runs.iter().filter(|(_, gate, ..)| *gate == "early") {
-        ended(&client, id, LONG).await.expect("an end that nobody saw is found");
+        ended(&client, id, WAIT_TIMEOUT).await.expect("an end that nobody saw is found");
     }
     for (on, _, _, said, task) in runs.iter().filter(|(_, gate, ..)| *gate == "late") {
         assert_eq!(platform_says(*on, task), *said, "the same one, and no second");
@@ -466,7 +447,7 @@ async fn runs_outlive_their_nodes_and_plugins(ring: &mut Ring) {
     std::fs::write(marks.join("late"), "").expect("writes");
 
     for (on, gate, id, said, before) in &runs {
-        let task = ended(&client, id, LONG).await.expect("ends");
+        let task = ended(&client, id, WAIT_TIMEOUT).await.expect("ends");
         let story = history(&client, id).await.expect("a history");
         assert!(task["state"] == "succeeded" && task["fence"] == before["fence"], "{task}\n{story:#?}");
         assert_eq!(marks_of(id), "began\nended\n", "{story:#?}");

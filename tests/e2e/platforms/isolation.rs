@@ -1,6 +1,6 @@
 //! What operators and users see when a node cannot isolate runs, or cannot return an output.
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, output, shell_task, submit};
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,12 +25,13 @@ async fn a_node_that_requires_isolation_and_lacks_it_runs_only_its_own_tasks() {
 
     let file = ring.folder().join("guest.json");
     std::fs::write(&file, shell_task("guest", "echo > out", &["r1"]).to_string()).unwrap();
-    let declined = || async {
+    let declined = async || {
         let plan = causeway(&ring.nodes[0].data_dir, &["task", "plan", file.to_str().unwrap(), "-o", "json"]).unwrap();
-        let plan = String::from_utf8_lossy(&plan.stdout);
-        ["policy_refused", "require_isolation", "CPU limit"].iter().all(|part| plan.contains(part))
+        String::from_utf8_lossy(&plan.stdout).into_owned()
     };
-    until(WAIT_TIMEOUT, declined).await.unwrap();
+    let names_cause =
+        |plan: &String| ["policy_refused", "require_isolation", "CPU limit"].iter().all(|part| plan.contains(part));
+    ring.wait_for_value("a refusal", declined, names_cause).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

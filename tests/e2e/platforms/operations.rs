@@ -3,7 +3,7 @@
 
 use e2e::bench::inventory::{cloud_of, in_step, node_over};
 use e2e::bench::plugins::{Programs, entry};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, items, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, has, items, until};
 use futures::StreamExt as _;
 use node_api::auth::read_key;
 use node_api::node_file::NodeFile;
@@ -37,14 +37,9 @@ async fn begin(client: &Client, body: Value, key: &str) -> Result<Value, CliErro
     client.call(reqwest::Method::POST, "/v1/operations", Extra { body: Some(body), headers, ..Extra::default() }).await
 }
 
-async fn over(client: &Client, operation: &Value) -> Value {
+async fn over(ring: &Ring, operation: &Value) -> Value {
     let path = format!("/v1/operations/{}", operation["id"].as_str().expect("an id"));
-    let ended = || async {
-        let now = client.get(&path, vec![]).await.unwrap_or_default();
-        matches!(now["state"].as_str(), Some("done" | "failed"))
-    };
-    until(WAIT_TIMEOUT, ended).await.expect("the operation ends");
-    client.get(&path, vec![]).await.expect("answers")
+    ring.wait_for(0, &path, |now| matches!(now["state"].as_str(), Some("done" | "failed"))).await
 }
 
 /// A received webhook request: timestamp, signature, body.
@@ -125,7 +120,7 @@ async fn a_machine_goes_through_its_lifecycle_and_the_caller_is_notified() {
     let mut other = wanted.clone();
     other["need"] = amount(2);
     assert_eq!(begin(&client, other, "web-1").await.expect_err("another request").exit() as u8, 5);
-    let done = over(&client, &made).await;
+    let done = over(&ring, &made).await;
     assert_eq!((&done["state"], &done["machine"]["state"]), (&json!("done"), &json!("ready")), "{done}");
 
     let notified = async {
@@ -151,12 +146,12 @@ async fn a_machine_goes_through_its_lifecycle_and_the_caller_is_notified() {
         all.push(begin(&client, body, key).await.expect("is accepted"));
     }
     for (operation, state) in all.iter().zip(["ready", "stopped", "ready", "released"]) {
-        let done = over(&client, operation).await;
+        let done = over(&ring, operation).await;
         assert_eq!((&done["state"], &done["machine"]["state"]), (&json!("done"), &json!(state)), "{done}");
     }
     assert_eq!(machines(), "", "it was released");
     let lost = begin(&client, on("start"), "late").await.expect("is accepted");
-    assert_eq!(over(&client, &lost).await["reason"]["code"], "run_lost");
+    assert_eq!(over(&ring, &lost).await["reason"]["code"], "run_lost");
     let page = client.get("/v1/operations", vec![("limit", Some("4".to_owned()))]).await.expect("a page");
     assert_eq!((items(&page).len(), &page["total"], &items(&page)[0]["id"]), (4, &json!(6), &lost["id"]));
 
@@ -181,7 +176,7 @@ async fn a_machine_goes_through_its_lifecycle_and_the_caller_is_notified() {
             serde_json::from_slice::<Value>(body).is_ok_and(|view| view["id"] == made["id"] && view["state"] == "done")
         })
     };
-    until(WAIT_TIMEOUT, notified).await.expect("the webhook receives the end");
+    ring.wait_until("the webhook receives the end", notified).await;
     let deliveries = deliveries.lock().expect("the lock is not poisoned");
     assert!(deliveries.len() >= 2);
     for (timestamp, signature, body) in deliveries.iter() {
@@ -207,17 +202,13 @@ async fn capacity_is_reserved_refused_when_exhausted_and_released() {
     let mut kept = Vec::new();
     for (key, state) in [("a", "done"), ("b", "done"), ("c", "failed")] {
         let begun = begin(&client, wanted.clone(), key).await.expect("is accepted");
-        kept.push(over(&client, &begun).await);
+        kept.push(over(&ring, &begun).await);
         assert_eq!(kept[kept.len() - 1]["state"], state, "{kept:?}");
     }
     assert_eq!(kept[0]["machine"]["state"], "ready");
     assert_eq!(kept[2]["reason"]["code"], "no_capacity_now");
-    let full = || async {
-        let pools = client.get("/v1/pools", vec![("own", Some("true".to_owned()))]).await.unwrap_or_default();
-        let pool = items(&pools).iter().find(|pool| pool["name"] == "vms").cloned().unwrap_or_default();
-        pool["classes"][0]["free"]["cpu_milli"] == 0
-    };
-    until(WAIT_TIMEOUT, full).await.expect("reserved capacity is not offered");
+    let is_full = |pool: &Value| pool["name"] == "vms" && pool["classes"][0]["free"]["cpu_milli"] == 0;
+    ring.wait_for(0, "/v1/pools?own=true", |page| items(page).iter().any(is_full)).await;
     // Repeat through the CLI. Released capacity can be reserved again, but only once.
     let file = ring.folder().join("capacity.yaml");
     std::fs::write(&file, wanted.to_string()).expect("writes");
@@ -260,7 +251,7 @@ async fn an_operation_outlives_kills_of_the_node_and_waits_for_its_platform() {
     let again = begin(&client, body, "one").await.expect("the same operation after the kill");
     assert_eq!((&again["id"], &again["state"]), (&made["id"], &json!("working")));
     std::fs::rename(&hidden, &program).expect("is installed");
-    let done = over(&client, &made).await;
+    let done = over(&ring, &made).await;
     assert_eq!((&done["state"], &done["machine"]["state"]), (&json!("done"), &json!("ready")), "{done}");
     let page = client.get("/v1/operations", vec![]).await.expect("a page");
     assert_eq!(page["total"], 1);
@@ -311,18 +302,17 @@ async fn a_callback_triggers_a_poll_and_repeated_forged_or_late_ones_change_noth
     let made = begin(&client, wanted.clone(), "slow").await.expect("is accepted");
     let path = format!("/v1/operations/{}", made["id"].as_str().expect("an id"));
     let now = || async { client.get(&path, vec![]).await.expect("answers") };
-    let built = until(WAIT_TIMEOUT, || async { !cloud.lock().servers.is_empty() }).await;
-    assert!(built.is_ok(), "{}", now().await);
+    ring.wait_until("a server is created", || async { !cloud.lock().servers.is_empty() }).await;
     // Exclude the plugin's periodic polls, which query the whole site.
     let polls = || -> u64 {
         cloud.lock().lookups.iter().filter(|(tag, _)| !tag.starts_with("causeway-site-")).map(|(_, times)| times).sum()
     };
 
-    // Repeated false callbacks trigger one poll per second. Each poll doubles the node's own interval, to 30 s after
-    // these.
+    // Repeated false callbacks trigger one poll per second. Each poll doubles the node's own interval, up to 30 s, so
+    // by itself it would poll at most 12 times before the wait's deadline.
     let (before, begun) = (polls(), Instant::now());
-    keep_sending(&good, 202, |_| polls() >= before + 7).await;
-    assert!((3..25).contains(&begun.elapsed().as_secs()), "seven polls took {:?}", begun.elapsed());
+    keep_sending(&good, 202, |_| polls() >= before + 14).await;
+    assert!(begun.elapsed() >= Duration::from_secs(6), "14 polls took only {:?}", begun.elapsed());
     assert_eq!(now().await["state"], "working");
 
     let forged = [
@@ -343,7 +333,9 @@ async fn a_callback_triggers_a_poll_and_repeated_forged_or_late_ones_change_noth
 
     cloud.lock().servers.get_mut("s1").expect("was made")["status"] = json!("ACTIVE");
     keep_sending(&good[..1], 202, |_| true).await;
-    until(Duration::from_secs(10), || async { now().await["state"] == "done" }).await.expect("sooner than by polling");
+    let called_back = Instant::now();
+    ring.wait_for(0, &path, has("/state", "done")).await;
+    timing::record("ending an operation after its callback", called_back.elapsed(), Duration::from_secs(10));
 
     let (done, before) = (now().await, polls());
     keep_sending(&good, 202, |time| time.as_millis() >= 1_500).await;

@@ -1,9 +1,7 @@
 //! Tasks on platforms that keep jobs pending, have limits or are down. The fake plugin simulates the platform.
 
 use cpi::ids::ContentDigest;
-use e2e::ring::{
-    Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, ended, history, items, output, shell_task, submit, until,
-};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, ended, history, items, output, shell_task, submit};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -74,25 +72,10 @@ async fn get(ring: &Ring, at: usize, path: &str) -> Value {
     ring.client(at).unwrap().get(path, vec![]).await.unwrap_or_default()
 }
 
-/// Waits until the response to `path` satisfies `condition`, and returns it.
-async fn once(ring: &Ring, at: usize, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
-    let last = std::sync::Mutex::new(Value::Null);
-    let held = until(WAIT_TIMEOUT, || async {
-        let response = get(ring, at, path).await;
-        let holds = condition(&response);
-        *last.lock().unwrap() = response;
-        holds
-    })
-    .await;
-    let last = last.into_inner().unwrap();
-    assert!(held.is_ok(), "{path}: {last}");
-    last
-}
-
 async fn until_pool_is(ring: &Ring, at: usize, down: bool) {
     let is_so =
         |pool: &Value| pool["name"] == "batch" && pool["down"] == down && (down || pool["classes"] != json!([]));
-    once(ring, at, "/v1/pools", |page| items(page).iter().any(is_so)).await;
+    ring.wait_for(at, "/v1/pools", |page| items(page).iter().any(is_so)).await;
 }
 
 async fn succeeds_in(ring: &Ring, at: usize, id: &str, region: &str) -> Vec<String> {
@@ -119,10 +102,8 @@ async fn a_pending_job_shows_the_platforms_reason_and_moves_to_another_region() 
     until_pool_is(&ring, 0, false).await;
 
     let id = submitted(&ring, 0, &task("pending", &[])).await;
-    let explained = once(&ring, 0, &format!("/v1/tasks/{id}/explain"), |view| {
-        view["state"] == "staging" && view["reason"]["code"] == "queued"
-    })
-    .await;
+    let is_queued = |view: &Value| view["state"] == "staging" && view["reason"]["code"] == "queued";
+    let explained = ring.wait_for(0, &format!("/v1/tasks/{id}/explain"), is_queued).await;
     assert!(
         explained["summary"].as_str().unwrap().ends_with("it is pending on the platform: Priority."),
         "{explained}"
@@ -187,13 +168,14 @@ async fn tasks_wait_for_a_platform_that_is_down_and_their_runs_outlast_an_outage
     for at in 0..2 {
         until_pool_is(&ring, at, true).await;
         let id = submitted(&ring, at, &task("early", &["r1"])).await;
-        let waits = once(&ring, at, &format!("/v1/tasks/{id}"), |task| task["reason"]["code"] == "adapter_down").await;
+        let waits =
+            ring.wait_for(at, &format!("/v1/tasks/{id}"), |task| task["reason"]["code"] == "adapter_down").await;
         assert_eq!(waits["state"], "pending");
         ids.push(id);
         let pools = cli(&ring, at, &["pool", "list"]);
         assert!(pools.lines().any(|line| line.contains("batch") && line.contains("down")), "{pools}");
     }
-    once(&ring, 1, "/v1/adapters/cluster", |adapter| adapter["adapter"]["state"] == "running").await;
+    ring.wait_for(1, "/v1/adapters/cluster", |adapter| adapter["adapter"]["state"] == "running").await;
     platform.set(&json!({}));
     for (at, id) in ids.iter().enumerate() {
         succeeds_in(&ring, at, id, "r1").await;
@@ -204,9 +186,9 @@ async fn tasks_wait_for_a_platform_that_is_down_and_their_runs_outlast_an_outage
     slow["env"] = json!({ "FAKE_SCRIPT": json!({ "start_ms": 5_000 }).to_string() });
     platform.set(&json!({ "waiting": { "code": "waiting_for_inputs", "detail": "booting" } }));
     let id = submitted(&ring, 0, &slow).await;
-    once(&ring, 0, &format!("/v1/tasks/{id}/explain"), |view| view["summary"].to_string().contains("booting")).await;
+    ring.wait_for(0, &format!("/v1/tasks/{id}/explain"), |view| view["summary"].to_string().contains("booting")).await;
     platform.set(&json!({ "down": true }));
-    once(&ring, 0, &format!("/v1/tasks/{id}"), |task| {
+    ring.wait_for(0, &format!("/v1/tasks/{id}"), |task| {
         task["reason"]["code"] == "adapter_down" || task["state"] != "staging"
     })
     .await;
@@ -219,10 +201,19 @@ async fn tasks_wait_for_a_platform_that_is_down_and_their_runs_outlast_an_outage
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_chip_names_of_a_registered_pool_reach_its_plugin() {
-    let (fake, local) = (binary("causeway-adapter-fake").unwrap(), binary("causeway-adapter-local").unwrap());
-    let extra = format!("[adapters.host]\nplugins_dir = '{}'\n", fake.parent().unwrap().display());
+async fn registrations_configure_their_plugins_within_limits() {
+    let program = binary("causeway-adapter-fake").unwrap();
+    let extra = format!("[adapters.host]\nplugins_dir = '{}'\n", program.parent().unwrap().display());
     let ring = Ring::start(RingOptions { nodes: 1, extra, ..RingOptions::default() }).await.unwrap();
+    e2e::share!(
+        &ring,
+        [the_chip_names_of_a_registered_pool_reach_its_plugin, a_registration_cannot_make_a_plugin_run_a_program]
+    )
+    .await;
+}
+
+async fn the_chip_names_of_a_registered_pool_reach_its_plugin(ring: &Ring) {
+    let (fake, local) = (binary("causeway-adapter-fake").unwrap(), binary("causeway-adapter-local").unwrap());
     let client = ring.client(0).unwrap();
     let registration = |name: &str, program: &Path, model: &str| {
         let size = json!({ "cpu_milli": 8000, "memory_bytes": 1u64 << 35, "storage_bytes": 0, "chip_milli": 8000 });
@@ -238,19 +229,16 @@ async fn the_chip_names_of_a_registered_pool_reach_its_plugin() {
     assert!(format!("{refused:?}").contains("is not in the dictionary"), "{refused:?}");
     client.post("/v1/adapters", registration("named", &fake, "NVH800S80")).await.unwrap();
     let has_model = |pool: &Value| pool["name"] == "named" && pool["classes"][0]["chip_model"] == "NVH800S80";
-    once(&ring, 0, "/v1/pools", |page| items(page).iter().any(has_model)).await;
+    ring.wait_for(0, "/v1/pools", |page| items(page).iter().any(has_model)).await;
 
     client.post("/v1/adapters", registration("older", &local, "NVH800S80")).await.unwrap();
     let names_key =
         |pool: &Value| pool["name"] == "older" && pool["down_reason"].to_string().contains("has no such key");
-    once(&ring, 0, "/v1/pools", |page| items(page).iter().any(names_key)).await;
+    ring.wait_for(0, "/v1/pools", |page| items(page).iter().any(names_key)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_registration_cannot_make_a_plugin_run_a_program() {
+async fn a_registration_cannot_make_a_plugin_run_a_program(ring: &Ring) {
     let slurm = binary("causeway-adapter-slurm").unwrap();
-    let extra = format!("[adapters.host]\nplugins_dir = '{}'\n", slurm.parent().unwrap().display());
-    let ring = Ring::start(RingOptions { nodes: 1, extra, ..RingOptions::default() }).await.unwrap();
     let proof = ring.folder().join("ran");
     let config = json!({ "url": "unix:/nonexistent", "user": "nobody", "token_command": ["/usr/bin/touch", proof] });
     let pool = json!({ "name": "batch", "backend": "cluster", "class": "GC", "firmness": "estimate", "classes": [] });
@@ -258,6 +246,6 @@ async fn a_registration_cannot_make_a_plugin_run_a_program() {
         json!({ "name": "cluster", "path": slurm, "sha256": sha256(&slurm), "config": config, "pools": [pool] });
     ring.client(0).unwrap().post("/v1/adapters", registration).await.unwrap();
     let is_refused = |shown: &Value| shown["plugin"]["reason"].to_string().contains("cannot be set through the API");
-    once(&ring, 0, "/v1/adapters/cluster", is_refused).await;
+    ring.wait_for(0, "/v1/adapters/cluster", is_refused).await;
     assert!(!proof.exists());
 }

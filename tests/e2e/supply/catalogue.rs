@@ -1,15 +1,9 @@
 //! Regions with a thousand pools.
 
-use super::{Cli, ring, task_is};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, identifier, items, shell_task, submit, until};
-use node_cli::Client;
+use super::{Cli, ring};
+use e2e::ring::{Ring, RingOptions, causeway, has, identifier, items, shell_task, submit};
 use serde_json::json;
 use std::time::{Duration, Instant};
-
-async fn lists(client: &Client, pools: usize) {
-    let total = async || client.get("/v1/pools", vec![]).await.unwrap_or_default()["total"].clone();
-    assert!(until(WAIT_TIMEOUT, || async { total().await == pools }).await.is_ok(), "{} pools", total().await);
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_region_lists_filters_and_places_on_a_thousand_pools() {
@@ -26,7 +20,7 @@ async fn another_region_lists_filters_and_places_on_a_thousand_pools() {
     let imported =
         causeway(&ring.nodes[1].data_dir, &["pool", "import", file.to_str().unwrap(), "--backend", "fake"]).unwrap();
     assert!(imported.status.success(), "{imported:?}");
-    lists(&ring.client(0).unwrap(), 1_002).await;
+    ring.wait_for(0, "/v1/pools", has("/total", 1_002)).await;
     let pools = items(&Cli(&ring, None).ok("pool list --all"));
     assert_eq!([&pools[1_001]["name"], &pools[1_001]["access_mode"]], ["p999", "deep_integration"]);
     assert_eq!(Cli(&ring, None).ok("gpus NVA100P40")["items"][0]["chip_price"], "1000.00");
@@ -44,8 +38,7 @@ async fn another_region_lists_filters_and_places_on_a_thousand_pools() {
         let (client, mut document) = (ring.client(origin).unwrap(), shell_task(pool, "true", &[]));
         (document["placement"], document["outputs"]) = (json!({ "filter": filter }), json!([]));
         let id = submit(&client, &document, pool).await.unwrap()["id"].as_str().unwrap().to_owned();
-        task_is(&client, &id, "succeeded").await;
-        assert_eq!(client.get(&format!("/v1/tasks/{id}"), vec![]).await.unwrap()["place"]["pool"], pool);
+        assert_eq!(ring.wait_for_state(origin, &id, "succeeded").await["place"]["pool"], pool);
     }
 }
 
@@ -85,7 +78,7 @@ async fn idle_traffic_of_thirty_regions_is_within_20_kb_a_second() {
         ring.join(at, 0).await.unwrap();
     }
     for at in 0..nodes {
-        lists(&ring.client(at).unwrap(), 1_000 + (nodes - 1) * each + 30 - nodes).await;
+        ring.wait_for(at, "/v1/pools", has("/total", 1_000 + (nodes - 1) * each + 30 - nodes)).await;
     }
     tokio::time::sleep(Duration::from_secs(10)).await;
     let (before, began) = (loopback_bytes(), Instant::now());

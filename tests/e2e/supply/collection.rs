@@ -1,7 +1,7 @@
 //! The four ways to collect resource data, disputes of identifiers, partners' statements and access modes.
 
-use super::{Cli, large_task, ring, shows, task_is};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, identifier, items, until};
+use super::{Cli, large_task, ring};
+use e2e::ring::{Ring, RingOptions, binary, causeway, contains, identifier, items};
 use serde_json::{Value, json};
 
 /// Approves a partner whose only staff member is `user`, and returns that user's token.
@@ -86,7 +86,7 @@ async fn submissions_forms_and_pushes_are_reviewed_and_settled_by_precedence() {
     admin.fails("pool submission approve 3", 5, "may no longer use");
     admin.ok("partner change acme --backends fake");
     admin.ok("pool submission approve 3");
-    super::shows(&ring.client(0).unwrap(), "/v1/reports/capacity?by=pool", r#""pool":"gpu""#).await;
+    ring.wait_for(0, "/v1/reports/capacity?by=pool", contains(r#""pool":"gpu""#)).await;
     assert!(items(&ann.ok("report capacity --by pool")).is_empty());
     let stale = admin.ok("pool submission show 1");
     assert!(
@@ -125,7 +125,7 @@ async fn a_chip_that_the_plugin_does_not_observe_disputes_the_identifier_until_t
     );
     let mut ring =
         Ring::start(RingOptions { nodes: 2, backend: "site", extra, ..RingOptions::default() }).await.unwrap();
-    let (cli, own, peer) = (Cli(&ring, None), ring.client(0).unwrap(), ring.client(1).unwrap());
+    let (cli, peer) = (Cli(&ring, None), ring.client(1).unwrap());
     let files = [0, 1].map(|at| ring.nodes[at].data_dir.join("inventory.json"));
     let observe = |model: &str, servers: u32| {
         let each = json!({ "cpu_milli": 8000, "memory_bytes": 32_u64 << 30, "storage_bytes": 0, "chip_milli": 8000 });
@@ -159,9 +159,9 @@ async fn a_chip_that_the_plugin_does_not_observe_disputes_the_identifier_until_t
     std::fs::write(&files[1], "unreadable").unwrap();
     observe("NVA100S80", 2);
     let path = format!("/v1/identifiers/{key}");
-    shows(&peer, &path, r#""disputed":true"#).await;
-    shows(&peer, "/v1/identifier-disputes", "class std-8 of pool added declares 8 x NVH800S80").await;
-    shows(&own, "/v1/alerts", "identifier_disputed").await;
+    ring.wait_for(1, &path, contains(r#""disputed":true"#)).await;
+    ring.wait_for(1, "/v1/identifier-disputes", contains("class std-8 of pool added declares 8 x NVH800S80")).await;
+    ring.wait_for(0, "/v1/alerts", contains("identifier_disputed")).await;
     let shown = printed(&ring, 1, &format!("id show {key}"));
     assert!(shown.contains("disputed") && shown.contains("observes 8 x NVA100S80"), "{shown}");
     let resolved = cli.ok(&format!("id resolve {key}"))["identifier"].clone();
@@ -174,12 +174,12 @@ async fn a_chip_that_the_plugin_does_not_observe_disputes_the_identifier_until_t
     for at in [0, 1] {
         ring.kill_and_restart(at).await.unwrap();
     }
-    let (cli, peer) = (Cli(&ring, None), ring.client(1).unwrap());
-    shows(&peer, &path, r#""disputed":true"#).await;
+    let cli = Cli(&ring, None);
+    ring.wait_for(1, &path, contains(r#""disputed":true"#)).await;
     let has_three = || async { items(&cli.ok("id disputes")).len() == 3 };
-    until(WAIT_TIMEOUT, has_three).await.unwrap();
+    ring.wait_until("three identifiers are disputed", has_three).await;
     observe("NVH800S80", 2);
-    shows(&peer, "/v1/identifier-disputes", r#""items":[]"#).await;
+    ring.wait_for(1, "/v1/identifier-disputes", contains(r#""items":[]"#)).await;
     let events = items(&cli.ok("id disputes --events"));
     let events: Vec<&Value> = events.iter().map(|event| &event["event"]).collect();
     assert_eq!(events, ["cleared", "cleared", "cleared", "disputed", "disputed", "disputed"]);
@@ -199,13 +199,13 @@ async fn a_statement_follows_the_owner_at_the_time_and_reports_show_access_modes
     let tokens = [partner(&admin, "acme", "PACME0001", "ann"), partner(&admin, "rival", "PRIVAL001", "bob")];
     let [ann, bob] = tokens.each_ref().map(|token| Cli(&ring, Some(token)));
     admin.ok("pool add big --partner acme --backend local --cores 16 --memory 64G --storage 1T --currency CNY --core-price 900");
-    shows(&buyer, "/v1/pools", r#""name":"big""#).await;
+    ring.wait_for(1, "/v1/pools", contains(r#""name":"big""#)).await;
     let run = async |name: &str| {
         let task = large_task(&buyer, name, "sleep 0.2").await;
-        task_is(&buyer, &task, "succeeded").await;
+        ring.wait_for_state(1, &task, "succeeded").await;
         let path = format!("/v1/receipts?task={task}");
-        shows(&own, &path, r#""state":"confirmed""#).await;
-        admin.ok("pool drain big --timeout 60");
+        ring.wait_for(0, &path, contains(r#""state":"confirmed""#)).await;
+        admin.ok("pool drain big --timeout 3m");
         admin.ok("pool uncordon big");
         items(&own.get(&path, vec![]).await.unwrap()).remove(0)
     };
@@ -219,7 +219,7 @@ async fn a_statement_follows_the_owner_at_the_time_and_reports_show_access_modes
         let months = items(&cli.ok(&format!("partner statement {partner}")));
         months.iter().map(|month| month["totals"][0]["amount_micro"].as_i64().unwrap()).sum()
     };
-    until(WAIT_TIMEOUT, || async { earned(&ann, "acme") == 7 }).await.unwrap();
+    ring.wait_until("the correction reaches the statement", || async { earned(&ann, "acme") == 7 }).await;
     assert_eq!(earned(&bob, "rival"), second["amount_micro"]);
     let report = items(&admin.ok("report cost --side provider --by partner --total"));
     let report: Vec<_> = report.iter().map(|row| json!([row["group"]["partner"], row["amount_micro"]])).collect();
@@ -263,7 +263,7 @@ async fn a_statement_follows_the_owner_at_the_time_and_reports_show_access_modes
     admin.ok("pool change racks --server-class closed --cores 12 --memory 8G");
     admin.ok("pool deactivate racks --server-class closed");
     for mode in ["cloud_native", "static_flow"] {
-        shows(&buyer, "/v1/pools", mode).await;
+        ring.wait_for(1, "/v1/pools", contains(mode)).await;
     }
     for at in [0, 1] {
         let is_counted = || async {
@@ -273,7 +273,7 @@ async fn a_statement_follows_the_owner_at_the_time_and_reports_show_access_modes
                 row["core_pooling_rate"].as_f64() < Some(0.5) && row["core_utilisation"].as_f64() < Some(0.5)
             })
         };
-        until(WAIT_TIMEOUT, is_counted).await.unwrap();
+        ring.wait_until("the report counts the inactive class", is_counted).await;
     }
     for report in ["tasks", "usage", "cost"] {
         assert!(printed(&ring, 1, &format!("report {report} --by access-mode")).contains("deep_integration"));

@@ -1,7 +1,7 @@
 //! Credit scores, appeals and verification probes, with pools that claim more cores than this machine has.
 
-use super::{Cli, ring, shows};
-use e2e::ring::{Ring, WAIT_TIMEOUT, command, ended, items, shell_task, submit, until};
+use super::{Cli, ring};
+use e2e::ring::{Ring, WAIT_TIMEOUT, command, contains, ended, items, shell_task, submit};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
 
@@ -26,10 +26,6 @@ async fn get(ring: &Ring, at: usize, path: &str) -> Value {
     ring.client(at).unwrap().get(path, vec![]).await.unwrap_or_default()
 }
 
-async fn node_shows(ring: &Ring, at: usize, path: &str, text: &str) {
-    shows(&ring.client(at).unwrap(), path, text).await;
-}
-
 /// Waits until the first node knows the identifier of `pool` with these cores. Returns the identifier's path.
 async fn identifier_of(ring: &Ring, pool: &str, cores: u64) -> String {
     let path = async || {
@@ -39,14 +35,11 @@ async fn identifier_of(ring: &Ring, pool: &str, cores: u64) -> String {
         let path = format!("/v1/identifiers/{}", pools.iter().find(is_current)?["identifiers"][0].as_str()?);
         (get(ring, 0, &path).await["state"] == "active").then_some(path)
     };
-    let known = until(WAIT_TIMEOUT, || async { path().await.is_some() }).await;
-    assert!(known.is_ok(), "{}", get(ring, 0, "/v1/pools").await);
-    path().await.unwrap()
+    ring.wait_for_value(&format!("the identifier of pool {pool}"), path, Option::is_some).await.unwrap()
 }
 
 async fn is_cleared(ring: &Ring, at: usize, identifier: &str) {
-    let is_clear = |view: Value| view["state"] == "active" && view["disputes"].is_null();
-    until(WAIT_TIMEOUT, || async { is_clear(get(ring, at, identifier).await) }).await.unwrap();
+    ring.wait_for(at, identifier, |view| view["state"] == "active" && view["disputes"].is_null()).await;
 }
 
 fn utc_day() -> i64 {
@@ -70,9 +63,7 @@ impl Score {
 
 /// Waits until the third node has a rating of r1 with this score.
 async fn is_rated(ring: &Ring, score: &Score) {
-    let ratings = async || get(ring, 2, "/v1/credit/scores/r1").await["ratings"].to_string();
-    let shown = until(WAIT_TIMEOUT, || async { score.follows(r#""score":"#, &ratings().await) }).await;
-    assert!(shown.is_ok(), "no {} in {}", score.exact, ratings().await);
+    ring.wait_for(2, "/v1/credit/scores/r1", |view| score.follows(r#""score":"#, &view["ratings"].to_string())).await;
 }
 
 /// Waits until a plan of the first node for region r1 shows `score` after `prefix`.
@@ -81,8 +72,7 @@ async fn plan_shows(ring: &Ring, prefix: &str, score: &Score) {
     // Too large for the pool that is probed, so that the plan holds none of it.
     task["resources"]["memory"] = "2 GiB".into();
     let plan = async || client.post("/v1/plans", task.clone()).await.unwrap_or_default().to_string();
-    let shown = until(WAIT_TIMEOUT, || async { score.follows(prefix, &plan().await) }).await;
-    assert!(shown.is_ok(), "no {prefix}{} in {}", score.exact, plan().await);
+    ring.wait_for_value(&format!("{prefix}{} in a plan", score.exact), plan, |plan| score.follows(prefix, plan)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -97,13 +87,13 @@ async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     // A probe always has a budget, which needs a currency.
     assert!(exits(&ring, 0, "credit probe r1 --pool big", 5).to_string().contains("no currency"));
     exits(&ring, 1, "pool change big --currency USD", 0);
-    node_shows(&ring, 0, "/v1/pools", "USD").await;
+    ring.wait_for(0, "/v1/pools", contains("USD")).await;
 
     // A backend that runs no real commands proves nothing, but its run counts.
     assert!(exits(&ring, 0, "credit probe r1", 1).to_string().contains("main/std-8"));
     let unproven = exits(&ring, 0, "credit probe r1 --pool main/std-8", 0);
     assert_eq!(unproven["state"], "inconclusive");
-    node_shows(&ring, 0, "/v1/credit/scores/r1/history", unproven["id"].as_str().unwrap()).await;
+    ring.wait_for(0, "/v1/credit/scores/r1/history", contains(unproven["id"].as_str().unwrap())).await;
     plan_shows(&ring, r#""credit_score":"#, &one_run).await;
 
     let probe = exits(&ring, 0, "credit probe r1 --pool big", 7);
@@ -114,13 +104,13 @@ async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     assert!(task["state"] == "succeeded" && !task.to_string().contains("probe"), "{task}");
     let stored = get(&ring, 0, &format!("/v1/tasks/{id}/document")).await;
     assert_eq!(stored["document"]["budget"], json!({ "amount_minor": 0, "currency": "USD" }));
-    node_shows(&ring, 0, "/v1/alerts", "probe_shortfall").await;
-    node_shows(&ring, 0, &identifier, r#""disputed":true"#).await;
-    node_shows(&ring, 0, "/v1/credit/scores/r1", r#""count":2"#).await;
+    ring.wait_for(0, "/v1/alerts", contains("probe_shortfall")).await;
+    ring.wait_for(0, &identifier, contains(r#""disputed":true"#)).await;
+    ring.wait_for(0, "/v1/credit/scores/r1", contains(r#""count":2"#)).await;
     plan_shows(&ring, "a credit score of ", &caught).await;
 
     // A third member learns of it, but one member's report changes neither its score nor the identifier's status.
-    node_shows(&ring, 2, &identifier, id).await;
+    ring.wait_for(2, &identifier, contains(id)).await;
     is_rated(&ring, &caught).await;
     assert_eq!(exits(&ring, 2, "credit show r1", 0)["score"], 500);
     assert_ne!(get(&ring, 2, &identifier).await["disputed"], true);
@@ -145,9 +135,9 @@ async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
         ring.kill_and_restart(at).await.unwrap();
     }
     plan_shows(&ring, "a credit score of ", &caught).await;
-    node_shows(&ring, 0, &identifier, r#""disputed":true"#).await;
-    node_shows(&ring, 0, "/v1/credit/appeals", "已更正").await;
-    node_shows(&ring, 0, "/v1/alerts", "credit_appeal").await;
+    ring.wait_for(0, &identifier, contains(r#""disputed":true"#)).await;
+    ring.wait_for(0, "/v1/credit/appeals", contains("已更正")).await;
+    ring.wait_for(0, "/v1/alerts", contains("credit_appeal")).await;
     is_rated(&ring, &caught).await;
 
     // The minimum does not keep probes away.
@@ -159,8 +149,8 @@ async fn an_overstated_pool_is_caught_and_excluded_until_an_appeal_is_upheld() {
     exits(&ring, 1, &uphold, 5);
     exits(&ring, 0, &uphold, 0);
     exits(&ring, 0, &uphold, 5);
-    node_shows(&ring, 1, "/v1/credit/appeals", r#""state":"upheld""#).await;
-    node_shows(&ring, 0, "/v1/credit/scores/r1", r#""count":3"#).await;
+    ring.wait_for(1, "/v1/credit/appeals", contains(r#""state":"upheld""#)).await;
+    ring.wait_for(0, "/v1/credit/scores/r1", contains(r#""count":3"#)).await;
     plan_shows(&ring, r#""credit_score":"#, &cleared).await;
     for at in [0, 2] {
         is_cleared(&ring, at, &identifier).await;
@@ -180,7 +170,7 @@ async fn runs_count_once_if_the_origin_is_killed_as_they_end() {
         }
         ring.kill_and_restart(0).await.unwrap();
         ring.all_see_all().await.unwrap();
-        node_shows(&ring, 0, "/v1/credit/scores/r1", &format!(r#""count":{}"#, 3 * round)).await;
+        ring.wait_for(0, "/v1/credit/scores/r1", contains(&format!(r#""count":{}"#, 3 * round))).await;
     }
     assert!(run(&ring, 1, "credit show --at r0").2.contains("the holder has a vote too"));
     let history = items(&exits(&ring, 0, "credit history r1", 0));
@@ -216,8 +206,8 @@ async fn a_scheduled_probe_catches_a_partner_who_appeals_and_then_corrects_its_c
     let identifier = identifier_of(&ring, "big", 4096).await;
     admin.fails("credit probe partner:acme", 5, "probes.daily_cost_micro_max");
     admin.ok("pool change big --core-price 0.001");
-    node_shows(&ring, 0, "/v1/credit/probes", r#""state":"shortfall""#).await;
-    node_shows(&ring, 0, &identifier, r#""disputed":true"#).await;
+    ring.wait_for(0, "/v1/credit/probes", contains(r#""state":"shortfall""#)).await;
+    ring.wait_for(0, &identifier, contains(r#""disputed":true"#)).await;
 
     let scores = items(&acme.ok("credit list"));
     assert!(scores.len() == 1 && scores[0]["subject"] == "partner:acme" && scores[0]["score"].as_u64() < Some(200));
@@ -247,7 +237,7 @@ async fn a_scheduled_probe_catches_a_partner_who_appeals_and_then_corrects_its_c
     // A new name gains nothing while the old one is suspended, and its staff do not learn whose score it inherits.
     admin.ok("partner suspend acme --reason audit");
     let [token] = partners(&ring, [("fresh", "PFRESH001")]);
-    node_shows(&ring, 0, "/v1/credit/scores/partner:fresh/history", "partner acme left with a score of").await;
+    ring.wait_for(0, "/v1/credit/scores/partner:fresh/history", contains("partner acme left with a score of")).await;
     let history = Cli(&ring, Some(&token)).ok("credit history partner:fresh");
     let entry = &history["items"][0];
     assert!(entry["kind"] == "probation" && entry["score_after"].as_u64() < Some(250), "{history}");
@@ -263,7 +253,7 @@ async fn adverse_after_restart(ring: &mut Ring) -> Vec<Value> {
     admin.ok(&format!("pool add small --partner acme --backend local --servers 1 --cores 1 --memory 256M {REST}"));
     identifier_of(ring, "small", 1).await;
     assert_eq!(admin.ok("credit probe partner:acme --pool small")["state"], "passed");
-    node_shows(ring, 0, "/v1/credit/scores/partner:acme", "award_honoured").await;
+    ring.wait_for(0, "/v1/credit/scores/partner:acme", contains("award_honoured")).await;
     items(&admin.ok("credit history partner:acme --adverse"))
 }
 
@@ -279,11 +269,11 @@ async fn a_rejected_order_counts_once_against_its_partner_and_a_probe_calls_no_e
     assert_eq!(get(&ring, 0, "/v1/orders").await["items"], json!([]));
 
     let task = super::large_task(&client, "work", "true").await;
-    shows(&client, "/v1/orders", &task).await;
+    ring.wait_for(0, "/v1/orders", contains(&task)).await;
     let order = get(&ring, 0, "/v1/orders").await["items"][0]["id"].as_str().unwrap().to_owned();
     admin.ok(&format!("order reject {order} --reason no-power"));
-    shows(&client, "/v1/credit/scores/partner:acme/history", &order).await;
-    shows(&client, &format!("/v1/tasks/{task}/events"), "no-power").await;
+    ring.wait_for(0, "/v1/credit/scores/partner:acme/history", contains(&order)).await;
+    ring.wait_for(0, &format!("/v1/tasks/{task}/events"), contains("no-power")).await;
     let history = adverse_after_restart(&mut ring).await;
     assert!(history.len() == 1 && history[0]["kind"] == "award_dropped" && history[0]["count"] == 1, "{history:?}");
 }
@@ -297,10 +287,10 @@ async fn an_order_that_was_never_approved_is_no_evidence_after_approval_is_turne
     admin.ok("order template set --pool rack --approval true");
     identifier_of(&ring, "rack", 64).await;
     let task = super::large_task(&client, "unwanted", "true").await;
-    shows(&client, "/v1/orders", "awaiting_approval").await;
+    ring.wait_for(0, "/v1/orders", contains("awaiting_approval")).await;
     let order = get(&ring, 0, "/v1/orders").await["items"][0]["id"].as_str().unwrap().to_owned();
     admin.ok(&format!("order reject {order} --reason no-budget"));
-    shows(&client, &format!("/v1/tasks/{task}/events"), "no-budget").await;
+    ring.wait_for(0, &format!("/v1/tasks/{task}/events"), contains("no-budget")).await;
     admin.ok("order template set --pool rack --approval false");
     let history = adverse_after_restart(&mut ring).await;
     assert!(history.is_empty(), "{history:?}");

@@ -1,6 +1,6 @@
 //! Imports through the CLI. `node-import` tests the forms that a file can take.
 
-use super::{Cli, large_task, ring, task_is};
+use super::{Cli, large_task, ring};
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -32,7 +32,7 @@ async fn an_import_takes_all_rows_or_none_and_can_be_repeated() {
         [&first["source"], &first["file"], &first["revision"]],
         [&json!("import"), &json!("pools.csv"), &json!(1)]
     );
-    task_is(&client, &large_task(&client, "one", "true").await, "succeeded").await;
+    ring.wait_for_state(0, &large_task(&client, "one", "true").await, "succeeded").await;
 
     write(&file(2));
     let again = cli.ok("pool import pools.csv");

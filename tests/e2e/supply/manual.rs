@@ -1,8 +1,8 @@
 //! The `manual` backend: tasks and machines through work orders, with a runner started by the order's command.
 
-use super::{Cli, shows, task_is};
+use super::Cli;
 use e2e::ports::Port;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, input, items, output, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, contains, ended, input, items, output, shell_task, submit};
 use serde_json::{Value, json};
 
 /// The origin, and the provider with the manual pool `rack`.
@@ -16,7 +16,7 @@ async fn ring() -> (Ring, Port) {
     let each = vec![String::new(), format!("[adapters.desk]\nlisten = \"127.0.0.1:{}\"\n", port.number)];
     let ring = Ring::start(RingOptions { nodes: 2, backend: "fake", each, ..RingOptions::default() }).await.unwrap();
     cli(&ring, PROVIDER, ADD_POOL);
-    shows(&ring.client(ORIGIN).unwrap(), "/v1/pools", r#""ready_in_s":14400"#).await;
+    ring.wait_for(ORIGIN, "/v1/pools", contains(r#""ready_in_s":14400"#)).await;
     (ring, port)
 }
 
@@ -52,10 +52,8 @@ async fn orders_are(ring: &Ring, at: usize, subject: &str, expected: &[&str]) ->
         orders.sort();
         orders
     };
-    let is_there = until(WAIT_TIMEOUT, || async { read().await.iter().map(|(brief, _)| brief).eq(expected) }).await;
-    let mut orders = read().await;
-    assert!(is_there.is_ok(), "expected {expected:?}, found {orders:?}");
-    orders.pop().unwrap().1
+    let is_expected = |orders: &Vec<(String, String)>| orders.iter().map(|(brief, _)| brief).eq(expected);
+    ring.wait_for_value(&format!("the orders {expected:?}"), read, is_expected).await.pop().unwrap().1
 }
 
 /// Runs a command in a shell without `causeway-runner`.
@@ -93,7 +91,7 @@ async fn a_task_gets_one_order_and_one_receipt_although_both_nodes_are_killed_at
 
     let first = paste(&ring, &command);
     assert!(first.status.success(), "{first:?}");
-    task_is(&ring.client(ORIGIN).unwrap(), &task, "running").await;
+    ring.wait_for_state(ORIGIN, &task, "running").await;
     orders_are(&ring, PROVIDER, &task, &["task running"]).await;
     kill_both(&mut ring).await;
 
@@ -101,7 +99,7 @@ async fn a_task_gets_one_order_and_one_receipt_although_both_nodes_are_killed_at
         let again = paste(&ring, &command);
         !again.status.success() && String::from_utf8_lossy(&again.stderr).contains("was already used")
     };
-    until(WAIT_TIMEOUT, is_refused).await.unwrap();
+    ring.wait_until("the command is refused", is_refused).await;
     std::fs::write(&go, "").unwrap();
     let origin = ring.client(ORIGIN).unwrap();
     let done = ended(&origin, &task, WAIT_TIMEOUT).await.unwrap();
@@ -113,7 +111,7 @@ async fn a_task_gets_one_order_and_one_receipt_although_both_nodes_are_killed_at
 
     orders_are(&ring, PROVIDER, &task, &["task done", "tear_down open"]).await;
     for at in [ORIGIN, PROVIDER] {
-        shows(&ring.client(at).unwrap(), "/v1/receipts", r#""state":"confirmed""#).await;
+        ring.wait_for(at, "/v1/receipts", contains(r#""state":"confirmed""#)).await;
         let receipts = items(&cli(&ring, at, "receipt list"));
         assert_eq!(receipts.len(), 1, "{receipts:?}");
         let billed_ms = receipts[0]["billed_ms"].as_u64().unwrap();
@@ -139,13 +137,13 @@ async fn a_rejected_or_overdue_order_sends_its_task_elsewhere_and_a_cancelled_ta
     let order = orders_are(&ring, PROVIDER, &cancelled, &["task open"]).await;
     cli(&ring, PROVIDER, &format!("order claim {order}"));
     cli(&ring, ORIGIN, &format!("task cancel {cancelled} -y"));
-    task_is(&origin, &cancelled, "cancelled").await;
+    ring.wait_for_state(ORIGIN, &cancelled, "cancelled").await;
     orders_are(&ring, PROVIDER, &cancelled, &["task cancelled", "tear_down open"]).await;
 
     let rejected = run(&ring, &without_output("rejected")).await;
     let order = orders_are(&ring, PROVIDER, &rejected, &["task open"]).await;
     cli(&ring, PROVIDER, &format!("order reject {order} --reason no-power"));
-    shows(&origin, &format!("/v1/tasks/{rejected}"), "was rejected: no-power").await;
+    ring.wait_for(ORIGIN, &format!("/v1/tasks/{rejected}"), contains("was rejected: no-power")).await;
     // The restarted provider has forgotten the rejection, but its orders have not.
     ring.kill_and_restart(PROVIDER).await.unwrap();
 
@@ -179,22 +177,22 @@ async fn a_machine_is_handed_over_metered_and_torn_down_without_a_runner_gateway
     let (operation, machine) = provision(&ring);
     let order = orders_are(&ring, 0, &machine, &["machine open"]).await;
     cli(&ring, 0, &format!("order reject {order} --reason no-power"));
-    shows(&ring.client(0).unwrap(), &operation, "was rejected: no-power").await;
+    ring.wait_for(0, &operation, contains("was rejected: no-power")).await;
 
     let (operation, machine) = provision(&ring);
     orders_are(&ring, 0, &machine, &["machine open"]).await;
     cli(&ring, 0, &format!("resource release manual {machine} -y --wait"));
     orders_are(&ring, 0, &machine, &["machine cancelled"]).await;
-    shows(&ring.client(0).unwrap(), &operation, "released before it was ready").await;
+    ring.wait_for(0, &operation, contains("released before it was ready")).await;
 
     let (operation, machine) = provision(&ring);
     let order = orders_are(&ring, 0, &machine, &["machine open"]).await;
     Cli(&ring, None).fails("resource provision machine.json --wait", 1, "");
     assert_eq!(cli(&ring, 0, &format!("order claim {order}"))["details"]["image"], "debian-12");
     ring.kill_and_restart(0).await.unwrap();
-    shows(&ring.client(0).unwrap(), "/v1/pools/rack/inventory", r#""cpu_milli":24000"#).await;
+    ring.wait_for(0, "/v1/pools/rack/inventory", contains(r#""cpu_milli":24000"#)).await;
     Cli(&ring, None).ok(&format!("order deliver {order} --host 192.0.2.7 --user root --password-file password"));
-    shows(&ring.client(0).unwrap(), &operation, "192.0.2.7").await;
+    ring.wait_for(0, &operation, contains("192.0.2.7")).await;
     ring.kill_and_restart(0).await.unwrap();
     assert_eq!(cli(&ring, 0, &format!("order access {order}"))["password"], "open-sesame");
 
@@ -203,7 +201,7 @@ async fn a_machine_is_handed_over_metered_and_torn_down_without_a_runner_gateway
     let tear_down = orders_are(&ring, 0, &machine, &["machine done", "tear_down open"]).await;
     cli(&ring, 0, &format!("order claim {tear_down}"));
     cli(&ring, 0, &format!("order complete {tear_down}"));
-    shows(&ring.client(0).unwrap(), "/v1/receipts", r#""state":"confirmed""#).await;
+    ring.wait_for(0, "/v1/receipts", contains(r#""state":"confirmed""#)).await;
     let mut receipts = items(&cli(&ring, 0, "receipt list"));
     receipts.retain(|receipt| receipt["amount_micro"] != 0);
     assert!(receipts.len() == 1 && receipts[0].to_string().contains(&machine), "{receipts:?}");

@@ -11,7 +11,7 @@ mod orders;
 mod partners;
 mod pools;
 
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, command, items, shell_task, submit, until};
+use e2e::ring::{Ring, RingOptions, command, contains, items, shell_task, submit};
 use node_cli::Client;
 use serde_json::Value;
 
@@ -58,19 +58,7 @@ async fn large_task(client: &Client, name: &str, script: &str) -> String {
     submit(client, &document, name).await.unwrap()["id"].as_str().unwrap().to_owned()
 }
 
-/// Waits until the response at `path` contains `text`.
-async fn shows(client: &Client, path: &str, text: &str) {
-    let read = async || client.get(path, vec![]).await.unwrap_or_default().to_string();
-    if until(WAIT_TIMEOUT, || async { read().await.contains(text) }).await.is_err() {
-        panic!("{path} does not show {text}: {}", read().await);
-    }
-}
-
-async fn task_is(client: &Client, id: &str, state: &str) {
-    shows(client, &format!("/v1/tasks/{id}"), &format!(r#""state":"{state}""#)).await;
-}
-
-/// Waits until a task is held back by a closed pool.
-async fn is_held_back(client: &Client, id: &str) {
-    shows(client, &format!("/v1/tasks/{id}/explain"), "pool_cordoned").await;
+/// Waits until a task of the first node is held back by a closed pool.
+async fn is_held_back(ring: &Ring, id: &str) {
+    ring.wait_for(0, &format!("/v1/tasks/{id}/explain"), contains("pool_cordoned")).await;
 }

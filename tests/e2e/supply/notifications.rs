@@ -1,8 +1,10 @@
 //! Health alerts and messages about tasks, sent to mocks of the chat services and to a mail relay.
 
+use super::Cli;
 use super::mail::Relay;
-use super::{Cli, shows, task_is};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, files_below, holds, items, shell_task, submit, timers, until};
+use e2e::ring::{
+    Ring, RingOptions, WAIT_TIMEOUT, contains, files_below, holds, items, shell_task, submit, timers, until,
+};
 use serde_json::json;
 use std::io::BufRead as _;
 use std::process::{Child, Command, Stdio};
@@ -92,7 +94,7 @@ async fn a_lost_region_is_reported_once_with_its_task_and_the_alert_closes() {
     document["notify"] = json!("TEAM_CHAT");
     let task = submit(&ring.client(0).unwrap(), &document, "long").await.unwrap();
     let id = task["id"].as_str().unwrap();
-    task_is(&ring.client(0).unwrap(), id, "running").await;
+    ring.wait_for_state(0, id, "running").await;
     let stored: Vec<_> = files_below(&ring.nodes[1].data_dir.join("records")).iter().flat_map(std::fs::read).collect();
     assert_eq!(["sleep", "TEAM_CHAT"].map(|text| stored.iter().any(|bytes| holds(bytes, text))), [true, false]);
 
@@ -102,7 +104,7 @@ async fn a_lost_region_is_reported_once_with_its_task_and_the_alert_closes() {
     ring.nodes[0].kill().unwrap();
     ring.nodes.iter_mut().for_each(|node| node.start().unwrap());
     ring.ready(0).await.unwrap();
-    shows(&ring.client(0).unwrap(), "/v1/alerts/1", r#""closed_at":""#).await;
+    ring.wait_for(0, "/v1/alerts/1", contains(r#""closed_at":""#)).await;
     robots.received("slack", "Resolved: alert 1 (region_lost)").await;
     let alerts = items(&Cli(&ring, None).ok("alert list --kind region_lost"));
     assert_eq!((alerts.len(), &alerts[0]["tasks"]), (1, &json!([{ "id": id, "name": "long" }])));

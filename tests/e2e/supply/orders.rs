@@ -1,9 +1,9 @@
 //! Work orders as operators, a partner's staff and requesters see them, and their notifications.
 
 use super::mail::Relay;
-use super::{Cli, large_task, ring, shows};
+use super::{Cli, large_task, ring};
 use crate::platforms::operations::receiver;
-use e2e::ring::{Ring, WAIT_TIMEOUT, command, files_below, holds, items, until};
+use e2e::ring::{Ring, command, contains, files_below, holds, items};
 use jiff::ToSpan as _;
 use serde_json::{Value, json};
 
@@ -30,8 +30,9 @@ fn add_partner(admin: &Cli<'_>, staff: &str) {
 /// Waits for the order of a kind for `machine`, and returns its id.
 async fn order_of(cli: &Cli<'_>, machine: &str, kind: &str) -> String {
     let list = || items(&cli.ok(&format!("order list --subject {machine} --kind {kind}")));
-    until(WAIT_TIMEOUT, || async { !list().is_empty() }).await.expect("the order is opened");
-    list()[0]["id"].as_str().unwrap().to_owned()
+    let orders =
+        cli.0.wait_for_value(&format!("an order of kind {kind}"), async || list(), |all| !all.is_empty()).await;
+    orders[0]["id"].as_str().unwrap().to_owned()
 }
 
 /// Asks for a machine in `rack`, and returns its id and that of its order.
@@ -171,15 +172,15 @@ async fn a_partner_that_gets_no_new_work_loses_the_orders_that_have_not_started(
 
     // Without a valid document it is expired, and keeps only what it has claimed.
     admin.ok("partner remove-document acme 1 -y");
-    shows(&client, "/v1/operations", &format!("{open} of pool rack was cancelled: the pool's partner is expired"))
-        .await;
+    let cancellation = format!("{open} of pool rack was cancelled: the pool's partner is expired");
+    ring.wait_for(0, "/v1/operations", contains(&cancellation)).await;
     assert_eq!(state(&claimed), "in_progress");
 
     admin.ok("partner suspend acme --reason audit");
     let tear_down = order_of(&admin, &task, "tear-down").await;
     admin.fails(&format!("order command {claimed}"), 5, "is cancelled");
     admin.ok("pool add large --backend fake --cores 64 --memory 64G --storage 1T");
-    super::task_is(&client, &task, "succeeded").await;
+    ring.wait_for_state(0, &task, "succeeded").await;
     assert_eq!([state(&delivered), state(&tear_down)], ["ready", "open"]);
 }
 
@@ -196,15 +197,15 @@ async fn no_reminder_or_escalation_is_lost_while_the_relay_or_the_node_is_down()
     ring.kill_and_restart(0).await.unwrap();
     relay.start();
     ring.put_secret(0, "webhook/orders", b"signing secret").unwrap();
-    let (admin, client) = (Cli(&ring, None), ring.client(0).unwrap());
+    let admin = Cli(&ring, None);
     assert!(relay.mail("sales@example.com", "qualification of partner acme ends").await.contains("安可算力"));
     let body = relay.mail("sales@example.com", &format!("{id} (machine, rack) is open")).await;
     assert!(["请上架", "8 cores", "+08:00", "causeway order claim"].iter().all(|part| body.contains(part)), "{body}");
     relay.mail("sales@example.com", "is still waiting").await;
     // The relay defers the first mail to one supervisor, and rejects all to the other.
     relay.mail("grey@example.com", "was escalated").await;
-    shows(&client, "/v1/alerts", "order_escalated").await;
-    shows(&client, "/v1/alerts", "a mail to gone@example.com was not delivered").await;
+    ring.wait_for(0, "/v1/alerts", contains("order_escalated")).await;
+    ring.wait_for(0, "/v1/alerts", contains("a mail to gone@example.com was not delivered")).await;
     admin.ok(&format!("order reject {id} --reason 没有空闲机器"));
     assert!(relay.mail("grey@example.com", "was rejected").await.contains("没有空闲机器"));
 
@@ -223,7 +224,8 @@ async fn no_reminder_or_escalation_is_lost_while_the_relay_or_the_node_is_down()
         });
         notices.map(|notice| notice["event"]["event"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    let has_all =
-        || ["opened", "reminded", "escalated", "rejected"].iter().all(|event| events().iter().any(|one| one == event));
-    assert!(until(WAIT_TIMEOUT, || async { has_all() }).await.is_ok(), "{:?}", events());
+    let has_all = |events: &Vec<String>| {
+        ["opened", "reminded", "escalated", "rejected"].iter().all(|event| events.iter().any(|one| one == event))
+    };
+    ring.wait_for_value("all notices", async || events(), has_all).await;
 }

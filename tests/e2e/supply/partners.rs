@@ -1,6 +1,7 @@
 //! A partner from application to end, as its sponsor and its staff see it.
 
-use super::{Cli, is_held_back, large_task, ring, shows, task_is};
+use super::{Cli, is_held_back, large_task, ring};
+use e2e::ring::contains;
 use jiff::ToSpan as _;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,7 +39,7 @@ async fn only_an_approved_and_qualified_partner_gets_new_work_and_staff_see_only
     admin.fails("partner approve acme --revision 1", 5, "revision 2");
     admin.ok("partner review acme");
     admin.ok("partner approve acme");
-    shows(&client, "/v1/alerts", "partner_expiring").await;
+    ring.wait_for(0, "/v1/alerts", contains("partner_expiring")).await;
 
     // Staff define pools only on the backends that the sponsor allows, and never on the node's machine.
     std::fs::write(ring.folder().join("acme.csv"), "pool,servers,cores,memory\nsmall,1,4,8G\n").unwrap();
@@ -62,10 +63,10 @@ async fn only_an_approved_and_qualified_partner_gets_new_work_and_staff_see_only
     ann.fails("region cordon", 4, "pools");
 
     let long = large_task(&client, "long", "sleep 600").await;
-    task_is(&client, &long, "running").await;
+    ring.wait_for_state(0, &long, "running").await;
     admin.ok("partner suspend acme --reason audit");
     let waiting = large_task(&client, "waiting", "true").await;
-    is_held_back(&client, &waiting).await;
+    is_held_back(&ring, &waiting).await;
 
     // With only a lapsed document, it is expired, also after a crash. A renewal counts once it is approved.
     ann.ok(&format!("partner upload acme 执照.html --kind licence --valid-until {}", today - 1.day()));
@@ -73,17 +74,17 @@ async fn only_an_approved_and_qualified_partner_gets_new_work_and_staff_see_only
     ann.fails("partner remove-document acme 1 -y", 4, "partners");
     admin.ok("partner remove-document acme 1 -y");
     assert_eq!(admin.ok("partner resume acme")["state"], "expired");
-    shows(&client, "/v1/alerts", "partner_expired").await;
+    ring.wait_for(0, "/v1/alerts", contains("partner_expired")).await;
     ring.kill_and_restart(0).await.unwrap();
     let (admin, ann, client) = (Cli(&ring, None), Cli(&ring, Some(&tokens[0])), ring.client(0).unwrap());
     ann.ok("partner upload acme 执照.html --kind licence");
     assert_eq!(ann.ok("pool describe large")["blocked"], "partner acme is expired");
-    is_held_back(&client, &large_task(&client, "later", "true").await).await;
+    is_held_back(&ring, &large_task(&client, "later", "true").await).await;
     admin.ok("partner approve acme");
-    task_is(&client, &waiting, "succeeded").await;
+    ring.wait_for_state(0, &waiting, "succeeded").await;
 
     admin.ok("partner end acme --reason contract -y");
     admin.fails("partner resume acme", 5, "is ended");
     assert_eq!(admin.ok("pool inventory large")["pool"]["cordoned"], true);
-    task_is(&client, &long, "running").await;
+    ring.wait_for_state(0, &long, "running").await;
 }

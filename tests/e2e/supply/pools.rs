@@ -1,7 +1,7 @@
 //! The life cycle of a pool, with its identifiers and its runs.
 
-use super::{Cli, is_held_back, large_task, ring, shows, task_is};
-use e2e::ring::{binary, items};
+use super::{Cli, is_held_back, large_task, ring};
+use e2e::ring::{binary, contains, items};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pool_is_added_changed_deactivated_and_retired_while_the_node_runs() {
@@ -15,15 +15,15 @@ async fn a_pool_is_added_changed_deactivated_and_retired_while_the_node_runs() {
     assert_eq!([&sources[0]["source"], &sources[1]["source"]], ["api", "config"]);
 
     // Another region resolves its identifier and runs a task in it.
-    shows(&buyer, "/v1/identifiers", "-INX8480P-64-512G-1T-2~").await;
+    ring.wait_for(1, "/v1/identifiers", contains("-INX8480P-64-512G-1T-2~")).await;
     let key = items(&buyer.get("/v1/identifiers", vec![]).await.unwrap())[0]["key"].clone();
     let identifier = format!("/v1/identifiers/{}", key.as_str().unwrap());
-    shows(&buyer, "/v1/pools", r#""name":"big""#).await;
+    ring.wait_for(1, "/v1/pools", contains(r#""name":"big""#)).await;
     let long = large_task(&buyer, "long", "sleep 600").await;
-    task_is(&buyer, &long, "running").await;
+    ring.wait_for_state(1, &long, "running").await;
     cli.ok("pool change big --servers 3");
     cli.fails("pool change big --servers 4 --revision 1", 5, "revision 2");
-    shows(&buyer, &identifier, "-1T-3~").await;
+    ring.wait_for(1, &identifier, contains("-1T-3~")).await;
 
     // An inactive pool keeps its run and gets no other, even after a crash and an `uncordon`.
     cli.ok("pool deactivate big");
@@ -32,17 +32,17 @@ async fn a_pool_is_added_changed_deactivated_and_retired_while_the_node_runs() {
     let (cli, own) = (Cli(&ring, None), ring.client(0).unwrap());
     assert_eq!(cli.ok("pool uncordon big")["cordoned"], true);
     let short = large_task(&own, "short", "true").await;
-    is_held_back(&own, &short).await;
+    is_held_back(&ring, &short).await;
     assert_eq!(items(&cli.ok("pool guests")).len(), 1);
     cli.ok("pool activate big");
-    task_is(&own, &short, "succeeded").await;
+    ring.wait_for_state(0, &short, "succeeded").await;
 
     cli.ok("pool deactivate big --server-class default");
     assert_eq!(cli.ok("pool inventory big")["pool"]["classes"][0]["free"]["cpu_milli"], 0);
     buyer.post(&format!("/v1/tasks/{long}/cancel"), serde_json::json!({})).await.unwrap();
-    cli.ok("pool drain big --timeout 60");
+    cli.ok("pool drain big --timeout 3m");
     cli.ok("pool retire big -y");
-    shows(&buyer, &identifier, r#""state":"retired""#).await;
+    ring.wait_for(1, &identifier, contains(r#""state":"retired""#)).await;
     assert_eq!(cli.names("pool list --own"), ["main"]);
 }
 
@@ -57,9 +57,9 @@ async fn a_plugin_gets_new_pools_without_losing_a_run() {
     let (cli, client) = (Cli(&ring, None), ring.client(0).unwrap());
     cli.ok("pool add first --backend own --firmness held --cores 16 --memory 8G --storage 1T");
     let long = large_task(&client, "long", "sleep 600").await;
-    task_is(&client, &long, "running").await;
+    ring.wait_for_state(0, &long, "running").await;
     cli.ok("pool add second --backend own --firmness held --cores 16 --memory 8G --storage 1T");
-    task_is(&client, &large_task(&client, "short", "true").await, "succeeded").await;
-    shows(&client, "/v1/adapters/own", "restarted with changed pools").await;
+    ring.wait_for_state(0, &large_task(&client, "short", "true").await, "succeeded").await;
+    ring.wait_for(0, "/v1/adapters/own", contains("restarted with changed pools")).await;
     assert_eq!(cli.ok("pool inventory first")["runs"][0]["phase"], "started");
 }

@@ -55,7 +55,7 @@ impl Person {
 }
 
 /// Starts a node with the users alice, who may submit in the project `vision`, and ci.
-async fn region() -> (Ring, NodeFile) {
+async fn region() -> Ring {
     let ring = Ring::start(RingOptions { nodes: 1, backend: "fake", ..RingOptions::default() }).await.unwrap();
     for (path, body) in [
         ("projects", json!({ "name": "vision" })),
@@ -66,15 +66,30 @@ async fn region() -> (Ring, NodeFile) {
     ] {
         ring.client(0).unwrap().post(&format!("/v1/{path}"), body).await.unwrap();
     }
-    let node = NodeFile::read(&ring.nodes[0].data_dir.join("node.json")).unwrap();
-    (ring, node)
+    ring
+}
+
+fn node_file(ring: &Ring) -> NodeFile {
+    NodeFile::read(&ring.nodes[0].data_dir.join("node.json")).unwrap()
 }
 
 const PASSWORD: &str = "correct 马 battery\r\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_remote_user_logs_in_works_and_logs_out() {
-    let ((ring, node), alice) = (region().await, Person::new());
+async fn people_log_in_with_the_cli() {
+    let ring = region().await;
+    e2e::share!(
+        &ring,
+        [
+            a_remote_user_logs_in_works_and_logs_out,
+            on_the_nodes_machine_a_login_replaces_the_key_file_until_its_context_is_removed
+        ]
+    )
+    .await;
+}
+
+async fn a_remote_user_logs_in_works_and_logs_out(ring: &Ring) {
+    let (node, alice) = (node_file(ring), Person::new());
     let (admin, login) = (ring.client(0).unwrap(), format!("login alice --addr {}", node.url));
     assert!(alice.run(&login, "guess\n", 4).1.contains("wrong"));
     assert!(alice.run(&format!("login --sso --addr {}", node.url), "", 3).1.contains("no single sign-on"));
@@ -115,9 +130,8 @@ async fn a_remote_user_logs_in_works_and_logs_out() {
     assert_eq!(alice.ok("context show --columns project"), "Project  speech");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_the_nodes_machine_a_login_replaces_the_key_file_until_its_context_is_removed() {
-    let ((ring, node), alice) = (region().await, Person::new());
+async fn on_the_nodes_machine_a_login_replaces_the_key_file_until_its_context_is_removed(ring: &Ring) {
+    let (node, alice) = (node_file(ring), Person::new());
     let admin = ring.client(0).unwrap();
     let publish = |node: &NodeFile| std::fs::write(alice.0.path().join("r0-1.json"), json!(node).to_string()).unwrap();
     publish(&NodeFile { api_key_file: alice.0.path().join("absent.key"), ..node.clone() });

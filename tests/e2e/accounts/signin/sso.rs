@@ -2,7 +2,7 @@
 
 use super::provider::{Browser, PUBLIC_URL, Provider, location};
 use super::*;
-use e2e::ring::until;
+use e2e::ring::has;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::time::Duration;
 
@@ -130,15 +130,14 @@ async fn a_device_login_ends_once_its_user_is_removed_at_the_provider() {
     let first = only_session(&ring).await;
 
     // A node checks its sessions when it starts. Their ends are whole seconds.
-    let limit = Duration::from_secs(60);
     tokio::time::sleep(Duration::from_secs(1)).await;
     ring.kill_and_restart(0).await.unwrap();
-    until(limit, || async { only_session(&ring).await["expires_at"] != first["expires_at"] }).await.unwrap();
-    assert_eq!(only_session(&ring).await["state"], "active");
+    let renewed = ring.wait_for(0, "/v1/tokens", |page| page["items"][0]["expires_at"] != first["expires_at"]).await;
+    assert_eq!(renewed["items"][0]["state"], "active");
 
     provider.set_accounts(&json!({ "u4": null }));
     ring.kill_and_restart(0).await.unwrap();
-    until(limit, || async { only_session(&ring).await["state"] == "revoked" }).await.unwrap();
+    ring.wait_for(0, "/v1/tokens", has("/items/0/state", "revoked")).await;
 }
 
 async fn only_session(ring: &Ring) -> Value {

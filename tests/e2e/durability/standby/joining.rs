@@ -3,7 +3,6 @@
 use super::{Pair, regions};
 use e2e::ring::WAIT_TIMEOUT;
 use std::net::TcpStream;
-use std::time::Instant;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_admits_one_standby_and_a_removed_one_ends() {
@@ -35,12 +34,7 @@ async fn a_token_admits_one_standby_and_a_removed_one_ends() {
     assert!(!String::from_utf8_lossy(&std::fs::read(backup).unwrap()).contains("data/standby/"));
 
     pair.cli(0, 0, "standby remove --yes");
-    let began = Instant::now();
-    while pair.ring.nodes[second].ended().unwrap().is_none() {
-        assert!(began.elapsed() < WAIT_TIMEOUT, "the removed standby still runs");
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-    assert!(pair.ring.nodes[second].last_words().contains("was removed"));
+    assert!(pair.ring.wait_for_exit(second).await.contains("was removed"));
     pair.add_user(0, "alone").await;
     assert_eq!(pair.api(0).status().await["state"], "none");
     pair.join(0, second).await;

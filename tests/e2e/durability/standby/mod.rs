@@ -5,7 +5,7 @@ mod takeover;
 mod witness;
 
 use e2e::ports::Port;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, items, until};
+use e2e::ring::{Ring, RingOptions, binary, causeway, items};
 use e2e::standby::Api;
 use node_lab::process::NodeProcess;
 use serde_json::{Value, json};
@@ -72,18 +72,13 @@ impl Pair {
         String::from_utf8(if code == 0 { done.stdout } else { done.stderr }).unwrap()
     }
 
-    /// Waits until a document of node `at` satisfies `holds`, and returns it.
+    /// Waits until a document of node `at` satisfies `holds`, and returns it. Unlike [`Ring::wait_for`], it never
+    /// follows the region to its other node.
     async fn shows(&self, at: usize, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let (api, last) = (self.api(at), std::cell::RefCell::new(Value::Null));
-        let check = || async {
-            let document = api.get(path).await;
-            let is_reached = document.as_ref().is_ok_and(&holds);
-            last.replace(document.unwrap_or_else(|error| json!(error.to_string())));
-            is_reached
-        };
-        let reached = until(WAIT_TIMEOUT, check).await;
-        assert!(reached.is_ok(), "{path}: {}\n{}", last.borrow(), self.ring.nodes[at].last_words());
-        last.into_inner()
+        let api = self.api(at);
+        let what = format!("{path} at {}", self.ring.nodes[at].region);
+        let read = async || api.get(path).await;
+        self.ring.wait_for_value(&what, read, |read| read.as_ref().is_ok_and(&holds)).await.unwrap()
     }
 
     /// Waits until both nodes report that the standby of `active` is in sync, and automatic if the federation allows it.

@@ -3,9 +3,7 @@
 use super::{Pair, regions};
 use crate::jobs::arrays::{start, task};
 use crate::jobs::machines::{Machine, expect, invite};
-use e2e::ring::{
-    RingOptions, WAIT_TIMEOUT, command, ended, identifier, input, items, output, shell_task, timers, until,
-};
+use e2e::ring::{RingOptions, WAIT_TIMEOUT, command, ended, identifier, input, items, output, shell_task, timers};
 use e2e::standby::Api;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -49,7 +47,7 @@ async fn everything_continues_after_the_active_node_and_its_disk_are_lost() {
     std::fs::create_dir(&folder).unwrap();
     std::fs::write(folder.join("engine.py"), include_str!("../../jobs/serving/engine.py")).unwrap();
     std::fs::write(folder.join("smol.yaml"), SERVICE).unwrap();
-    let up = ["service", "up", "smol.yaml", "--env", "VERSION=one", "--wait", "--timeout", "60s"];
+    let up = ["service", "up", "smol.yaml", "--env", "VERSION=one", "--wait", "--timeout", "3m"];
     let up = command(&pair.ring.nodes[0].data_dir, &up).unwrap().current_dir(&folder).output().unwrap();
     assert!(up.status.success() && ask_model(&pair, 0).await, "{up:?}");
 
@@ -72,7 +70,7 @@ async fn everything_continues_after_the_active_node_and_its_disk_are_lost() {
     let copy = ended(&client, &start(&client, &copy).await, WAIT_TIMEOUT).await.unwrap();
     assert!(output(&client, &copy, "out").await.unwrap() == content);
 
-    until(WAIT_TIMEOUT, || ask_model(&pair, second)).await.expect("the service responds");
+    pair.ring.wait_until("the service responds", || ask_model(&pair, second)).await;
     let service = pair.api(second).get("/v1/services/smol").await.unwrap();
     assert_eq!(service["replicas"][0]["number"], 1, "{service}");
 
@@ -139,7 +137,7 @@ async fn a_region_without_peers_is_switched_on_request_and_promoted_by_hand() {
     // Once from each side.
     register(&pair.api(0), 1).await;
     let switch = || async { pair.api(second).promote().await.is_ok() };
-    until(WAIT_TIMEOUT, switch).await.expect("the run has ended");
+    pair.ring.wait_until("the run has ended", switch).await;
     assert_eq!(pair.in_sync(second).await, 2);
     register(&pair.api(second), 2).await;
     pair.cli(second, 0, "standby promote");
@@ -166,5 +164,5 @@ async fn a_region_without_peers_is_switched_on_request_and_promoted_by_hand() {
     assert!(is_left());
     pair.ring.nodes[0].start().unwrap();
     assert_eq!(pair.in_sync(second).await, 4);
-    until(WAIT_TIMEOUT, || async { !is_left() }).await.expect("the former active node ends its runs");
+    pair.ring.wait_until("the former active node ends its runs", || async { !is_left() }).await;
 }

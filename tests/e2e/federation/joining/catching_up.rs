@@ -2,7 +2,7 @@
 
 use super::newcomer;
 use e2e::registry::{arrives, commit, status, voters};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, identifier, until};
+use e2e::ring::{Ring, RingOptions, identifier};
 use serde_json::json;
 
 /// Registers identifiers at the founder that take up more than 1 MiB of log, which is more than one append carries.
@@ -41,7 +41,8 @@ async fn hand_over(ring: &mut Ring, heir: usize, serial: u64) {
     ring.nodes[leader].kill().unwrap();
     ring.nodes[third].start().unwrap();
     arrives(ring, third, &text).await.unwrap();
-    until(WAIT_TIMEOUT, || async { leader_at(ring, heir).await.is_some_and(|now| now != leader) }).await.unwrap();
+    ring.wait_until("another node leads", || async { leader_at(ring, heir).await.is_some_and(|now| now != leader) })
+        .await;
 }
 
 async fn start_stopped(ring: &mut Ring) {
@@ -79,7 +80,7 @@ async fn regions_join_restart_and_catch_up_under_every_leader() {
     ring.ready(0).await.unwrap();
     lengthen_log(&ring, 20_000).await;
     for at in 0..3 {
-        until(WAIT_TIMEOUT, || async { status(&ring, at).await["snapshot_index"].as_u64() > Some(0) }).await.unwrap();
+        ring.wait_for(at, "/v1/registry", |status| status["snapshot_index"].as_u64() > Some(0)).await;
     }
     hand_over(&mut ring, 2, 2).await;
     let fifth = add(&mut ring, 2).await;

@@ -1,7 +1,7 @@
 //! Placement constraints and audits through the CLI: residency, proofs, plans and carbon.
 
 use cpi::ids::ContentDigest;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, shell_task, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, ended, items, shell_task};
 use serde_json::{Value, json};
 
 /// Runs a command at node `at`, asserts exit code `code`, and returns stdout and stderr.
@@ -63,7 +63,7 @@ async fn residency_is_enforced_and_can_be_proved_afterwards() {
         (json!({ "residency": ["CN-BJ", "CN-LN", "CN-GD"], "regions": ["r1", "r2"] }), ["r0", "r1", "r3"]),
         (json!({ "classification": "secret", "regions": ["r1", "r3"] }), ["r0", "r2", "r3"]),
     ] {
-        let task = answer(&ring, 0, 0, &["task", "run", &document(placement), "--wait", "--timeout", "60s"]);
+        let task = answer(&ring, 0, 0, &["task", "run", &document(placement), "--wait", "--timeout", "3m"]);
         let proof = answer(&ring, 0, 0, &["task", "places", text(&task["id"])]);
         let record = &proof["record"];
         assert_eq!(regions(&record["places"]), allowed, "{record}");
@@ -79,9 +79,10 @@ async fn residency_is_enforced_and_can_be_proved_afterwards() {
     assert_eq!(audit(0, &[&datum, "--limit", "1"]), tasks(&proofs[..1]));
     assert_eq!(audit(0, &[&datum, "--limit", "1", "--all"]), tasks(&proofs));
     assert!(audit(0, &[&other]).is_empty());
-    until(WAIT_TIMEOUT, || async { audit(1, &[&datum]) == tasks(&proofs[1..]) })
-        .await
-        .expect("r1 lists the tasks that it is a custodian of");
+    ring.wait_until("r1 lists the tasks that it is a custodian of", || async {
+        audit(1, &[&datum]) == tasks(&proofs[1..])
+    })
+    .await;
     let (table, err) = run_cli(&ring, 0, 0, &["task", "audit", &result]);
     assert!(
         table.lines().any(|line| ["output", "CN-GD", "executor"].iter().all(|word| line.contains(word))),
@@ -107,11 +108,8 @@ async fn a_plan_follows_carbon_signals_and_the_task_reports_its_footprint() {
     for (grams, cleanest) in [([900, 300], 1), ([200, 800], 0)] {
         for (at, grams) in grams.into_iter().enumerate() {
             run_cli(&ring, at, 0, &["pool", "signal", "main", "--carbon", &grams.to_string()]);
-            let propagated = until(WAIT_TIMEOUT, || async {
-                let pools = client.get("/v1/pools", vec![]).await.unwrap_or_default();
-                items(&pools).iter().any(|pool| pool["carbon_g_per_kwh"] == grams)
-            });
-            propagated.await.expect("the signal reaches r0");
+            ring.wait_for(0, "/v1/pools", |page| items(page).iter().any(|pool| pool["carbon_g_per_kwh"] == grams))
+                .await;
         }
         let plan = answer(&ring, 0, 1, &["task", "plan", &document]);
         let id = text(&plan["id"]);

@@ -1,7 +1,7 @@
 //! One-time login links, and what a browser can do with the session cookie.
 
 use super::{Browser, header, one_node, problem, request, run, text, with_token};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, items, shell_task, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, has, items, shell_task};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -42,12 +42,11 @@ async fn a_link_logs_in_once_and_the_cookie_opens_downloads_streams_and_invoices
     assert_eq!(header(&download, "x-content-type-options"), "nosniff");
     assert_eq!(download.text().await.unwrap(), "result\n");
 
-    let first = async |node: &node_cli::Client, path| node.get(path, vec![]).await.unwrap()["items"][0].clone();
-    until(WAIT_TIMEOUT, || async { first(&other, "/v1/receipts").await["state"] == "confirmed" }).await.unwrap();
-    let period = first(&other, "/v1/statements").await["period"].clone();
+    ring.wait_for(1, "/v1/receipts", has("/items/0/state", "confirmed")).await;
+    let period = other.get("/v1/statements", vec![]).await.unwrap()["items"][0]["period"].clone();
     other.post("/v1/statements:close", json!({ "period": period })).await.unwrap();
-    until(WAIT_TIMEOUT, || async { first(&node, "/v1/invoices").await.is_object() }).await.unwrap();
-    let number = first(&node, "/v1/invoices").await["number"].clone();
+    let invoices = ring.wait_for(0, "/v1/invoices", |page| page["items"][0].is_object()).await;
+    let number = invoices["items"][0]["number"].clone();
     let invoice = browser.open(&node, &format!("/v1/invoices/{}/html", text(&number))).await;
     assert!(invoice.status() == 200 && header(&invoice, "content-type").starts_with("text/html"));
     assert!(!std::fs::read_to_string(ring.nodes[0].data_dir.join("audit.log")).unwrap().contains(code));
@@ -87,7 +86,7 @@ async fn a_link_gives_no_more_than_the_token_that_asked_for_it() {
 
     let short = ci.post("/v1/login-links", json!({ "ttl_s": 1 })).await.unwrap();
     let expires: jiff::Timestamp = text(&short["expires_at"]).parse().unwrap();
-    until(WAIT_TIMEOUT, || async { jiff::Timestamp::now() > expires }).await.unwrap();
+    ring.wait_until("the link expires", || async { jiff::Timestamp::now() > expires }).await;
     assert_eq!(Browser::redeem(&ci, &short).await.err(), Some(401));
 
     // At the limit of sessions, a new one would evict the oldest, which is its own issuer.

@@ -1,7 +1,7 @@
 //! Changing the scheduling policy of running nodes.
 
 use super::{problem, run, text};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, causeway, input, items, shell_task, until};
+use e2e::ring::{Ring, RingOptions, causeway, input, items, shell_task};
 use node_cli::{CliError, Client, Extra};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -30,10 +30,7 @@ async fn weights_and_rules_are_previewed_applied_kept_and_reset() {
         .post("/v1/pools/main/signal", json!({ "carbon_g_per_kwh": 10, "cpu_core_hour_micro": 900_000 }))
         .await
         .unwrap();
-    let knows_both = || async {
-        items(&origin.get("/v1/pools", vec![]).await.unwrap()).iter().any(|pool| pool["carbon_g_per_kwh"] == 10)
-    };
-    until(WAIT_TIMEOUT, knows_both).await.unwrap();
+    ring.wait_for(0, "/v1/pools", |page| items(page).iter().any(|pool| pool["carbon_g_per_kwh"] == 10)).await;
     let anywhere = || shell_task("anywhere", "touch out", &[]);
     let cheap = run(&origin, anywhere()).await;
     assert_eq!(cheap["place"]["region"], "r0");
@@ -72,20 +69,19 @@ async fn weights_and_rules_are_previewed_applied_kept_and_reset() {
     assert_eq!(cli(&ring, 1, "scheduling set input_bytes_max=1_000").0, Some(0));
     assert_eq!(run(&origin, with_input).await["state"], "succeeded");
 
-    let foresees = || async { cli(&ring, 1, "scheduling preview refuse_regions=r0").1.contains("2 of 2 recent tasks") };
-    until(WAIT_TIMEOUT, foresees).await.unwrap();
+    ring.wait_for_output(1, "scheduling preview refuse_regions=r0", "2 of 2 recent tasks").await;
     assert_eq!(cli(&ring, 1, "scheduling set refuse_region=r0").0, Some(2));
     assert_eq!(cli(&ring, 1, "scheduling set refuse_regions=r0").0, Some(0));
     let plan = async || origin.post("/v1/plans", shell_task("there", "touch out", &["r1"])).await.unwrap();
     let is_refused = || async { plan().await["refusals"].to_string().contains("does not accept tasks from r0") };
     assert!(is_refused().await);
     ring.kill_and_restart(1).await.unwrap();
-    until(WAIT_TIMEOUT, is_refused).await.unwrap();
+    ring.wait_until("the restarted provider refuses r0", is_refused).await;
     let (_, shown) = cli(&ring, 1, "scheduling show");
     assert!(shown.lines().any(|line| line.starts_with("refuse_regions") && line.contains("stored")), "{shown}");
 
     assert_eq!(cli(&ring, 1, "scheduling reset --yes").0, Some(0));
     let view = ring.client(1).unwrap().get(PATH, vec![]).await.unwrap();
     assert_eq!((&view["revision"], &view["policy"]), (&json!(3), &view["configured"]));
-    until(WAIT_TIMEOUT, || async { plan().await["feasible"] == true }).await.unwrap();
+    ring.wait_until("the provider accepts r0 again", || async { plan().await["feasible"] == true }).await;
 }

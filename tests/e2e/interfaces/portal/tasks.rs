@@ -1,7 +1,7 @@
 //! What the task pages need: searches and counts, documents, validation, and parts of logs.
 
 use super::{Browser, one_node, problem, run, text, with_token};
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, items, shell_task, until};
+use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, ended, has, items, shell_task};
 use node_cli::Client;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -39,7 +39,7 @@ async fn tasks_are_searched_and_counted_also_after_a_restart() {
     run(&admin, huge).await;
     let waiting = admin.post("/v1/tasks", shell_task("slow", "sleep 600", &[])).await.unwrap();
     let path = format!("/v1/tasks/{}", text(&waiting["id"]));
-    until(WAIT_TIMEOUT, || async { admin.get(&path, vec![]).await.unwrap()["state"] == "running" }).await.unwrap();
+    ring.wait_for(0, &path, has("/state", "running")).await;
 
     let (id, at) = (text(&second["id"]), text(&second["submitted_at"]));
     for restarts in [false, true] {
@@ -136,9 +136,9 @@ async fn the_size_and_any_range_of_a_log_can_be_read_during_and_after_the_run(ri
         node.post("/v1/tasks", shell_task("chatty", "seq 300000; echo oops >&2; sleep 600", &["r1"])).await.unwrap();
     let (id, browser) = (text(&task["id"]), Browser::log_in(&node).await);
     let sizes = async || node.get(&format!("/v1/tasks/{id}/logs:size"), vec![]).await.unwrap();
-    until(WAIT_TIMEOUT, || async { sizes().await["stderr_bytes"] == 5 }).await.unwrap();
-    // The streams are separate pipes, so the last lines of standard output may be logged later.
-    until(WAIT_TIMEOUT, || async { sizes().await["stdout_bytes"] == expected.len() }).await.unwrap();
+    // The streams are separate pipes, so either may be logged first.
+    let is_complete = |sizes: &Value| sizes["stderr_bytes"] == 5 && sizes["stdout_bytes"] == expected.len();
+    ring.wait_for(0, &format!("/v1/tasks/{id}/logs:size"), is_complete).await;
 
     for complete in [false, true] {
         if complete {

@@ -9,9 +9,17 @@ mkdir bin
 printf '#!/bin/sh\nexec "$PROGRAM" --data-dir "${AT:-$NODE0}" "$@"\n' > bin/causeway
 chmod +x bin/causeway
 
+# Seconds that any wait may take, as `WAIT_TIMEOUT` in the tests' library. Only a hang reaches it.
+WAIT_S=180
+
+# eventually COMMAND...: repeats the command until it succeeds, with pauses that grow from 0.1 to 0.5 s.
 eventually() {
-  local deadline=$((SECONDS + 120))
-  until "$@"; do [ $SECONDS -lt $deadline ] || return 1; sleep 0.2; done
+  local deadline=$((SECONDS + WAIT_S)) tenths=0
+  until "$@"; do
+    [ $SECONDS -lt $deadline ] || return 1
+    tenths=$((tenths < 5 ? tenths + 1 : 5))
+    sleep "0.$tenths"
+  done
 }
 
 # prints TEXT COMMAND...: the command succeeds, and its output contains the text.

@@ -45,13 +45,29 @@ async fn commands_and_ports_reach_a_run_in_another_region_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_wait_for_an_element_that_its_array_has_not_submitted() {
-    scenario(&ring(1).await, "elements", &[]);
+async fn runs_on_an_undisturbed_node_are_entered() {
+    let ring = ring(1).await;
+    e2e::share!(
+        &ring,
+        [
+            commands_wait_for_an_element_that_its_array_has_not_submitted,
+            openssh_copies_and_forwards_without_a_server_in_the_run,
+            streams_pass_a_forward_proxy_and_nginx
+        ]
+    )
+    .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openssh_copies_and_forwards_without_a_server_in_the_run() {
-    scenario(&ring(1).await, "openssh", &[]);
+async fn commands_wait_for_an_element_that_its_array_has_not_submitted(ring: &Ring) {
+    scenario(ring, "elements", &[]);
+}
+
+async fn openssh_copies_and_forwards_without_a_server_in_the_run(ring: &Ring) {
+    scenario(ring, "openssh", &[]);
+}
+
+async fn streams_pass_a_forward_proxy_and_nginx(ring: &Ring) {
+    scenario(ring, "proxies", &[]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,11 +80,6 @@ async fn ssh_behaves_as_a_real_sshd_does() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_workspace_has_a_tasks_inputs_and_outlives_its_limits() {
     scenario(&ring(2).await, "limits", &[]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_pass_a_forward_proxy_and_nginx() {
-    scenario(&ring(1).await, "proxies", &[]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

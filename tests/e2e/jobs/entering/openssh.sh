@@ -36,3 +36,4 @@ through "http://localhost:$(cat port)/copy/%E6%B7%B1/data" | cmp - tree/深/data
 through "$URL/livez" && false
 through "http://127.0.0.2:$(cat port)/" && false
 kill -0 $!
+causeway cancel job --yes

@@ -37,3 +37,4 @@ NO_PROXY=0.0.0.0 prints direct at 0.0.0.0 exec job -- echo direct
 [ "$(grep -c 'CONNECT 0.0.0.0' proxy.log)" = 1 ]
 port=$(python3 -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])')
 fails 6 'through HTTPS_PROXY' at 0.0.0.0 exec job -- true
+causeway cancel job --yes

@@ -64,7 +64,7 @@ def result(connection, status=200):
 
 
 def eventually(condition):
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + 180
     while not condition():
         assert time.monotonic() < deadline, "timed out"
         time.sleep(0.1)

@@ -6,7 +6,7 @@ KEY=$(cat "$NODE0/api.key")
 # up VERSION SETTINGS [FIELD]: creates or updates the service `smol`, and waits for it.
 up() {
   printf 'name: smol\nrun: exec python3 engine.py\ninputs: [engine.py]\nservice: { model: smol, %s }\n%s\n' "$2" "${3:-}" > smol.yaml
-  causeway service up smol.yaml --env "VERSION=$1" --wait --timeout 120s
+  causeway service up smol.yaml --env "VERSION=$1" --wait --timeout "${WAIT_S}s"
 }
 
 # ask [DELAY]: prints the model's response.

@@ -19,7 +19,7 @@ for _ in 1 2 3 4 5 6; do fails 22 500 post chat/completions '{"model": "smol", "
 causeway exec smol-1 -- touch broken
 until numbers '[2, 3]'; do
   prints 'from one' ask
-  [ $SECONDS -lt 120 ]
+  [ $SECONDS -lt "$WAIT_S" ]
 done
 
 fails 7 'its requests fail' up failing "$SETTINGS"

@@ -8,7 +8,7 @@ eventually holds "sum(r['number'] <= 3 for r in s['replicas']) == 2"
 for node in "$NODE0" "$NODE1"; do AT=$node causeway pool uncordon main; done
 
 eventually holds "len(ready) == 3 and ready[-1]['number'] == 4"
-causeway service down smol --yes --wait --timeout 120s
+causeway service down smol --yes --wait --timeout "${WAIT_S}s"
 open_tasks 0
 # The lost replica has no checkpoint, but the time in which it served is charged.
 is_charged() {

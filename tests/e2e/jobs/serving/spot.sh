@@ -12,5 +12,5 @@ holds "s['replicas'][2]['spot']"
 # The floor serves throughout, and the spot replica returns after the owner's task.
 until holds "[r['spot'] for r in ready] == [False, True] and ready[0]['number'] == 1"; do
   prints 'from one' ask
-  [ $SECONDS -lt 120 ]
+  [ $SECONDS -lt "$WAIT_S" ]
 done

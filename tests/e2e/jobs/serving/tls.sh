@@ -2,7 +2,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
 printf 'name: smol\nrun: exec python3 engine.py\ninputs: [engine.py]\nservice: { replicas: 1 }\n' > smol.yaml
-causeway service up smol.yaml --env VERSION=one --wait --timeout 120s
+causeway service up smol.yaml --env VERSION=one --wait --timeout "${WAIT_S}s"
 url=$(shown "s['url']")
 key=$(causeway service key create smol app)
 [[ $url == https://* ]]

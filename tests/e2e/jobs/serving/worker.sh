@@ -9,7 +9,7 @@ up one 'replicas: 1' $'max_runtime: 60s\ngrace_period: 1s\nresources: { cpu: 0.2
 asking=$!
 until holds "[r['number'] for r in s['replicas']] == [2]"; do
   sleep 2
-  [ $SECONDS -lt 120 ]
+  [ $SECONDS -lt "$WAIT_S" ]
 done
 touch replaced
 ends $asking 0

@@ -4,7 +4,6 @@ use adapters::testkit::cloud::{SimulatedCloud, SimulatedHost};
 use e2e::ports::Port;
 use e2e::ring::{
     Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, ended, files_below, holds, items, shell_task, submit,
-    until,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -47,7 +46,7 @@ impl Site {
 
     /// Waits for a new server, and returns its user data.
     async fn next_server(&self) -> String {
-        until(WAIT_TIMEOUT, || async { !self.cloud.lock().asked.is_empty() }).await.expect("a server is created");
+        self.ring.wait_until("a server is created", || async { !self.cloud.lock().asked.is_empty() }).await;
         let server = self.cloud.lock().asked.remove(0);
         String::from_utf8(data_encoding::BASE64.decode(server["user_data"].as_str().unwrap().as_bytes()).unwrap())
             .unwrap()
@@ -74,7 +73,7 @@ impl Site {
         assert!(self.ring.client(0).unwrap().get("/v1/adapters/openstack", vec![]).await.is_err());
         assert_eq!((self.secrets().as_str(), self.cloud.lock().servers.len()), ("", 0));
         let is_closed = || async { TcpStream::connect(("127.0.0.1", self.port.number)).is_err() };
-        until(WAIT_TIMEOUT, is_closed).await.expect("the gateway closes");
+        self.ring.wait_until("the gateway closes", is_closed).await;
     }
 }
 
@@ -107,7 +106,7 @@ async fn one_command_shares_a_cloud_and_the_result_survives_a_restart() {
     document["resources"]["chips"] = json!({ "model": "NVA100S80", "count": 1 });
     let is_feasible =
         || async { client.post("/v1/plans", document.clone()).await.is_ok_and(|it| it["feasible"] == true) };
-    until(WAIT_TIMEOUT, is_feasible).await.expect("the pool is offered");
+    site.ring.wait_until("the pool is offered", is_feasible).await;
     let task = submit(&client, &document, "task").await.unwrap();
     site.run_next_server().await;
     let task = ended(&client, task["id"].as_str().unwrap(), WAIT_TIMEOUT).await.unwrap();
@@ -124,7 +123,7 @@ async fn one_command_shares_a_cloud_and_the_result_survives_a_restart() {
                 .status
                 .success()
     };
-    until(WAIT_TIMEOUT, is_removed).await.expect("it can be removed");
+    site.ring.wait_until("it can be removed", is_removed).await;
     site.assert_untouched().await;
 }
 

@@ -4,10 +4,9 @@ use super::{core_limits, id_of, is_up, run, start};
 use e2e::bench::inventory::{cloud_of, in_step, node_over};
 use e2e::bench::plugins::remote_entry;
 use e2e::ports::Port;
-use e2e::ring::{WAIT_TIMEOUT, binary, ended, output, shell_task, submit, until};
+use e2e::ring::{WAIT_TIMEOUT, binary, ended, output, shell_task, submit};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, Command};
-use std::time::Duration;
 
 /// A plugin process started by the test, not by the node. Dropping this stops it.
 struct Dialler(Child);
@@ -42,22 +41,19 @@ async fn a_remote_plugin_dials_in_survives_a_node_kill_and_is_revoked() {
     let mut program = Command::new(binary("causeway-adapter-local").expect("is built"));
     let plugin = Dialler::start(program.stderr(std::fs::File::create(&log).expect("a file")), &door, &pass);
     let said = |words: &str| std::fs::read_to_string(&log).expect("reads").matches(words).count();
-    until(WAIT_TIMEOUT, || is_up(&ring, "own")).await.expect("dials in");
+    ring.wait_until("dials in", || is_up(&ring, "own")).await;
     assert_eq!(core_limits(plugin.0.id()), ["1", "1"], "a core file would hold credentials");
 
     let client = ring.client(0).expect("runs");
     let document = shell_task("far", "echo started >> out; while [ ! -e go ]; do sleep 0.05; done", &[]);
     let id = id_of(&submit(&client, &document, "far").await.expect("is accepted"));
-    let path = format!("/v1/tasks/{id}");
-    let running = || async { client.get(&path, vec![]).await.is_ok_and(|task| task["state"] == "running") };
-    until(WAIT_TIMEOUT, running).await.expect("runs");
-    let before = client.get(&path, vec![]).await.expect("answers");
+    let before = ring.wait_for_state(0, &id, "running").await;
 
     ring.nodes[0].kill().expect("dies");
-    until(WAIT_TIMEOUT, || async { said("cannot be reached") >= 4 }).await.expect("its waits grow to the longest");
+    ring.wait_until("its waits grow to the longest", || async { said("cannot be reached") >= 4 }).await;
     ring.nodes[0].start().expect("starts");
     let client = ring.nodes[0].wait_up(WAIT_TIMEOUT).await.expect("comes back");
-    until(Duration::from_secs(10), || is_up(&ring, "own")).await.expect("the plugin is back");
+    ring.wait_until("the plugin is back", || is_up(&ring, "own")).await;
     let runs = std::fs::read_dir(ring.nodes[0].data_dir.join("runs")).expect("a folder");
     let works: Vec<_> = runs.flatten().map(|run| run.path().join("work")).filter(|work| work.is_dir()).collect();
     assert_eq!(works.len(), 1, "{works:?}");
@@ -70,12 +66,12 @@ async fn a_remote_plugin_dials_in_survives_a_node_kill_and_is_revoked() {
     let so_far = failures();
     run(&ring, &["adapter", "revoke", "own", "--yes"], 0);
     assert!(run(&ring, &["adapter", "passes"], 0).contains("revoked"));
-    until(WAIT_TIMEOUT, || async { failures() >= so_far + 2 }).await.expect("it is cut off, and dials in vain");
+    ring.wait_until("it is cut off, and dials in vain", || async { failures() >= so_far + 2 }).await;
     assert!(!is_up(&ring, "own").await);
     let refused = || async {
         client.post("/v1/plans", document.clone()).await.is_ok_and(|plan| plan.to_string().contains("adapter_down"))
     };
-    until(WAIT_TIMEOUT, refused).await.expect("its pool takes no work");
+    ring.wait_until("its pool takes no work", refused).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

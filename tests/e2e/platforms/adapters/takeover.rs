@@ -3,8 +3,9 @@
 use super::{id_of, run};
 use adapters::testkit::cloud::{SimulatedCloud, SimulatedHost};
 use e2e::ports::Port;
-use e2e::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, ended, output, shell_task, submit, until};
-use node_cli::Client;
+use e2e::ring::{
+    Ring, RingOptions, WAIT_TIMEOUT, binary, causeway, command, contains, ended, output, shell_task, submit,
+};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::path::Path;
@@ -41,10 +42,6 @@ fn stdout(ring: &Ring, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-async fn is_running(client: &Client, id: &str) -> bool {
-    client.get(&format!("/v1/tasks/{id}"), vec![]).await.is_ok_and(|task| task["state"] == "running")
-}
-
 /// A task that prints a line, waits for the file `go`, and prints another.
 fn waiting_task(name: &str, go: &str) -> Value {
     let script = format!("echo before; echo started >> out; while [ ! -e {go} ]; do sleep 0.1; done; echo after");
@@ -67,11 +64,7 @@ async fn add_standby(ring: &mut Ring, ports: &[Port]) -> usize {
     let (token, file) = (stdout(ring, &["standby", "invite", "-q"]), ring.nodes[at].config.display().to_string());
     ring.nodes[at].run(&["standby", "join", token.trim(), "--config", &file]).unwrap();
     ring.nodes[at].start().unwrap();
-    let client = ring.client(0).unwrap();
-    let can_take_over = || async {
-        client.get("/v1/standby", vec![]).await.is_ok_and(|pair| pair["in_sync"] == true && pair["automatic"] == true)
-    };
-    until(WAIT_TIMEOUT, can_take_over).await.expect("the standby catches up");
+    ring.wait_for(0, "/v1/standby", |pair| pair["in_sync"] == true && pair["automatic"] == true).await;
     at
 }
 
@@ -97,7 +90,7 @@ async fn runs_through_a_plugin_and_on_a_worker_continue_across_a_takeover() {
     worker.args(["--cores=1", "--memory=1G", "--storage=1G", "--dir"]).arg(folder.join("worker"));
     let _worker = start(&mut worker, &folder.join("worker.log"));
     let on_worker = id_of(&submit(&client, &waiting_task("worker", "go"), "worker").await.unwrap());
-    until(WAIT_TIMEOUT, || is_running(&client, &on_worker)).await.expect("the worker runs its task");
+    ring.wait_for_state(0, &on_worker, "running").await;
 
     let pass = folder.join("pass").display().to_string();
     run(&ring, &["adapter", "invite", "cloud", "--out", &pass], 0);
@@ -109,11 +102,9 @@ async fn runs_through_a_plugin_and_on_a_worker_continue_across_a_takeover() {
     let _plugin = start(&mut plugin, &folder.join("plugin.log"));
     let mut document = waiting_task("cloud", &folder.join("go").display().to_string());
     document["resources"]["chips"] = json!({ "model": "NVA100S80", "count": 1 });
-    let is_offered =
-        || async { client.get("/v1/pools", vec![]).await.is_ok_and(|pools| pools.to_string().contains("NVA100S80")) };
-    until(WAIT_TIMEOUT, is_offered).await.expect("the plugin reports its servers");
+    ring.wait_for(0, "/v1/pools", contains("NVA100S80")).await;
     let on_cloud = id_of(&submit(&client, &document, "cloud").await.unwrap());
-    until(WAIT_TIMEOUT, || async { !cloud.lock().asked.is_empty() }).await.expect("a server is created");
+    ring.wait_until("a server is created", || async { !cloud.lock().asked.is_empty() }).await;
     let server = cloud.lock().asked.remove(0);
     let script = data_encoding::BASE64.decode(server["user_data"].as_str().unwrap().as_bytes()).unwrap();
     let (script, mut runner) = (String::from_utf8(script).unwrap(), Command::new(binary("causeway-runner").unwrap()));
@@ -121,14 +112,14 @@ async fn runs_through_a_plugin_and_on_a_worker_continue_across_a_takeover() {
         runner.env(name, script.split(&format!("{name}='")).nth(1).and_then(|rest| rest.split('\'').next()).unwrap());
     }
     let mut runner = start(runner.env("CAUSEWAY_RUN_DIR", &folder), &folder.join("runner.log"));
-    until(WAIT_TIMEOUT, || is_running(&client, &on_cloud)).await.expect("the runner runs its task");
+    ring.wait_for_state(0, &on_cloud, "running").await;
 
     let standby = add_standby(&mut ring, &ports).await;
     let mut follow = Command::from(command(&ring.nodes[0].data_dir, &["task", "logs", &on_cloud, "-f"]).unwrap());
     let followed = folder.join("followed");
     let mut follow = start(follow.stdout(File::create(&followed).unwrap()), &folder.join("follow.log"));
     let has_printed = || async { std::fs::read_to_string(&followed).unwrap() == "before\n" };
-    until(WAIT_TIMEOUT, has_printed).await.expect("the log is followed");
+    ring.wait_until("the log is followed", has_printed).await;
 
     let mut fences = Vec::new();
     for id in [&on_worker, &on_cloud] {
@@ -156,5 +147,5 @@ async fn runs_through_a_plugin_and_on_a_worker_continue_across_a_takeover() {
     assert_eq!(std::fs::read_to_string(&followed).unwrap(), "before\nafter\n");
     assert!(cloud.lock().asked.is_empty(), "no second server was created");
     let is_released = || async { cloud.lock().servers.is_empty() };
-    until(WAIT_TIMEOUT, is_released).await.expect("the plugin deletes the server for the new node");
+    ring.wait_until("the plugin deletes the server for the new node", is_released).await;
 }
