@@ -24,8 +24,8 @@ if [[ ! -x $program || (-n ${WITH_API:-} && ! -f $api) ]]; then
   mkdir -p "$folder/source"
   git archive "$commit" | tar -xm -C "$folder/source"
   # With today's light profile and build folder, the dependencies are compiled already. Crates of one version would collide there.
-  # The state machines stay unoptimised, because only the simulator needs their speed.
-  sed -n '/^\[profile.dev\]/,/^\[profile.release\]/{/^consensus-\|^netsim/!p}' Cargo.toml >"$folder/profile.toml"
+  # Our own crates stay unoptimised, because the old program runs too briefly to repay that.
+  sed -n '/^\[profile.dev\]/,/^\[profile.release\]/{/^consensus-\|^netsim\|^adapter-\|^cpi/!p}' Cargo.toml >"$folder/profile.toml"
   # Other variables for build scripts would rebuild their crates, now and again in the next build of this clone.
   sed -n '/^\[env\]/,$p' .cargo/config.toml >>"$folder/profile.toml"
   # Cargo would merge the commit's own profile into it.
