@@ -24,6 +24,7 @@ PORTAL  := portal/node_modules/.package-lock.json
 NPM     := scripts/npm.sh $(CARGO_TARGET_DIR)/tmp
 
 # make ring: DELAY=0 turns off the simulated latency; KEEP=0 stops after the job; DATA is the ring's data folder.
+# PROGRAMS is an unpacked package, or another folder with its programs.
 DELAY ?= 1
 KEEP  ?= auto
 DATA  ?= ring
@@ -36,7 +37,7 @@ SEEDS   ?= 2000
 # make backends: which of scripts/backends/*.sh to run (there is also slurm24); KEEP=1 leaves the platforms running
 BACKENDS ?= local rest slurm kubernetes kubelet openstack vmware containers
 # make upgrade-test: the commit to upgrade from, or OLD=path/to/causeway for a program that is already built
-OLD_COMMIT ?= 0d3bb1c
+OLD_COMMIT ?= $(shell cat tests/released/last-release)
 # make marathon
 MARATHON_SITES ?= workers slurm
 MARATHON_SEEDS ?= 1 2 3
@@ -96,9 +97,9 @@ test-helm: $(if $(PROGRAMS),,build) ## install the Helm chart against a real API
 	@scripts/setup.sh helm
 	@tests/packages/helm/run.sh
 
-ring: setup ## five regions on this machine, three tasks placed across them, and one on a work order (DELAY=0, KEEP=0, DATA=dir)
-	$(CARGO) build --workspace --bin causeway --bin causeway-demo
-	$(BIN)/causeway lab up --data $(DATA) --delay $(DELAY) --keep $(KEEP)
+ring: $(if $(PROGRAMS),,setup) ## five regions on this machine, and tasks placed across them (PROGRAMS=folder compiles nothing; DELAY=0, KEEP=0, DATA=dir)
+	$(if $(PROGRAMS),,$(CARGO) build --workspace --bin causeway --bin causeway-demo)
+	@scripts/ring.sh "$${PROGRAMS:-$(BIN)}" --data "$(DATA)" --delay $(DELAY) --keep $(KEEP)
 
 test: setup ## all tests, the simulator's fault scenarios, a two-minute mix and marathon, and the portal's browser tests
 	@$(MAKE) --jobs 2 tools test-build
@@ -119,9 +120,13 @@ test-mix:
 	$(NEEDS) left-out $(MISSING) mix || $(STAGE) "mix" $(BIN)/soak --mix --seed $(SEED) --regions 2 \
 		--events kill,provider-restored,project-removed --output $(CARGO_TARGET_DIR)/soak
 test-marathon:
-	$(NEEDS) left-out $(MISSING) marathon || $(STAGE) "marathon" $(MARATHON) --only die drain replace --seed $(SEED) --slack 20
+	$(NEEDS) left-out $(MISSING) marathon || $(STAGE) "marathon" $(MARATHON) --only die drain replace --seed $(SEED) --slack 3
 test-browser:
 	$(NEEDS) left-out $(MISSING) browser || $(STAGE) "browser tests" make test-portal
+
+.PHONY: test-busy
+test-busy: tools test-build ## the Rust tests beside two busy loops, which shows tests that race (TEST=part_of_a_name selects some)
+	$(STAGE) "Rust tests beside two busy loops" scripts/ci/busy.sh $(NEXTEST) --filterset "$$($(NEEDS) filter $(MISSING))" $(TEST)
 
 test-portal: $(PORTAL) ## the portal in Chromium, against the programs of the last `make build` or `make test`
 	@scripts/setup.sh browser
@@ -148,8 +153,8 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/packages/host/*.sh) \
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh tests/packages/windows/run.sh \
 	$(wildcard scripts/backends/kubelet/*.sh) \
-	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh
-LINTED_PYTHON := tests/marathon scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/bench-environment.py tests/counterparts/chat tests/packages/helm
+	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh scripts/ring.sh scripts/ci/busy.sh scripts/deny.sh scripts/syft.sh
+LINTED_PYTHON := tests/marathon scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py tests/counterparts/chat tests/packages/helm
 
 quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
@@ -158,12 +163,14 @@ quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, w
 	$(STAGE) "ruff format" "$$(scripts/python.sh)/ruff" format --check --no-cache $(LINTED_PYTHON)
 	$(STAGE) "prettier" env -C portal npx prettier --check --log-level warn .
 
-check: quick check-slow ## formatting, lints, types and the public Rust items; changes nothing
+check: quick check-slow ## formatting, lints, types, licences, advisories and the public Rust items; changes nothing
 
 check-slow: setup $(PORTAL)
 	$(STAGE) "clippy" scripts/ci/lints.py
 	$(STAGE) "checks of scripts" $(IDLE) make check-scripts
 	$(STAGE) "checks of the portal" $(IDLE) make check-portal
+	$(STAGE) "cargo-deny" $(IDLE) scripts/deny.sh
+	$(STAGE) "licences of the packages" $(IDLE) python3 -B -m unittest discover scripts/licenses
 	$(STAGE) "rustdoc and the API check" $(IDLE) make api-check
 check-scripts:
 	shellcheck $(LINTED_SCRIPTS)
@@ -171,7 +178,7 @@ check-scripts:
 	modules=$$($(NPM))/node_modules && cd tests/counterparts/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
 	tools=$$(scripts/python.sh) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
 		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples tests/marathon \
-		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ scripts/backends/kubelet scripts/api scripts/ci scripts/cargo.py scripts/bench-environment.py tests/packages/helm
+		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ scripts/backends/kubelet scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py tests/packages/helm
 	python3 -B -m unittest discover scripts/ci
 check-portal:
 	cd portal && npm run typecheck && npx eslint .
@@ -198,6 +205,25 @@ bench-checkpoint: release-tools ## checkpoints of MIB (2048) MiB in FILES (4) fi
 
 bench-exec: release-tools ## the benchmarks of exec and scp; needs root and sshd
 	$(CARGO) test --release --workspace --test e2e -- --ignored --nocapture entering::measure
+
+.PHONY: bench-timings bench-mesh bench-platforms trial-slow-link
+bench-timings: build ## the timings that tests record, against their targets (needs an idle machine; FOLDERS=path selects some)
+	scripts/bench-timings.py $(FOLDERS)
+
+bench-mesh: setup ## requests a second between two nodes' meshes, over QUIC and TCP
+	$(CARGO) test --release --lib --package workspace-features --package node-mesh -- --ignored --nocapture requests_per_second
+
+PLATFORMS = $(or $(CAUSEWAY_BACKENDS_DIR),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/causeway/backends)
+bench-platforms: release-tools ## 1,000 short jobs through the Slurm and Kubernetes plugins, after `make backends KEEP=1 BACKENDS="slurm kubernetes"`
+	runner=$$(CARGO="$(CARGO)" scripts/runner.sh) && CAUSEWAY_RUNNER=$$runner CAUSEWAY_SLURM=$(PLATFORMS)/slurm \
+		$(CARGO) test --release --workspace --test adapters -- --ignored --nocapture g_short_tasks
+	export CAUSEWAY_KUBERNETES=$(PLATFORMS)/kubernetes/run; for variables in "" CAUSEWAY_BY_RUNNER=1; do \
+		env $$variables $(CARGO) test --release --workspace --test adapters -- --ignored --nocapture measure_short_jobs || exit; \
+	done
+
+trial-slow-link: build ## a region joins a registry of 10,000 identifiers over a link of 500 kbit/s (needs root)
+	@scripts/setup.sh test
+	$(CARGO) test --workspace --test e2e -- --ignored relaying::
 
 GATEWAY_TOOLS = $(CARGO_TARGET_DIR)/gateway-tools
 gateway-tools:
@@ -263,6 +289,10 @@ mix-overspend: build ## shows that the mix finds a hard limit that is exceeded, 
 upgrade-test: build ## a rolling upgrade from the last release under load (OLD_COMMIT=151be17, or OLD=path/to/causeway)
 	old=$$($(if $(OLD),realpath -e -- "$(OLD)",scripts/old-release.sh $(OLD_COMMIT))) \
 		&& CAUSEWAY_OLD=$$old $(CARGO) test --workspace --test e2e -- --ignored --nocapture upgrade:: billing::
+
+.PHONY: record-release
+record-release: setup ## record COMMIT as a release, and begin the next version (docs/internals/releases.md)
+	scripts/record-release.py $(or $(COMMIT),$(error name the released commit, as in COMMIT=v0.5.0)) $(if $(ARCHIVE),--archive "$(ARCHIVE)")
 
 .PHONY: test-host
 test-host: ## the packages on a host with systemd, in a QEMU guest (needs root; slow; options: tests/packages/host/run.sh)

@@ -50,7 +50,6 @@ jobs:
           - fuzz MINUTES=5
           - upgrade-test
           - test-busy
-          - build test-portal CRAWL=all
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     steps:

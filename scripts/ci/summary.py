@@ -42,7 +42,7 @@ def main() -> None:
 
     slowest = sorted(PASSED_TEST.findall(output), key=lambda found: float(found[1]))[-10:]
     print("The slowest tests:", *(line for line, _ in slowest), sep="\n")
-    print(*re.findall(r"^(?:time:|left behind by) .*", output, re.MULTILINE), sep="\n")
+    print(*re.findall(r"^(?:time:|left behind by|deny:) .*", output, re.MULTILINE), sep="\n")
 
     counts = totals(output)
     print(f"{counts['passed']} passed, {max(counts['failed'], int(has_failed))} failed, {counts['skipped']} skipped")

@@ -483,7 +483,7 @@ fn controller(cluster: &Path, verb: &str) {
 /// Benchmark: short tasks through the plugin and through `sbatch` in turn, `CAUSEWAY_SLURM_RATE` (default 1000) of
 /// each.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Slurm: make backends BACKENDS=slurm"]
+#[ignore = "a benchmark: make bench-platforms"]
 async fn g_short_tasks_beside_sbatch() {
     const ROUNDS: usize = 4;
     const AT_ONCE: usize = 8;

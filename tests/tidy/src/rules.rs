@@ -53,9 +53,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["consensus/raft/"]),
     ("rocksdb", &["consensus/store/"]),
     ("bincode", &["consensus/core/src/codec.rs", "tests/golden/"]),
-    ("cgroups_rs", &["adapters/builtin/src/local/"]),
     ("landlock", &["adapters/builtin/src/local/"]),
-    ("bollard", &["adapters/host/src/container.rs"]),
     (
         "axum",
         &[
@@ -116,9 +114,9 @@ const SHORT_LIVED_SPAWNS: &str = "
 /// A longer file has more than one job.
 const LINES_MAX: usize = 700;
 
-struct Source {
-    path: String,
-    text: String,
+pub(crate) struct Source {
+    pub path: String,
+    pub text: String,
 }
 
 impl Source {
@@ -148,7 +146,7 @@ impl Source {
     }
 }
 
-fn sources() -> Vec<Source> {
+pub(crate) fn sources() -> Vec<Source> {
     let root = root();
     let mut folders: Vec<PathBuf> = LAYERS.iter().map(|(folder, _)| root.join(folder)).collect();
     let mut out = Vec::new();
@@ -157,7 +155,7 @@ fn sources() -> Vec<Source> {
             let path = entry.path();
             let name = entry.file_name();
             if path.is_dir() {
-                if name != "target" {
+                if name != "target" && name != "generated" {
                     folders.push(path);
                 }
             } else if path.extension().is_some_and(|extension| extension == "rs") {
@@ -216,7 +214,7 @@ fn dependencies_follow_the_layers() {
     for package in &packages {
         let (own, may_use) = layer(package);
         for other in dependencies(package)
-            .filter(|one| !["golden", "node-testkit"].contains(&name(one)) || one["kind"] != "dev")
+            .filter(|one| !["golden", "node-testkit", "timing"].contains(&name(one)) || one["kind"] != "dev")
             .map(name)
         {
             let Some(theirs) = layers.get(other) else { continue };

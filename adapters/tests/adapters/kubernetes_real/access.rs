@@ -13,7 +13,7 @@ fn read(file: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn the_vault_secret_can_be_refused_expiring_or_a_client_certificate() {
     let cluster = open_with(json!({ "ca_file": null, "ca_pem": read("certs/ca.crt") })).await;
     let put = |secret: &str| cluster.vault.put("cluster-token", Secret::new(secret.into())).expect("stored");
@@ -31,7 +31,7 @@ async fn the_vault_secret_can_be_refused_expiring_or_a_client_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn a_token_file_and_a_token_command_are_read_again() {
     let dir = tempfile::tempdir().expect("a folder");
     let file = dir.path().join("token");
@@ -56,7 +56,7 @@ async fn a_token_file_and_a_token_command_are_read_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn pods_that_would_be_refused_show_in_the_health() {
     for (config, cause) in [
         (json!({ "run_as": "image" }), "violates PodSecurity"),
@@ -74,7 +74,7 @@ async fn pods_that_would_be_refused_show_in_the_health() {
 
 /// The namespace becomes stricter after the plugin's dry run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn a_pod_security_refusal_ends_the_run_without_a_timeout() {
     let admin = open(false).await;
     let enforce = async |level: &str| {
@@ -101,7 +101,7 @@ impl Drop for Suspended {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn a_silent_server_costs_neither_the_plugin_nor_a_run() {
     let cluster = open(false).await;
     let dir = tempfile::tempdir().expect("a folder");

@@ -22,7 +22,7 @@ async fn parts_of(adapter: &PluginAdapter, id: &str, profile: &str) -> Option<(u
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn accelerator_partitions_are_counted() {
     let cluster = open(true).await;
     let adapter = &cluster.adapter;
@@ -63,7 +63,7 @@ async fn claim(adapter: &PluginAdapter, id: &str) -> Option<(u64, u64)> {
 
 /// A claim for runs is reported as a volume, and as full while a pod mounts it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn a_volume_claim_is_reported_and_mounted() {
     use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
     let cluster = open_with(serde_json::json!({ "work": {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 /// The API server accepts each manifest in the namespace that it declares.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn a_real_server_accepts_the_manifests() {
     let folder = std::env::var_os("CAUSEWAY_KUBERNETES").map(PathBuf::from).expect("CAUSEWAY_KUBERNETES is not set");
     let client = administrator(&folder).await;

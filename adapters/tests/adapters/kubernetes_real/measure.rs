@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Alternates between the plugin and `kubectl create`. `CAUSEWAY_JOBS` sets the total number of Jobs. With
 /// `CAUSEWAY_BY_RUNNER=1` the plugin's Jobs execute the runner; `kubectl`'s always execute the plain command.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a measurement; needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "a benchmark: make bench-platforms"]
 async fn measure_short_jobs() {
     const ROUNDS: usize = 4;
     let by_runner = std::env::var_os("CAUSEWAY_BY_RUNNER").is_some();

@@ -5,7 +5,7 @@ use adapters::contract::{Adapter as _, LogStream, RunRequest, RunState};
 use cpi::reason::ReasonCode;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn failed_runs_report_their_reason() {
     // Without a runner, the reasons come from Kubernetes alone.
     let cluster = open(false).await;
@@ -43,7 +43,7 @@ async fn failed_runs_report_their_reason() {
 
 /// The plugin reserves accelerator nodes for runs that request chips, even if no label does so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn runs_without_chips_leave_nodes_with_chips_alone() {
     let cluster = open(false).await;
     let client = administrator(&cluster.folder).await;
@@ -77,7 +77,7 @@ async fn runs_without_chips_leave_nodes_with_chips_alone() {
 
 /// The kernel kills a child of the command, and the shell reports only an exit code.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn an_oom_killed_child_is_reported_as_oom() {
     let cluster = open(true).await;
     let greedy = request(&["sh", "-c", "head -c 400000000 /dev/zero | tail -c 399999999 > /dev/null; exit $?"]);
@@ -87,7 +87,7 @@ async fn an_oom_killed_child_is_reported_as_oom() {
 
 /// A released key can be reused at once, even if events of the previous run are still arriving.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn a_key_may_be_used_again_at_once() {
     let cluster = open(true).await;
     let again = request(&["true"]);
@@ -99,7 +99,7 @@ async fn a_key_may_be_used_again_at_once() {
 
 /// A killed plugin re-attaches to its runs and creates no duplicates.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn a_killed_plugin_finds_its_runs() {
     let cluster = open(true).await;
     let adapter = &cluster.adapter;

@@ -31,7 +31,7 @@ async fn free_chips(cluster: &Cluster, id: &str) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn each_class_gets_its_own_node_and_then_waits_with_the_schedulers_reason() {
     let cluster = open(true).await;
     cluster.health_shows(true, "is offered as GENGPU").await;
@@ -54,7 +54,7 @@ async fn each_class_gets_its_own_node_and_then_waits_with_the_schedulers_reason(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn runs_stay_in_their_pool() {
     let admin = open(false).await;
     let label = async |value: Value| {
@@ -86,7 +86,7 @@ async fn runs_stay_in_their_pool() {
 
 /// The test takes the part of Kueue's controller.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn a_queued_run_waits_is_admitted_and_is_evicted() {
     let cluster = open_with(json!({ "queue": "team", "schedule_patience_ms": 1, "start_patience_ms": 1 })).await;
     let (key, other) = (sleeper(&cluster, "cpu-64c-256g", 0).await, sleeper(&cluster, "cpu-64c-256g", 0).await);
@@ -125,7 +125,7 @@ async fn a_queued_run_waits_is_admitted_and_is_evicted() {
 
 /// The pod is refused at first, and then waits for a node for longer than the start timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn a_passing_refusal_does_not_end_the_run() {
     let gated = json!({ "spec": { "schedulingGates": [{ "name": "test" }] } });
     let cluster = open_with(json!({ "pod_template": gated, "start_patience_ms": 0 })).await;
@@ -145,7 +145,7 @@ async fn a_passing_refusal_does_not_end_the_run() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn an_init_container_brings_the_runner() {
     for source in ["download".to_owned(), runner()] {
         let cluster = open_with(json!({ "runner": source, "runner_image": "causeway.test/host" })).await;

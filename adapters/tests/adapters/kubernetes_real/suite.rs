@@ -84,7 +84,7 @@ async fn suite(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a control plane: scripts/backends/kubernetes.sh"]
+#[ignore = "needs a control plane: make backends BACKENDS=kubernetes"]
 async fn the_suite() {
     let cluster = open(true).await;
     let chips = vec![ChipKind::Gpu, ChipKind::Npu, ChipKind::Fpg];
@@ -106,7 +106,7 @@ async fn on_kubelets() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs real kubelets: scripts/backends/kubelet.sh"]
+#[ignore = "needs real kubelets: make backends BACKENDS=kubelet"]
 async fn a_kubelet_runs_an_unprivileged_task_with_shared_memory_and_a_downloaded_runner() {
     let cluster = on_kubelets().await;
     let script = "[ $(id -u) = 65534 ] || exit 11; grep -q 'CapBnd:.0*$' /proc/self/status || exit 12; \
@@ -119,7 +119,7 @@ async fn a_kubelet_runs_an_unprivileged_task_with_shared_memory_and_a_downloaded
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs real kubelets: scripts/backends/kubelet.sh"]
+#[ignore = "needs real kubelets: make backends BACKENDS=kubelet"]
 async fn a_kubelet_explains_a_volume_that_cannot_be_mounted() {
     let template = serde_json::json!({ "spec": {
         "volumes": [{ "name": "keys", "secret": { "secretName": "absent" } }],
@@ -134,7 +134,7 @@ async fn a_kubelet_explains_a_volume_that_cannot_be_mounted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs real kubelets: scripts/backends/kubelet.sh"]
+#[ignore = "needs real kubelets: make backends BACKENDS=kubelet"]
 async fn a_kubelet_passes_the_suite() {
     let cluster = on_kubelets().await;
     let results = suite(&cluster, "tasks", KUBELETS, Vec::new(), "a kubelet with containerd").await;

@@ -300,9 +300,8 @@ async fn addresses_that_cannot_be_used_are_named() {
     assert!(taken.contains(&address), "{taken}");
 }
 
-/// A benchmark: run with `--ignored --nocapture`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a measurement"]
+#[ignore = "a benchmark: make bench-mesh"]
 async fn requests_per_second() {
     for listen in [QUIC, TCP] {
         let nodes = ring(2, listen).await;
