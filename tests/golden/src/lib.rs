@@ -1,22 +1,29 @@
-//! Checks types against the recorded bytes of released formats, in `tests/released/golden`.
+//! Checks types against the recorded bytes of released formats.
 //!
-//! A file has one sample a line. `CAUSEWAY_GOLDEN_WRITE=1` records a missing file, and never changes one that exists.
+//! A file has one sample a line, and never changes. `tests/released/golden` has each format as it was first recorded,
+//! which `CAUSEWAY_GOLDEN_WRITE=1` does for a new one. The fields and variants that a format has gained since are in the
+//! `golden` folder of the release that added them, which `make record-release` writes.
+//!
+//! A test that uses this crate has `golden` in its path, so that `make record-release` selects it.
 
+mod calls;
+mod files;
 mod samples;
 mod tables;
 
+pub use calls::call;
 pub use tables::table;
 
 use ciborium::Value;
 use data_encoding::HEXLOWER;
+use files::{first_recorded, recorded};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value as Json;
-use std::path::Path;
 
 /// Asserts that the recorded bincode, after the byte `version`, decodes to the same named fields and encodes back.
 pub fn binary<T: Serialize + DeserializeOwned>(name: &str, version: u8) {
-    let record = || samples::of::<T>(false).iter().map(|sample| binary_line(version, sample)).collect();
-    for line in recorded(name, record).lines() {
+    let generate = || Ok(samples::of::<T>(false)?.iter().map(|sample| binary_line(version, sample)).collect());
+    for line in recorded(name, &generate).lines() {
         assert_eq!(reread::<T>(version, line).as_deref(), Ok(line), "the released format {name} has changed");
     }
 }
@@ -24,7 +31,7 @@ pub fn binary<T: Serialize + DeserializeOwned>(name: &str, version: u8) {
 /// Asserts that the recorded JSON decodes, and keeps every field when it is encoded again. Fields may be added.
 pub fn json<T: Serialize + DeserializeOwned>(name: &str) {
     let encode = |sample: &T| serde_json::to_string(sample).expect("a sample is valid JSON");
-    let lines = recorded(name, || samples::of::<T>(true).iter().map(encode).collect());
+    let lines = recorded(name, &|| Ok(samples::of::<T>(true)?.iter().map(encode).collect()));
     json_of::<T>(name, &lines.lines().collect::<Vec<_>>());
 }
 
@@ -41,27 +48,17 @@ pub fn json_of<T: Serialize + DeserializeOwned>(name: &str, samples: &[&str]) {
 /// Asserts that `bytes` are the recorded ones. For keys and other formats that serde does not write.
 pub fn exact(name: &str, bytes: &[u8]) {
     let hex = HEXLOWER.encode(bytes);
-    assert_eq!(recorded(name, || vec![hex.clone()]).trim_end(), hex, "the released format {name} has changed");
+    let released = first_recorded(name, &|| Ok(vec![hex.clone()]));
+    assert_eq!(released.trim_end(), hex, "the released format {name} has changed");
 }
 
-/// The samples that [`binary`] has recorded as `name`.
+/// The samples that [`binary`] first recorded as `name`.
 pub fn bytes(name: &str) -> Vec<Vec<u8>> {
-    recorded(name, || panic!("{name} is not recorded")).lines().map(bytes_of).collect()
+    first_recorded(name, &|| Err("check it with `binary` first".to_owned())).lines().map(bytes_of).collect()
 }
 
 fn bytes_of(line: &str) -> Vec<u8> {
     HEXLOWER.decode(line.split(' ').next().unwrap_or_default().as_bytes()).expect("a line starts with its bytes")
-}
-
-fn recorded(name: &str, record: impl FnOnce() -> Vec<String>) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../released/golden/{name}.txt"));
-    if !path.exists() && std::env::var_os("CAUSEWAY_GOLDEN_WRITE").is_some() {
-        std::fs::create_dir_all(path.parent().expect("a folder")).expect("the folder is writable");
-        std::fs::write(&path, record().join("\n") + "\n").expect("the folder is writable");
-    }
-    let text = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(!text.is_empty(), "{name} is not recorded: run this test with CAUSEWAY_GOLDEN_WRITE=1");
-    text
 }
 
 /// The bytes, and the fields by name: without names, two swapped fields of one type would go unnoticed.
@@ -121,7 +118,7 @@ mod tests {
         ($($variants:tt)*) => {{
             #[derive(Serialize, Deserialize)]
             enum Changed { $($variants)* }
-            let mut lines = samples::of::<Released>(false).into_iter().map(|sample| binary_line(1, &sample));
+            let mut lines = samples::of::<Released>(false).unwrap().into_iter().map(|sample| binary_line(1, &sample));
             lines.all(|line| reread::<Changed>(1, &line) == Ok(line))
         }};
     }

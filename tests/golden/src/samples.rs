@@ -23,6 +23,8 @@ const TEXTS: &[&str] = &[
     "2026-01-02",
     "5s",
     "5",
+    "AAEC",
+    "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f",
 ];
 /// Tried in turn where a type validates its number. The first is a month.
 const NUMBERS: &[u16] = &[2026 * 12, 1];
@@ -41,8 +43,8 @@ struct State {
     variants: BTreeSet<(Names, &'static str)>,
 }
 
-/// A few values of `T` that together have every field and variant. Panics if a variant cannot be generated.
-pub(crate) fn of<T: DeserializeOwned>(human_readable: bool) -> Vec<T> {
+/// A few values of `T` that together have every field and variant. Fails if a variant cannot be generated.
+pub(crate) fn of<T: DeserializeOwned>(human_readable: bool) -> Result<Vec<T>, String> {
     let state = RefCell::new(State { human_readable, ..State::default() });
     let (mut samples, mut covered, mut last_error) = (Vec::new(), BTreeSet::new(), String::new());
     for round in 1..=ROUNDS {
@@ -55,7 +57,7 @@ pub(crate) fn of<T: DeserializeOwned>(human_readable: bool) -> Vec<T> {
                 samples.push(sample);
                 covered.extend(variants);
                 if covered.iter().all(|&(names, _)| names.iter().all(|name| covered.contains(&(names, name)))) {
-                    return samples;
+                    return Ok(samples);
                 }
             }
             Ok(_) => {}
@@ -65,7 +67,7 @@ pub(crate) fn of<T: DeserializeOwned>(human_readable: bool) -> Vec<T> {
             }
         }
     }
-    panic!("failed to generate every variant of {}; last error at {last_error}", std::any::type_name::<T>())
+    Err(format!("failed to generate every variant of {}; last error at {last_error}", std::any::type_name::<T>()))
 }
 
 struct Source<'a> {

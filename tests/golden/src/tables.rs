@@ -28,7 +28,7 @@ pub fn table<K: DeserializeOwned, V: Serialize + DeserializeOwned>(
     encode: fn(&V) -> Vec<u8>,
     decode: fn(&[u8]) -> V,
 ) {
-    let key = HEXLOWER.encode(&key(&samples::of(false)[0]));
+    let key = HEXLOWER.encode(&key(&samples::of(false).expect("a key of plain fields")[0]));
     let line_of = |row: &V| {
         let bytes = encode(row);
         if !is_json {
@@ -37,7 +37,8 @@ pub fn table<K: DeserializeOwned, V: Serialize + DeserializeOwned>(
         let (version, json) = bytes.split_at(usize::from(bytes[0].is_ascii_control()));
         format!("{} {}", HEXLOWER.encode(version), String::from_utf8_lossy(json))
     };
-    let text = recorded(name, || [key.clone()].into_iter().chain(samples::of(is_json).iter().map(line_of)).collect());
+    let generate = || Ok([key.clone()].into_iter().chain(samples::of(is_json)?.iter().map(line_of)).collect());
+    let text = recorded(name, &generate);
     assert_eq!(text.lines().next(), Some(key.as_str()), "the keys of {name} have changed");
     for old in text.lines().skip(1) {
         let tail = |line: &str| line.split_once(' ').expect("two columns").1.as_bytes().to_vec();

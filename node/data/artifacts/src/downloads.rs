@@ -28,3 +28,6 @@ pub(crate) fn prune(records: &Records, store: &crate::ArtifactStore) -> Result<(
     }
     Ok(())
 }
+
+#[cfg(test)]
+golden::tables!(binary: DOWNLOADS);

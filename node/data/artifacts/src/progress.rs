@@ -167,3 +167,6 @@ impl ArtifactStore {
 pub async fn ask_progress(mesh: &MeshHandle, member: MemberId, task: TaskId) -> Option<TransferView> {
     mesh.call(PROGRESS, member, &task).await.ok().flatten()
 }
+
+#[cfg(test)]
+golden::calls!(PROGRESS);

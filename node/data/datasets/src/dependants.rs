@@ -208,3 +208,6 @@ impl Source for Datasets {
         Ok(())
     }
 }
+
+#[cfg(test)]
+golden::calls!(EVACUATE);

@@ -205,3 +205,9 @@ impl Datasets {
         self.records().commit(batch).await.map_err(failed)
     }
 }
+
+#[cfg(test)]
+golden::tables!(binary: RECONCILED);
+
+#[cfg(test)]
+golden::calls!(INVENTORY);

@@ -152,3 +152,6 @@ impl Datasets {
         });
     }
 }
+
+#[cfg(test)]
+golden::calls!(OPEN, AWAITED, GRANT, KEEP, CHECK, CLAIM, DROP, PRICE, RENT, LATE_DROP, EGRESS, CACHED);

@@ -224,4 +224,4 @@ pub(crate) struct Written {
 }
 
 #[cfg(test)]
-golden::tables!(json: VERSIONS, COPIES, ORDERS, DROPS, WRITERS, PURCHASES, SALES, SETTINGS; binary: NUMBERS);
+golden::tables!(json: VERSIONS, COPIES, ORDERS, DROPS, WRITERS, PURCHASES, SALES, SETTINGS; binary: NUMBERS, PURGES);

@@ -168,3 +168,6 @@ impl LossWatch {
         Ok(tasks)
     }
 }
+
+#[cfg(test)]
+golden::calls!(CHANGED);

@@ -109,3 +109,6 @@ impl Volumes {
         }
     }
 }
+
+#[cfg(test)]
+golden::calls!(INVENTORY);

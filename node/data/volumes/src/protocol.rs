@@ -75,3 +75,6 @@ impl Status {
         view
     }
 }
+
+#[cfg(test)]
+golden::calls!(MANAGE, DELETE);

@@ -72,3 +72,6 @@ pub(crate) fn replay(billing: &mut Billing<NodeStore>, store: &NodeStore) -> Res
         store.write(&billing.commit(last), batch)?;
     }
 }
+
+#[cfg(test)]
+golden::tables!(json: BACKLOG);

@@ -184,3 +184,6 @@ impl Accounts {
 
 #[cfg(test)]
 golden::tables!(json: GRANTED, RECEIVED);
+
+#[cfg(test)]
+golden::calls!(HISTORY);

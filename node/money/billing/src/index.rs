@@ -276,4 +276,4 @@ pub(crate) async fn build(node: NodeStore, stop: &CancellationToken) {
 }
 
 #[cfg(test)]
-golden::tables!(json: UNSETTLED);
+golden::tables!(json: UNSETTLED; binary: CONFIRMED, INDEXED_STATE);

@@ -18,3 +18,6 @@ pub(crate) fn take(records: &Records) -> Vec<(RunId, Timestamp)> {
     drop(EXTENDED.remove(records, &()));
     leases
 }
+
+#[cfg(test)]
+golden::tables!(json: EXTENDED);

@@ -141,3 +141,6 @@ pub(crate) fn uncorrected_micro(
 pub fn product_of(records: &Records, receipt: &Receipt) -> Result<Product, StoreError> {
     Ok(SoldAs::of_receipt(records, receipt)?.product)
 }
+
+#[cfg(test)]
+golden::tables!(json: SOLD_AS, UNCORRECTED);

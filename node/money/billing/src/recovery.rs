@@ -111,3 +111,6 @@ impl Accounts {
         self.recover_discounts(mesh, partner).await
     }
 }
+
+#[cfg(test)]
+golden::calls!(DOCUMENTS);

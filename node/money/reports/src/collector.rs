@@ -250,4 +250,4 @@ fn totals(receipt: &Receipt, mark: &Mark, g_per_kwh: Option<u32>) -> impl Iterat
 }
 
 #[cfg(test)]
-golden::tables!(binary: SITES, TASKS, RECEIPTS);
+golden::tables!(binary: SITES, MORE_SITES, TASKS, RECEIPTS);

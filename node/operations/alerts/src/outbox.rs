@@ -204,6 +204,9 @@ impl Alerts {
 }
 
 #[cfg(test)]
+golden::tables!(json: OUTBOX);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

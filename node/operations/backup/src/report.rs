@@ -126,3 +126,6 @@ impl RestoreReport {
         self.members.iter().find(|source| source.member == member.0).map_or(unlisted, |source| source.state)
     }
 }
+
+#[cfg(test)]
+golden::tables!(json: REPORT);

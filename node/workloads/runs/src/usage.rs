@@ -39,3 +39,6 @@ async fn sample(table: RunTable, from: MemberId, key: RunKey) -> Vec<Sample> {
 pub async fn read(mesh: &MeshHandle, provider: MemberId, keys: Vec<RunKey>) -> Result<Vec<Vec<Sample>>, CallError> {
     mesh.call(USAGE, provider, &keys).await
 }
+
+#[cfg(test)]
+golden::calls!(USAGE);

@@ -50,3 +50,6 @@ impl TaskService {
         task.custody.binding.as_ref().map(|binding| binding.provider)
     }
 }
+
+#[cfg(test)]
+golden::calls!(DEPARTURES);

@@ -97,3 +97,6 @@ impl ImagePins for Client {
         let _ = self.0.negotiation.update(move |machine, now| machine.handle_host(now, input)).await;
     }
 }
+
+#[cfg(test)]
+golden::calls!(ENDPOINT);

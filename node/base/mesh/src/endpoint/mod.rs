@@ -73,6 +73,12 @@ impl<Q, R> Endpoint<Q, R> {
         Self { name, route, timeout: Duration::from_secs(5), request, response }
     }
 
+    /// The name on the wire, under which the tests record the messages.
+    #[doc(hidden)]
+    pub const fn name(&self) -> &'static str {
+        self.name
+    }
+
     /// Sets how long a caller waits, after which the handler's future is dropped. The default is 5 s.
     #[must_use]
     pub const fn timeout(self, timeout: Duration) -> Self {

@@ -149,3 +149,6 @@ impl Exchange {
         }
     }
 }
+
+#[cfg(test)]
+golden::calls!(REPORT, FETCH);

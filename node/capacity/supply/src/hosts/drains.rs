@@ -153,3 +153,6 @@ impl Hosts {
         Ok(())
     }
 }
+
+#[cfg(test)]
+golden::tables!(json: DRAINS);

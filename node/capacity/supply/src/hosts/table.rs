@@ -90,3 +90,6 @@ impl HostTable {
         lock(&self.hosts).values().flat_map(|host| &host.faults).cloned().collect()
     }
 }
+
+#[cfg(test)]
+golden::tables!(json: HOSTS);

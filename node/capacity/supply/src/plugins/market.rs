@@ -243,7 +243,7 @@ impl Plugins {
 }
 
 #[cfg(test)]
-golden::tables!(json: SPOT, SERIES);
+golden::tables!(json: SPOT, SERIES, BOOKING);
 
 #[cfg(test)]
 mod tests {

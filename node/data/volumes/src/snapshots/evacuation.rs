@@ -188,3 +188,6 @@ impl Snapshots {
         Err(refused(format!("there is no other place for it ({why})")))
     }
 }
+
+#[cfg(test)]
+golden::calls!(EVACUATE);

@@ -136,6 +136,9 @@ impl Read for PieceReader {
 }
 
 #[cfg(test)]
+golden::calls!(EXPORT);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

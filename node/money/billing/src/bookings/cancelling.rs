@@ -101,6 +101,9 @@ impl Bookings {
 }
 
 #[cfg(test)]
+golden::calls!(DATED_CHANGE);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use consensus_core::internal::CancellationTerms;

@@ -245,3 +245,6 @@ impl DeliveryWatch {
         Ok(faults)
     }
 }
+
+#[cfg(test)]
+golden::calls!(CHANGED);

@@ -145,3 +145,6 @@ impl Bookings {
         Ok(self.update_sales().await.map_err(|error| error.detail)?)
     }
 }
+
+#[cfg(test)]
+golden::calls!(COPIES, PURCHASES);

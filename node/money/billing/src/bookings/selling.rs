@@ -239,3 +239,6 @@ impl Bookings {
         Ok(())
     }
 }
+
+#[cfg(test)]
+golden::calls!(OFFERS, CHANGE);

@@ -134,3 +134,6 @@ impl CreditNotes {
         }
     }
 }
+
+#[cfg(test)]
+golden::calls!(REQUEST);

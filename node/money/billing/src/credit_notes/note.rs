@@ -107,3 +107,6 @@ pub(super) fn of_run(records: &Records, run: RunId) -> Result<Vec<Note>, ApiErro
         NOTES.rows(records).within(&run.task).values().collect::<Result<_, _>>().map_err(internal)?;
     Ok(notes.into_iter().filter(|note| note.run == run).collect())
 }
+
+#[cfg(test)]
+golden::tables!(json: NOTES; binary: OPEN);

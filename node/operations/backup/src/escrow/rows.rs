@@ -116,3 +116,6 @@ fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
     }
     replace_file(path, content)
 }
+
+#[cfg(test)]
+golden::tables!(binary: BASELINE);

@@ -99,3 +99,6 @@ impl TaskCheckpoints {
         noted.await.map_err(|error| error.to_string())
     }
 }
+
+#[cfg(test)]
+golden::calls!(DELIVERED);

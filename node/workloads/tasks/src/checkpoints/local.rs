@@ -232,3 +232,6 @@ impl TaskCheckpoints {
         .await
     }
 }
+
+#[cfg(test)]
+golden::calls!(SHARE, RENEW);

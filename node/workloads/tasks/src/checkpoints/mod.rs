@@ -266,3 +266,6 @@ async fn blocking<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
 ) -> Result<T, String> {
     spawn_blocking(operation).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
+
+#[cfg(test)]
+golden::calls!(OFFER);

@@ -387,6 +387,9 @@ impl Repairer for TaskFiles {
 }
 
 #[cfg(test)]
+golden::calls!(HOLDING);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -38,3 +38,6 @@ pub(crate) fn forget_lifting(records: &Records, batch: &mut RecordBatch, task: T
         LIFTED.delete(batch, &task);
     }
 }
+
+#[cfg(test)]
+golden::tables!(json: POLICIES, VOLUME_RESTRICTIONS, LIFTED, DEFERRED_RESTRICTIONS);

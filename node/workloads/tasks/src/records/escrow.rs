@@ -131,3 +131,6 @@ impl TaskRecords {
         self.merge_copies(me)
     }
 }
+
+#[cfg(test)]
+golden::tables!(binary: ESCROWED);

@@ -292,3 +292,9 @@ impl TaskReadModel {
         }
     }
 }
+
+#[cfg(test)]
+golden::tables!(json: AWAITED; binary: STAGED);
+
+#[cfg(test)]
+golden::calls!(COPIES);

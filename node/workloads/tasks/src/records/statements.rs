@@ -21,3 +21,6 @@ impl TaskRecords {
         STATEMENTS.rows(&self.records).from(&key(0)).through(&key(u8::MAX)).map(|row| Ok(row?.1)).collect()
     }
 }
+
+#[cfg(test)]
+golden::tables!(binary: STATEMENTS);

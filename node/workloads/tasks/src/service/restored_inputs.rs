@@ -104,3 +104,6 @@ impl TaskService {
         Ok(true)
     }
 }
+
+#[cfg(test)]
+golden::calls!(RETURN_INPUTS);

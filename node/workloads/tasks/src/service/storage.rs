@@ -200,3 +200,6 @@ impl TaskService {
         }
     }
 }
+
+#[cfg(test)]
+golden::calls!(EVICT);

@@ -158,3 +158,6 @@ impl Budgets {
 
 #[cfg(test)]
 golden::tables!(json: COPIES);
+
+#[cfg(test)]
+golden::calls!(UPDATE, FETCH);

@@ -292,3 +292,6 @@ impl TaskService {
         Ok(())
     }
 }
+
+#[cfg(test)]
+golden::tables!(json: BUILDS);

@@ -248,3 +248,6 @@ fn describe(change: Change, task: &TaskView, cause: &TaskView) -> (String, Strin
     lines.push(format!("causeway task status {}", task.id));
     (headline, lines.join("\n"))
 }
+
+#[cfg(test)]
+golden::tables!(json: SUBSCRIPTIONS);

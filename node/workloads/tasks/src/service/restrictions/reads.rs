@@ -152,3 +152,6 @@ impl TaskService {
         entry
     }
 }
+
+#[cfg(test)]
+golden::calls!(REPORT);
