@@ -80,7 +80,7 @@ async fn two_regions_without_a_route_work_through_a_third_and_prefer_a_direct_li
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes a minute and needs tc and curl: scripts/cargo.py test --workspace --test e2e relaying:: -- --ignored"]
+#[ignore = "takes a minute and needs tc and curl: make trial-slow-link"]
 async fn a_region_joins_over_a_link_of_500_kbit() {
     let mut network = Network::new(&RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
     network.link(0, 1).unwrap();

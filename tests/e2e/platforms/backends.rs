@@ -259,7 +259,7 @@ fn document(case: &Case, gate: &Path, input: &[u8]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Slurm and Kubernetes: scripts/backends/ring.sh"]
+#[ignore = "needs Slurm and Kubernetes: make backends BACKENDS='slurm kubernetes'"]
 async fn tasks_run_on_slurm_in_one_region_and_on_kubernetes_in_another() {
     let gateways = [(); 2].map(|()| Port::take().expect("a port"));
     let options = RingOptions {

@@ -75,7 +75,7 @@ async fn a_remote_plugin_dials_in_survives_a_node_kill_and_is_revoked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs podman and the image of the plugins: scripts/backends/containers.sh"]
+#[ignore = "needs podman and the image of the plugins: make backends BACKENDS=containers"]
 async fn a_plugin_dials_in_from_the_image_with_the_manifests_restrictions() {
     let image = std::env::var("CAUSEWAY_PLUGINS_IMAGE").expect("CAUSEWAY_PLUGINS_IMAGE");
     let (door, cloud) = (Port::take().expect("a port"), cloud_of(4).await);
