@@ -11,8 +11,8 @@ shift
 [[ -e $folder ]] || die "there is no folder $folder"
 [[ -d $folder ]] || die "$folder is a file. Unpack the package (tar -xf FILE, or dpkg-deb -x FILE FOLDER), and name that folder."
 
-# A folder of programs, an unpacked tarball, and an unpacked .deb or RPM.
-for program in "$folder"/{.,bin,usr/bin}/causeway; do
+# A folder of programs, a tarball's own folder, an unpacked .deb or RPM, and the folder in which a tarball was unpacked.
+for program in "$folder"/{.,bin,usr/bin,causeway-*/bin}/causeway; do
   [[ -f $program ]] || continue
   [[ -x $program ]] || die "$program is not executable. Run: chmod +x $(dirname "$program")/causeway*"
 

@@ -211,8 +211,8 @@ impl DatasetRepair {
         let (key, version) = entry;
         let name = reference(key);
         let (kind, summary, next_step) = if version.stored_in.is_empty() {
-            let next_step =
-                "Upload it again with `causeway data put`, restore a backup with its artifacts, or delete it.";
+            let next_step = "Upload it again with `causeway data put`, restore a backup with its artifacts, or delete it. \
+                The upload also becomes the latest version; delete that one if tasks should keep reading a newer one.";
             (DATASET_LOST, format!("no region has a whole copy of dataset {name} any more"), next_step)
         } else if self.present_copies(version) < 2
             && (!version.lost_in.is_empty() || (version.copies > 1 && !self.candidates(entry).is_empty()))

@@ -127,12 +127,12 @@ async fn a_deposit_from_before_the_backup_or_from_another_history_changes_nothin
 /// A restored node of 0.4.0 would believe the claim, and issue the missed deposit's version numbers again.
 #[tokio::test(start_paused = true)]
 async fn a_running_holder_that_missed_a_deposit_does_not_claim_to_have_the_latest() {
-    let regions = Regions::start().await;
+    let mut regions = Regions::start().await;
     regions.set(1, Some(b"deposited")).await;
 
     regions.home.network.cut_off(HOST);
     regions.set(1, Some(b"missed")).await;
-    regions.home.stop.cancel();
+    regions.home = regions.home.restart_after(MINUTE).await;
     regions.home.network.reconnect(HOST);
 
     let found = regions.home.mesh.call(FIND, HOST, &()).await.unwrap();
