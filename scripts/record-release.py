@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -59,7 +59,7 @@ def begin_next_version(version: str) -> None:
 def copy_data(archive: Path, draft: Path) -> None:
     """The nodes' clocks will be set to the first full hour after the archive's last change."""
     with tarfile.open(archive) as members:
-        last_change = datetime.fromtimestamp(max(member.mtime for member in members), timezone.utc)
+        last_change = datetime.fromtimestamp(max(member.mtime for member in members), UTC)
 
     shutil.copyfile(archive, draft / "data.tar.xz")
     (draft / "recorded-at").write_text(f"{last_change + timedelta(hours=1):%Y-%m-%dT%H}:00:00Z\n")

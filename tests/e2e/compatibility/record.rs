@@ -22,7 +22,10 @@ fn add_data(ring: &ReleasedRing, time: Timestamp) {
 
     let name = format!("written-{}", time.as_second());
     let script = "mkdir -p model state && seq 100000 > model/weights && date > state/s && wc -l model/weights";
-    run("run -q --no-workdir --output model --checkpoint state --name", &[&name, "--", "sh", "-c", script]);
+    run(
+        "run -q --no-workdir --fetch model --output fetched-model --checkpoint state --name",
+        &[&name, "--", "sh", "-c", script],
+    );
 }
 
 fn stored(ring: &ReleasedRing, last: &Release) -> Value {
@@ -31,7 +34,9 @@ fn stored(ring: &ReleasedRing, last: &Release) -> Value {
     // An open statement and a volume's rent keep growing.
     let lists = &mut stored["lists"];
     lists["beijing statements"].as_array_mut().unwrap().retain(|row| row["state"] == "agreed");
-    lists["beijing receipts"].as_array_mut().unwrap().retain(|row| row["kind"] != "volume");
+    for receipts in ["beijing receipts", "dalian receipts"] {
+        lists[receipts].as_array_mut().unwrap().retain(|row| row["kind"] != "volume");
+    }
 
     stored.as_object_mut().unwrap().append(ring.read_all().as_object_mut().unwrap());
     stored
