@@ -12,7 +12,7 @@
 set -euo pipefail
 for name in DEB RPM PROGRAMS OLD; do [ -z "${!name:-}" ] || export "$name=$(realpath -e "${!name}")"; done
 cd "$(dirname "$0")/../../.."
-: "${CARGO_TARGET_DIR:=${XDG_CACHE_HOME:-$HOME/.cache}/causeway/target}" "${OLD_COMMIT:=0d3bb1c}"
+: "${CARGO_TARGET_DIR:=${XDG_CACHE_HOME:-$HOME/.cache}/causeway/target}" "${OLD_COMMIT:=$(< tests/released/last-release)}"
 : "${GUEST:=$CARGO_TARGET_DIR/host}"
 export GUEST
 if [ -n "${DEB:-}" ] && [ -z "${RPM:-}" ]; then : "${SCENARIOS:=service upgrade}"; else : "${SCENARIOS:=service upgrade rpm}"; fi

@@ -170,6 +170,9 @@ fn roster(nodes: &[Node]) -> Vec<RosterEntry> {
 }
 
 /// Members 1 to `count`, all connected with one another.
+///
+/// Only the smaller id of each pair can dial at first. If both did, as they do on a busy machine, one of the two
+/// connections would be closed later, and the pair could be disconnected for a moment after this has returned.
 async fn ring(count: u64, listen: &str) -> Vec<Node> {
     let mut nodes = Vec::new();
     for member in 1..=count {
@@ -177,12 +180,21 @@ async fn ring(count: u64, listen: &str) -> Vec<Node> {
     }
     let everyone = roster(&nodes);
     for node in &nodes {
-        node.mesh.set_roster(everyone.clone());
+        let mut entries = everyone.clone();
+        for entry in entries.iter_mut().filter(|entry| entry.member < node.mesh.me()) {
+            entry.addresses.clear();
+        }
+        node.mesh.set_roster(entries);
     }
+
     for node in &nodes {
         for other in 1..=count {
             within(node.mesh.connected(MemberId(other))).await.expect("in the roster");
         }
+    }
+
+    for node in &nodes {
+        node.mesh.set_roster(everyone.clone());
     }
     nodes
 }
