@@ -171,15 +171,15 @@ fn roster(nodes: &[Node]) -> Vec<RosterEntry> {
 
 /// Members 1 to `count`, all connected with one another.
 ///
-/// Only the smaller id of each pair can dial at first. If both did, as they do on a busy machine, one of the two
-/// connections would be closed later, and the pair could be disconnected for a moment after this has returned.
+/// A pair's first connection must last. It would be closed if both sides dialled, as they do on a busy machine, or if it
+/// arrived before the listener's roster. So only the smaller id can dial at first, and it gets its roster last.
 async fn ring(count: u64, listen: &str) -> Vec<Node> {
     let mut nodes = Vec::new();
     for member in 1..=count {
         nodes.push(start(member, listen).await);
     }
     let everyone = roster(&nodes);
-    for node in &nodes {
+    for node in nodes.iter().rev() {
         let mut entries = everyone.clone();
         for entry in entries.iter_mut().filter(|entry| entry.member < node.mesh.me()) {
             entry.addresses.clear();

@@ -145,6 +145,10 @@ async fn full_queues_and_oversized_frames_fail_immediately() {
     let mut nodes = ring(2, QUIC).await;
     let class = StreamClass::Logs;
     let limits = class.limits();
+
+    // A response shows that both sides have kept the connection.
+    ask(&nodes[0], 2, class, b"warm").await.expect("answered");
+
     let large = Bytes::from(vec![0; limits.frame_bytes_max + 1]);
     let refused = nodes[0].mesh.send(MemberId(2), class, large);
     assert!(matches!(refused, Err(MeshError::TooLarge { .. })), "{refused:?}");
@@ -152,7 +156,6 @@ async fn full_queues_and_oversized_frames_fail_immediately() {
     assert_eq!(to_unknown, Err(MeshError::Unknown { member: MemberId(9) }));
 
     // The peer serves as many as it may; the next one is Busy.
-    ask(&nodes[0], 2, class, b"warm").await.expect("answered");
     let mut hanging = Vec::new();
     for _ in 0..limits.serving_max {
         let mesh = nodes[0].mesh.clone();
