@@ -45,7 +45,9 @@ use node_supply::plugins::{Plugins, PluginsError, StoredPoolsError};
 use node_supply::pools::PoolService;
 use node_supply::{digests, operations};
 use node_tasks::negotiation;
-use node_tasks::negotiation::{Inbox, NegotiationHandle, NegotiationParts, Scorer, disk_watch, roster_age};
+use node_tasks::negotiation::{
+    Inbox, NegotiationHandle, NegotiationParts, Scorer, connections, disk_watch, roster_age,
+};
 use node_tasks::observer::RunObserver;
 use node_tasks::port::Tasks;
 use node_tasks::records::{TaskRecords, TaskRecordsError};
@@ -220,7 +222,6 @@ impl Placement {
             ArtifactFetcher::new(*me, store.clone(), Arc::new(mesh.clone())).bounded(config.artifacts.total_bytes_max);
         store.set_transfers(config.transfers.clone());
         store.serve_progress(mesh);
-        mesh.set_congestion_control(&config.transfers.congestion_control);
         store.set_results_ms(config.artifacts.result_ttl_s.saturating_mul(1000));
 
         // A plugin of that name replaces the built-in backend.
@@ -367,6 +368,7 @@ impl Placement {
             "roster_age",
             roster_age::watch(parts.registry.clone(), negotiation.clone(), age_max, stop.clone()),
         );
+        background::spawn("reconnections", connections::watch(mesh.clone(), negotiation.clone(), stop.clone()));
         background::spawn("disk_watch", disk_watch::watch(store.clone(), negotiation.clone(), stop.clone()));
         let retention = Retention {
             unpinned: Duration::from_secs(config.artifacts.unused_ttl_s),

@@ -70,7 +70,7 @@ impl Default for NegotiationConfig {
             hold_ttl_ms: 3_000,
             plan_ttl_ms: 60_000,
             lease_ttl_ms: 30_000,
-            renew_every_ms: 10_000,
+            renew_every_ms: 5_000,
             resend_every_ms: 2_000,
             backoff_ms_min: 500,
             backoff_ms_max: 15_000,

@@ -112,6 +112,13 @@ impl Negotiator {
         self.out.capabilities.insert(member, capabilities);
     }
 
+    /// Reports that `member` has a new connection, after a loss or in place of another.
+    #[doc(hidden)]
+    pub fn handle_connection(&mut self, now: Now, member: MemberId) {
+        self.provider.reconnected(now, member, &mut self.out);
+        self.settle(now);
+    }
+
     /// Applies a notice that a member returned from [`Self::poll_notice`]. Unknown ones are ignored.
     pub fn handle_notice(&mut self, now: Now, from: MemberId, notice: &Extensions) {
         self.handle_stop_notice(now, from, notice);

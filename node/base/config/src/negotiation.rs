@@ -25,8 +25,9 @@ section! {
         /// Milliseconds without a renewal after which a run's lease expires, 5000 to 600000. A shorter lease detects a
         /// lost region sooner, but reschedules tasks more often on an unreliable link.
         pub lease_ttl_ms: u64 = 30_000,
-        /// Milliseconds between renewals, at most a third of `lease_ttl_ms`.
-        pub lease_renew_ms: u64 = 10_000,
+        /// Milliseconds between renewals, at most a third of `lease_ttl_ms`. A renewal without a reply is repeated
+        /// sooner, and at once when a lost connection returns.
+        pub lease_renew_ms: u64 = 5_000,
         /// Minimum milliseconds between capacity digests sent to the federation, 200 to 600000. In a large federation
         /// the interval grows to 6 ms per member, and the digest lifetime grows with it.
         pub digest_interval_ms: u64 = 2_000,

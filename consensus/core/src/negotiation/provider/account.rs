@@ -14,6 +14,8 @@ pub struct OriginUsage {
     pub holds_unused: u32,
     pub round: u64,
     pub rounds: VecDeque<(u64, Monotonic, Vec<Attempt>)>,
+    /// Consecutive renewal requests since the last reply or reconnection.
+    pub unanswered: u32,
     /// The origin's region and country, for policy checks.
     pub place: Option<RegionPlace>,
     /// The origin's membership is not active, so it may place no new work.

@@ -1,4 +1,7 @@
 //! Lease renewal: one request per origin and period. A renewal is measured from when the request was sent.
+//!
+//! A request without a reply is repeated after a fifth of the period, then with exponential backoff up to the period,
+//! and at once when the origin connects again. So a run outlasts an outage of nearly its lease minus one period.
 
 use super::{Due, Provider};
 use crate::extension::tags;
@@ -6,12 +9,14 @@ use crate::negotiation::action::RunOrder;
 use crate::negotiation::message::{Attempt, Message, Progress, RENEW_ITEMS_MAX, Renew, Renewed};
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::record::LeasePhase;
-use crate::time::Now;
+use crate::time::{Monotonic, Now};
 use cpi::ids::MemberId;
 use std::collections::BTreeSet;
 
-/// Number of renewal periods for which a late reply is accepted.
+/// A late reply is accepted while it can extend a lease, and always if it is to one of this many latest requests.
 const ROUNDS_KEPT: usize = 4;
+/// The first retry follows its request after the period divided by this.
+const RETRY_DIVISOR: u64 = 5;
 
 impl Provider {
     /// Handles the origin's reply to a renewal request.
@@ -19,6 +24,13 @@ impl Provider {
         let Some(account) = self.accounts.get_mut(&from) else { return };
         let Some(position) = account.rounds.iter().position(|(round, ..)| *round == renewed.round) else { return };
         let Some((_, sent, runs)) = account.rounds.remove(position) else { return };
+
+        // The latest request needs no retry.
+        if renewed.round == account.round {
+            account.unanswered = 0;
+            self.timers.arm(Due::Renew(from), sent.plus_ms(self.config.renew_every_ms));
+        }
+
         let superseded: BTreeSet<Attempt> = renewed.superseded.into_iter().collect();
         let unanswered: BTreeSet<Attempt> = renewed.unanswered.into_iter().collect();
         let until = sent.plus_ms(self.config.lease_ttl_ms);
@@ -63,9 +75,18 @@ impl Provider {
     pub fn woke(&mut self, now: Now) {
         for (origin, account) in &mut self.accounts {
             account.rounds.clear();
+            account.unanswered = 0;
             if !account.leases.is_empty() {
                 self.timers.arm(Due::Renew(*origin), now.mono);
             }
+        }
+    }
+
+    /// Renews the leases of an origin that has a new connection. The old one may have lost a request or its reply.
+    pub(crate) fn reconnected(&mut self, now: Now, origin: MemberId, out: &mut Outbox) {
+        if let Some(account) = self.accounts.get_mut(&origin) {
+            account.unanswered = 0;
+            self.ask_renewal(now, origin, out);
         }
     }
 
@@ -74,6 +95,7 @@ impl Provider {
         let Some(account) = self.accounts.get_mut(&origin) else { return };
         if account.leases.is_empty() {
             account.rounds.clear();
+            account.unanswered = 0;
             return;
         }
         let complete = account.leases.len() <= RENEW_ITEMS_MAX;
@@ -86,10 +108,20 @@ impl Provider {
             let renew = Renew { round, incarnation: self.incarnation, runs: runs.to_vec(), complete };
             out.send(origin, Message::Renew(renew));
         }
+
         let kept = ROUNDS_KEPT * leases.len().div_ceil(RENEW_ITEMS_MAX);
-        while account.rounds.len() > kept {
+        let is_expired = |sent: Monotonic| sent.plus_ms(self.config.lease_ttl_ms) <= now.mono;
+        while account.rounds.len() > kept && account.rounds.front().is_some_and(|(_, sent, _)| is_expired(*sent)) {
             account.rounds.pop_front();
         }
-        self.timers.arm(Due::Renew(origin), now.mono.plus_ms(self.config.renew_every_ms));
+
+        let period_ms = self.config.renew_every_ms;
+        let mut delay_ms = period_ms;
+        if !leases.is_empty() {
+            let retry_ms = (period_ms / RETRY_DIVISOR).max(1).saturating_mul(1 << account.unanswered.min(3));
+            delay_ms = retry_ms.min(period_ms);
+            account.unanswered = account.unanswered.saturating_add(1);
+        }
+        self.timers.arm(Due::Renew(origin), now.mono.plus_ms(delay_ms));
     }
 }

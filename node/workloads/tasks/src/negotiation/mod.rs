@@ -11,6 +11,8 @@
 //! driver never waits for a peer: a full send queue is treated as no response.
 
 mod batches;
+#[doc(hidden)]
+pub mod connections;
 mod control;
 pub mod copies;
 mod copy_repair;
