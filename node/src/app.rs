@@ -277,7 +277,8 @@ impl Node {
         }
         let ca_file = shown_certificate(&config, &http, &stop)?;
         let addresses = announced(&config, &mesh.listening());
-        let ticket_listener = tickets::serve(&config, &state, &tickets, (&http, ca_file.clone()), addresses).await?;
+        let api = (&http, ca_file.clone());
+        let ticket_listener = tickets::serve(&config, &state, &tickets, api, addresses, &mesh).await?;
         let service_listener = serve_services(&gateway_listen, gateway, &http)?;
         let published = publish(&config, &http, mesh.listening(), ca_file)?;
         tracing::info!(
@@ -373,7 +374,9 @@ async fn start_mesh(
         federation: membership.federation,
         settings: MeshSettings { version: parts::version(), ..MeshSettings::try_from(&config.mesh)? },
     };
-    Ok(Mesh::start(&identity.transport_seed(), mesh, late.handlers()).await?)
+    let mesh = Mesh::start(&identity.transport_seed(), mesh, late.handlers()).await?;
+    mesh.set_congestion_control(&config.transfers.congestion_control);
+    Ok(mesh)
 }
 
 async fn start_registry(

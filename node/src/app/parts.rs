@@ -74,27 +74,35 @@ pub(super) fn is_loopback(address: &str) -> bool {
     address.starts_with("/ip4/127.") || address.starts_with("/ip6/::1/")
 }
 
-/// Updates this member's addresses in the registry whenever they differ from `addresses`.
+/// Keeps this member's addresses in the registry equal to `configured`, plus those at which members have reached it.
 pub(super) async fn announce(
-    me: MemberId,
-    addresses: Vec<String>,
+    mesh: MeshHandle,
+    configured: Vec<String>,
     registry: RegistryHandle,
     signer: Signer,
     mut members: Members,
 ) {
+    let mut reachability = mesh.watch_reachability();
     loop {
         let differs = {
             let records = members.borrow_and_update();
-            let own = records.iter().find(|record| record.member == me);
-            own.filter(|own| own.addresses != addresses).map(|own| own.revision)
+            let view = reachability.borrow_and_update();
+            records.iter().find(|record| record.member == mesh.me()).and_then(|own| {
+                let addresses = node_mesh::internal::addresses_to_announce(&configured, &own.addresses, &view);
+                (own.addresses != addresses).then_some((own.revision, addresses))
+            })
         };
         match differs {
             None => {
-                if members.changed().await.is_err() {
+                let changed = tokio::select! {
+                    changed = members.changed() => changed,
+                    changed = reachability.changed() => changed,
+                };
+                if changed.is_err() {
                     return;
                 }
             }
-            Some(expected_revision) => {
+            Some((expected_revision, addresses)) => {
                 let update = MemberUpdate {
                     expected_revision,
                     addresses: Some(addresses.clone()),

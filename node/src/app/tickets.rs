@@ -5,6 +5,7 @@ use node_config::internal::Config;
 use node_http::server::HttpServer;
 use node_http::state::AppState;
 use node_http::ticket_listener;
+use node_mesh::MeshHandle;
 use node_tasks::tickets::{OwnEndpoint, Tickets, host_of};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,6 +17,7 @@ pub(super) async fn serve(
     tickets: &Tickets,
     (api, certificate): (&HttpServer, Option<PathBuf>),
     mesh_addresses: Vec<String>,
+    mesh: &MeshHandle,
 ) -> anyhow::Result<Option<HttpServer>> {
     let (listener, certificate_file) = match config.tickets.listen.parse() {
         Ok(address) => {
@@ -27,10 +29,21 @@ pub(super) async fn serve(
         }
         Err(_) => (None, certificate),
     };
+    let address = listener.as_ref().unwrap_or(api).address();
+    let is_tls = certificate_file.is_some();
     let url = match config.tickets.url.as_str() {
-        "" => url_of(listener.as_ref().unwrap_or(api).address(), certificate_file.is_some(), &mesh_addresses),
+        "" => url_of(address, is_tls, &mesh_addresses),
         url => url.to_owned(),
     };
+
+    if config.tickets.url.is_empty() && address.ip().is_unspecified() {
+        let host = public_host(address, &mesh_addresses);
+        let reachability = mesh.watch_reachability();
+        tickets.derive_url(Box::new(move || {
+            let host = node_mesh::internal::public_host(&host, &reachability.borrow())?;
+            Some(url_at(&host, address.port(), is_tls))
+        }));
+    }
     tracing::info!(url, "accepting tickets");
     tickets.announce(OwnEndpoint { url, certificate_file, mesh_addresses });
     Ok(listener)
@@ -46,9 +59,12 @@ fn public_host(address: SocketAddr, mesh_addresses: &[String]) -> String {
 }
 
 fn url_of(address: SocketAddr, is_tls: bool, mesh_addresses: &[String]) -> String {
-    let (scheme, host) = (if is_tls { "https" } else { "http" }, public_host(address, mesh_addresses));
-    let host = if host.contains(':') { format!("[{host}]") } else { host };
-    format!("{scheme}://{host}:{}", address.port())
+    url_at(&public_host(address, mesh_addresses), address.port(), is_tls)
+}
+
+fn url_at(host: &str, port: u16, is_tls: bool) -> String {
+    let scheme = if is_tls { "https" } else { "http" };
+    if host.contains(':') { format!("{scheme}://[{host}]:{port}") } else { format!("{scheme}://{host}:{port}") }
 }
 
 #[cfg(test)]

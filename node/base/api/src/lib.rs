@@ -34,6 +34,8 @@ pub mod orders;
 pub mod page;
 pub mod partners;
 #[doc(hidden)]
+pub mod paths;
+#[doc(hidden)]
 pub mod places;
 pub mod platforms;
 pub mod pool_definitions;

@@ -1,12 +1,9 @@
-//! Parses multiaddresses and resolves DNS names before dialling.
+//! Parses, builds and classifies multiaddresses.
 
 use crate::StartMeshError;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
-use std::net::IpAddr;
-
-/// Maximum addresses tried per DNS name.
-const RESOLVED_MAX: usize = 8;
+use std::net::{IpAddr, SocketAddr};
 
 /// Parses a supported address: an IP address or DNS name, followed by QUIC over UDP or by TCP.
 pub(super) fn parse(key: &'static str, text: &str) -> Result<Multiaddr, StartMeshError> {
@@ -36,29 +33,69 @@ pub(super) fn has_name(address: &Multiaddr) -> bool {
     matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)))
 }
 
-/// Replaces DNS names with their current addresses, skipping names that do not resolve.
-pub(super) async fn resolve(addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
-    let mut out = Vec::new();
-    for address in addresses {
-        let (name, wanted): (String, fn(&IpAddr) -> bool) = match address.iter().next() {
-            Some(Protocol::Dns(name)) => (name.into_owned(), |_| true),
-            Some(Protocol::Dns4(name)) => (name.into_owned(), IpAddr::is_ipv4),
-            Some(Protocol::Dns6(name)) => (name.into_owned(), IpAddr::is_ipv6),
-            _ => {
-                out.push(address);
-                continue;
-            }
-        };
-        match tokio::net::lookup_host((name.as_str(), 0)).await {
-            Ok(found) => {
-                for ip in found.map(|found| found.ip()).filter(wanted).take(RESOLVED_MAX) {
-                    out.extend(address.replace(0, |_| Some(ip.into())));
-                }
-            }
-            Err(error) => tracing::debug!(%name, %error, "failed to resolve DNS name"),
-        }
+pub(super) fn is_quic(address: &Multiaddr) -> bool {
+    address.iter().any(|part| part == Protocol::QuicV1)
+}
+
+pub(super) fn quic(ip: IpAddr, port: u16) -> Multiaddr {
+    Multiaddr::from(ip).with(Protocol::Udp(port)).with(Protocol::QuicV1)
+}
+
+pub(super) fn tcp(ip: IpAddr, port: u16) -> Multiaddr {
+    Multiaddr::from(ip).with(Protocol::Tcp(port))
+}
+
+pub(super) fn without_peer(address: &Multiaddr) -> Multiaddr {
+    address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect()
+}
+
+/// The IP address or name.
+pub(super) fn host(address: &Multiaddr) -> Option<String> {
+    match address.iter().next()? {
+        Protocol::Ip4(ip) => Some(ip.to_string()),
+        Protocol::Ip6(ip) => Some(ip.to_string()),
+        Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name) => Some(name.into_owned()),
+        _ => None,
     }
-    out
+}
+
+pub(super) fn port(address: &Multiaddr) -> Option<u16> {
+    match address.iter().nth(1)? {
+        Protocol::Tcp(port) | Protocol::Udp(port) => Some(port),
+        _ => None,
+    }
+}
+
+/// `HOST:PORT` of a supported address.
+pub(super) fn target(address: &Multiaddr) -> Option<String> {
+    let host = host(address).filter(|_| is_supported(address))?;
+    let port = port(address)?;
+    Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+}
+
+pub(super) fn socket_address(address: &Multiaddr) -> Option<SocketAddr> {
+    target(address)?.parse().ok()
+}
+
+/// The address for a message, as in `192.0.2.1:7481 over UDP`.
+pub(super) fn describe(address: &Multiaddr) -> String {
+    let transport = if is_quic(address) { "UDP" } else { "TCP" };
+    target(address).map_or_else(|| address.to_string(), |target| format!("{target} over {transport}"))
+}
+
+pub(super) fn is_loopback(address: &Multiaddr) -> bool {
+    socket_address(address).is_some_and(|address| address.ip().is_loopback())
+}
+
+/// Whether `ip` may mean another host at another site.
+pub(super) fn is_private(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => {
+            let is_carrier_nat = matches!(ip.octets(), [100, 64..=127, ..]);
+            ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_carrier_nat
+        }
+        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
+    }
 }
 
 #[cfg(test)]
@@ -79,12 +116,5 @@ mod tests {
             let error = parse("mesh.listen", bad).expect_err(bad).to_string();
             assert!(error.contains("mesh.listen") && error.contains("quic-v1"), "{error}");
         }
-    }
-
-    #[tokio::test]
-    async fn names_become_addresses() {
-        let named: Multiaddr = "/dns4/localhost/udp/9/quic-v1".parse().expect("an address");
-        assert!(has_name(&named));
-        assert_eq!(resolve(vec![named]).await, ["/ip4/127.0.0.1/udp/9/quic-v1".parse().expect("an address")]);
     }
 }

@@ -1,14 +1,17 @@
 //! State shared by the handle, the stream tasks and the swarm task.
 
 use crate::class::Channel;
+use crate::direct::Callbacks;
 use crate::endpoint::server::Registration;
 use crate::gossip::Subscription;
 use crate::lane::OPEN_TIMEOUT;
 use crate::link::Link;
+use crate::paths::reachability::Reachability;
 use crate::ping::Pinger;
 use crate::roster::Roster;
 use crate::stats::{Stats, add};
-use crate::{Handlers, MeshError, MeshStats, PeerEvent, RosterEntry, capabilities};
+use crate::transport::Sockets;
+use crate::{Handlers, MeshError, MeshStats, PeerEvent, RosterEntry, addresses, capabilities};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use consensus_core::capability::Capabilities;
@@ -18,9 +21,10 @@ use cpi::ids::MemberId;
 use libp2p::gossipsub::{MessageAcceptance, MessageId};
 use libp2p::{Multiaddr, PeerId};
 use libp2p_stream::Control;
+use node_telemetry::trace::TraceId;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -41,10 +45,12 @@ pub(super) enum Command {
     Penalise { peer: PeerId, by: f64 },
     /// Update a peer's score, since its penalties decay.
     Rescore(PeerId),
-    /// A peer no longer responds to pings: close its connection.
+    /// A peer's connection delivers nothing: close it.
     Unresponsive(PeerId),
     /// Names in a peer's addresses were resolved.
-    Dial { peer: PeerId, addresses: Vec<Multiaddr> },
+    Dial { peer: PeerId, addresses: Vec<Multiaddr>, replaces: bool },
+    /// Replace a peer's connection with one over QUIC, or over TCP.
+    Switch { peer: PeerId, to_quic: bool },
 }
 
 type Mute = Box<dyn Fn(MemberId, crate::StreamClass) -> bool + Send + Sync>;
@@ -54,8 +60,16 @@ pub(super) struct Core {
     pub federation: Federation,
     pub roster: Arc<ArcSwap<Roster>>,
     pub dial_map: BTreeMap<cpi::ids::RegionName, Multiaddr>,
-    /// The algorithm with which direct connections send, unless it is the kernel's default.
-    pub congestion_control: std::sync::OnceLock<std::ffi::OsString>,
+    /// Whether this node forwards for other members, and whether it uses them to.
+    pub relays: bool,
+    pub uses_relays: bool,
+    pub sockets: Arc<Sockets>,
+    /// The TLS server of direct connections.
+    pub acceptor: OnceLock<tokio_rustls::TlsAcceptor>,
+    pub callbacks: Callbacks,
+    pub reachability: Reachability,
+    /// The queues of this node's frames to itself, by class.
+    pub local: OnceLock<Vec<mpsc::Sender<(TraceId, Bytes)>>>,
     /// Serves the tunnels that arrive as direct connections.
     pub tunnels: std::sync::OnceLock<std::sync::Weak<crate::tunnel::Serve>>,
     pub links: ArcSwap<BTreeMap<MemberId, Arc<Link>>>,
@@ -74,6 +88,7 @@ pub(super) struct Core {
     /// What each connected member announced on its current connection.
     pub capabilities: watch::Sender<BTreeMap<MemberId, Capabilities>>,
     pub control: Control,
+    pub urgent_control: Control,
     pub pinger: Pinger,
     pub commands: mpsc::UnboundedSender<Command>,
     pub publishes: mpsc::Sender<(&'static str, Bytes)>,
@@ -88,6 +103,52 @@ pub(super) struct Core {
 impl Core {
     pub fn link(&self, member: MemberId) -> Result<Arc<Link>, MeshError> {
         self.links.load().get(&member).cloned().ok_or(MeshError::Unknown { member })
+    }
+
+    /// The mesh and the caller's link, for a handler of the mesh's own endpoints.
+    pub fn caller(core: &Weak<Self>, from: MemberId) -> Result<(Arc<Self>, Arc<Link>), String> {
+        let core = core.upgrade().ok_or("the node is stopping")?;
+        let link = core.link(from).map_err(|error| error.to_string())?;
+        Ok((core, link))
+    }
+
+    /// Runs work for one connection or request, until it ends or the mesh stops.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(work));
+    }
+
+    /// What opens the streams of `channel`.
+    pub fn control_for(&self, channel: Channel) -> Control {
+        use crate::StreamClass::{RaftControl, RunEvents};
+        match channel {
+            Channel::Calls | Channel::Class(RaftControl | RunEvents) => self.urgent_control.clone(),
+            Channel::Class(_) => self.control.clone(),
+        }
+    }
+
+    /// The region of `member`, or its id if it has left the roster.
+    pub fn region_name(&self, member: MemberId) -> String {
+        self.roster.load().members.get(&member).map_or_else(|| member.to_string(), |entry| entry.region.to_string())
+    }
+
+    /// The addresses that the registry has for `member`.
+    pub fn announced_by(&self, member: MemberId) -> Vec<Multiaddr> {
+        let roster = self.roster.load();
+        roster.members.get(&member).map(|entry| addresses::parse_known(&entry.addresses)).unwrap_or_default()
+    }
+
+    /// The entry of `dial_map` for `member`.
+    fn mapped(&self, member: MemberId) -> Option<Multiaddr> {
+        self.dial_map.get(&self.roster.load().members.get(&member)?.region).cloned()
+    }
+
+    pub fn is_mapped(&self, member: MemberId) -> bool {
+        self.mapped(member).is_some()
+    }
+
+    /// The addresses at which to dial `member`.
+    pub fn addresses_of(&self, member: MemberId) -> Vec<Multiaddr> {
+        self.mapped(member).map_or_else(|| self.announced_by(member), |address| vec![address])
     }
 
     pub fn is_muted(&self, member: MemberId, class: crate::StreamClass) -> bool {

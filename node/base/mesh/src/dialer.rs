@@ -1,35 +1,36 @@
-//! Schedules dials, with exponential backoff, to every kept member that has no direct connection. Addresses come
-//! from `dial_map` or the roster.
+//! Schedules dials, with exponential backoff, to every kept member that has no direct connection.
+//!
+//! The backoff stays short for a while after a lasting connection is lost, because leases run out meanwhile.
 
-use crate::addresses;
-use crate::roster::Roster;
-use cpi::ids::{MemberId, RegionName};
-use libp2p::{Multiaddr, PeerId};
-use std::collections::{BTreeMap, HashMap};
+use libp2p::PeerId;
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 /// A connection that lasted this long resets the backoff when it ends.
 const STEADY: Duration = Duration::from_secs(5);
 /// How long the member with the larger id waits for the other to dial first.
 const YIELD: Duration = Duration::from_millis(300);
+/// For this long after a loss, which is more than the default lease, the backoff grows only to [`URGENT_BACKOFF`].
+const URGENT: Duration = Duration::from_secs(45);
+const URGENT_BACKOFF: Duration = Duration::from_millis(250);
 
 struct Dial {
     /// When to dial next; `None` while connected.
     at: Option<Instant>,
     connected: Instant,
     backoff: Duration,
+    urgent_until: Instant,
 }
 
 pub(super) struct Dialer {
-    dial_map: BTreeMap<RegionName, Multiaddr>,
     /// Minimum and maximum backoff.
     redial: (Duration, Duration),
     peers: HashMap<PeerId, Dial>,
 }
 
 impl Dialer {
-    pub fn new(dial_map: BTreeMap<RegionName, Multiaddr>, redial: (Duration, Duration)) -> Self {
-        Self { dial_map, redial, peers: HashMap::new() }
+    pub fn new(redial: (Duration, Duration)) -> Self {
+        Self { redial, peers: HashMap::new() }
     }
 
     /// Schedules a dial unless one is already scheduled. A peer that accepts and immediately closes (it is starting, or
@@ -37,13 +38,15 @@ impl Dialer {
     pub fn add(&mut self, now: Instant, peer: PeerId, first: bool) {
         let delay = if first { Duration::ZERO } else { YIELD };
         let (shortest, longest) = self.redial;
-        let fresh = Dial { at: Some(now + delay), connected: now, backoff: shortest };
+        let fresh = Dial { at: Some(now + delay), connected: now, backoff: shortest, urgent_until: now };
         let dial = self.peers.entry(peer).or_insert(fresh);
         if dial.at.is_some() {
             return;
         }
         if now.saturating_duration_since(dial.connected) >= STEADY {
-            (dial.at, dial.backoff) = (Some(now + delay), shortest);
+            dial.at = Some(now + delay);
+            dial.backoff = shortest;
+            dial.urgent_until = now + URGENT;
         } else {
             dial.at = Some(now + jittered(dial.backoff));
             dial.backoff = (dial.backoff * 2).min(longest);
@@ -53,7 +56,7 @@ impl Dialer {
     /// Records that `peer` is connected.
     pub fn done(&mut self, now: Instant, peer: &PeerId) {
         let backoff = self.redial.0;
-        let dial = self.peers.entry(*peer).or_insert(Dial { at: None, connected: now, backoff });
+        let dial = self.peers.entry(*peer).or_insert(Dial { at: None, connected: now, backoff, urgent_until: now });
         (dial.at, dial.connected) = (None, now);
     }
 
@@ -67,24 +70,17 @@ impl Dialer {
 
     /// Returns the peers to dial now, and reschedules each with backoff until [`Self::done`] is called.
     pub fn take_due(&mut self, now: Instant) -> Vec<PeerId> {
-        let (mut due, longest) = (Vec::new(), self.redial.1);
+        let (shortest, longest) = self.redial;
+        let mut due = Vec::new();
         for (peer, dial) in &mut self.peers {
             if dial.at.is_some_and(|at| at <= now) {
+                let longest = if now < dial.urgent_until { shortest.max(URGENT_BACKOFF) } else { longest };
                 due.push(*peer);
                 dial.at = Some(now + jittered(dial.backoff));
                 dial.backoff = (dial.backoff * 2).min(longest);
             }
         }
         due
-    }
-
-    /// The addresses at which to dial `member`.
-    pub fn addresses(&self, roster: &Roster, member: MemberId) -> Vec<Multiaddr> {
-        let Some(entry) = roster.members.get(&member) else { return Vec::new() };
-        match self.dial_map.get(&entry.region) {
-            Some(address) => vec![address.clone()],
-            None => addresses::parse_known(&entry.addresses),
-        }
     }
 }
 
@@ -100,7 +96,7 @@ mod tests {
     #[test]
     fn a_peer_that_hangs_up_at_once_is_not_dialled_in_a_loop() {
         let redial = (Duration::from_millis(200), Duration::from_secs(10));
-        let mut dialer = Dialer::new(BTreeMap::new(), redial);
+        let mut dialer = Dialer::new(redial);
         let peer = PeerId::random();
         let mut now = Instant::now();
         dialer.add(now, peer, true);
@@ -119,5 +115,23 @@ mod tests {
         now += STEADY;
         dialer.add(now, peer, true);
         assert_eq!(dialer.take_due(now), [peer]);
+    }
+
+    #[test]
+    fn a_lost_peer_is_dialled_often_while_its_leases_last() {
+        let mut dialer = Dialer::new((Duration::from_millis(200), Duration::from_secs(10)));
+        let peer = PeerId::random();
+        let lost_at = Instant::now() + STEADY;
+        dialer.done(lost_at - STEADY, &peer);
+        dialer.add(lost_at, peer, true);
+
+        let mut now = lost_at;
+        while now < lost_at + 3 * URGENT {
+            assert_eq!(dialer.take_due(now), [peer]);
+            let next = dialer.next_at().unwrap();
+            assert!(now >= lost_at + URGENT || next - now <= 2 * URGENT_BACKOFF);
+            assert!(now <= lost_at + 2 * URGENT || next - now >= Duration::from_secs(10));
+            now = next;
+        }
     }
 }

@@ -24,10 +24,13 @@ use tokio::sync::{broadcast, mpsc, watch};
 #[derive(Clone)]
 pub struct MeshHandle {
     pub(super) core: Shared<Arc<Core>>,
-    pub(super) local: Arc<Vec<mpsc::Sender<(TraceId, Bytes)>>>,
 }
 
 impl MeshHandle {
+    pub(super) fn of(core: &Arc<Core>) -> Self {
+        Self { core: Shared::new(Arc::clone(core)) }
+    }
+
     /// This node's member id.
     pub fn me(&self) -> MemberId {
         self.core.me
@@ -281,8 +284,8 @@ impl MeshHandle {
         if frame.len() > bytes_max {
             return Err(MeshError::TooLarge { class, bytes: frame.len(), bytes_max });
         }
-        let queue =
-            self.local.get(class.index()).ok_or(MeshError::Refused { member, reason: "bulk carries no frames" })?;
+        let queue = self.core.local.get().and_then(|queues| queues.get(class.index()));
+        let queue = queue.ok_or(MeshError::Refused { member, reason: "bulk carries no frames" })?;
         queue.try_send((TraceId::current(), frame)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => MeshError::Busy { member, class },
             mpsc::error::TrySendError::Closed(_) => MeshError::Stopped,
@@ -313,7 +316,7 @@ fn missed(member: MemberId, class: StreamClass, deadline: Duration) -> MeshError
 }
 
 /// Delivers a node's frames to itself, in order, on one task per class.
-pub(super) fn serve_local(core: &Arc<Core>) -> Arc<Vec<mpsc::Sender<(TraceId, Bytes)>>> {
+pub(super) fn serve_local(core: &Arc<Core>) {
     let serve = |class: StreamClass| {
         let (sender, mut frames) = mpsc::channel::<(TraceId, Bytes)>(class.limits().queue_frames_max);
         let handler = core.handlers.frames.get(&class).cloned();
@@ -327,5 +330,5 @@ pub(super) fn serve_local(core: &Arc<Core>) -> Arc<Vec<mpsc::Sender<(TraceId, By
         }));
         sender
     };
-    Arc::new(StreamClass::FRAMED.into_iter().map(serve).collect())
+    let _ = core.local.set(StreamClass::FRAMED.into_iter().map(serve).collect());
 }

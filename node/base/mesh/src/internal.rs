@@ -1,4 +1,8 @@
-//! Lets tests connect meshes without sockets, which cannot run on paused time. No API: it may change in any release.
+//! For the workspace's other crates. No API: it may change in any release.
+//!
+//! [`simulate_links`] lets tests connect meshes without sockets, which cannot run on paused time.
+
+pub use crate::paths::reachability::{addresses_to_announce, public_host};
 
 use crate::class::Channel;
 use crate::{MeshError, MeshHandle, StreamClass};

@@ -1,11 +1,12 @@
 //! Transport for the join protocol: one request and one response per stream. It is open to non-members, so size and
 //! concurrency are tightly limited.
 
-use crate::behaviour::{keypair, swarm_of};
+use crate::behaviour::keypair;
 use crate::core::{Command, Core};
 use crate::handlers::JoinPeer;
 use crate::lane::OPEN_TIMEOUT;
 use crate::roster::{peer_id, transport_key};
+use crate::transport::{self, Sockets, swarm_of};
 use crate::{StartMeshError, addresses};
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -72,9 +73,7 @@ pub async fn ask(
     for text in member_addresses {
         parsed.push(addresses::parse("the invitation's address", text)?);
     }
-    tokio::time::timeout(deadline, ask_peer(seed, peer, addresses::resolve(parsed).await, request))
-        .await
-        .map_err(|_| AskError::Deadline)?
+    tokio::time::timeout(deadline, ask_peer(seed, peer, parsed, request)).await.map_err(|_| AskError::Deadline)?
 }
 
 async fn ask_peer(
@@ -85,13 +84,26 @@ async fn ask_peer(
 ) -> Result<Bytes, AskError> {
     let streams = libp2p_stream::Behaviour::new();
     let mut control = streams.new_control();
-    let mut swarm = swarm_of(keypair(seed)?, OPEN_TIMEOUT * 2, None, |_| streams)?;
+    let sockets = Sockets::new(None);
+    let mut swarm = swarm_of(keypair(seed)?, OPEN_TIMEOUT * 2, Arc::clone(&sockets), |_| streams)?;
     let unreachable = |error: &dyn std::fmt::Display| AskError::Unreachable { reason: error.to_string() };
-    swarm.dial(DialOpts::peer_id(peer).addresses(member_addresses).build()).map_err(|error| unreachable(&error))?;
+
+    let resolved = sockets.resolve(member_addresses.clone()).await;
+    if resolved.is_empty() {
+        return Err(match member_addresses.first().and_then(addresses::host) {
+            Some(name) => unreachable(&format!("the name {name} does not resolve")),
+            None => unreachable(&"it announces no address; it must set `mesh.announce`"),
+        });
+    }
+
+    swarm.dial(DialOpts::peer_id(peer).addresses(resolved).build()).map_err(|error| unreachable(&error))?;
     loop {
         match swarm.select_next_some().await {
             SwarmEvent::ConnectionEstablished { .. } => break,
-            SwarmEvent::OutgoingConnectionError { error, .. } => return Err(unreachable(&error)),
+            SwarmEvent::OutgoingConnectionError { error, .. } => {
+                let hint = hint(&sockets, &member_addresses);
+                return Err(unreachable(&format!("{}{hint}", transport::describe(&error))));
+            }
             _ => {}
         }
     }
@@ -113,6 +125,21 @@ async fn ask_peer(
     tokio::select! {
         response = exchange => response,
         () = run => Err(AskError::Refused),
+    }
+}
+
+/// The likely reason why none of a member's addresses could be dialled.
+fn hint(sockets: &Sockets, member_addresses: &[libp2p::Multiaddr]) -> &'static str {
+    let is_private = |address| addresses::socket_address(address).is_some_and(|it| addresses::is_private(it.ip()));
+
+    if member_addresses.iter().all(addresses::is_loopback) {
+        ". That address works only on the member's own machine"
+    } else if member_addresses.iter().all(is_private) {
+        ". That is a private address: from another site, use a region that has a public one"
+    } else if sockets.dialler.proxy().is_none() {
+        ". If this site connects only through a proxy, set HTTPS_PROXY"
+    } else {
+        ""
     }
 }
 

@@ -195,14 +195,16 @@ impl LaneTask {
             match opened {
                 Ok(Ok(stream)) => {
                     backoff = BACKOFF.0;
-                    tokio::select! {
+                    let has_changed = tokio::select! {
                         biased;
-                        () = self.drive(stream) => {}
-                        // Yamux does not notify streams when this side closes the connection, so the next frame would
-                        // be lost.
-                        _ = connection.changed() => {}
-                    }
-                    self.fail_waiting(&MeshError::Disconnected { member: self.member });
+                        // The old connection would still take the next frame, and lose it.
+                        _ = connection.changed() => true,
+                        () = self.drive(stream) => false,
+                    };
+
+                    // One-way frames that were not written yet can use the connection that replaces this one.
+                    let error = MeshError::Disconnected { member: self.member };
+                    if has_changed { self.fail_requests(&error) } else { self.fail_waiting(&error) }
                 }
                 Ok(Err(error)) => {
                     tracing::debug!(member = %self.member, class = self.channel.name(), %error, "failed to open stream");
@@ -287,6 +289,11 @@ impl LaneTask {
         while let Ok(frame) = self.queue.try_recv() {
             self.fail(frame, error);
         }
+        self.fail_requests(error);
+    }
+
+    /// Fails all requests. Those that are still queued are skipped when their turn comes.
+    fn fail_requests(&self, error: &MeshError) {
         let waiting = std::mem::take(&mut *self.shared.pending());
         for (_, waiting) in waiting {
             let _ = waiting.send(Err(error.clone()));
@@ -302,7 +309,7 @@ pub(super) async fn open_stream(
     class: StreamClass,
     header: &[u8],
 ) -> Result<Stream, MeshError> {
-    let mut control = core.control.clone();
+    let mut control = core.control_for(class.into());
     let stream = control.open_stream(peer, class.protocol()).await.map_err(|error| match error {
         libp2p_stream::OpenStreamError::UnsupportedProtocol(_) => {
             MeshError::Refused { member, reason: Welcome::NotAdmitted.reason() }

@@ -5,8 +5,8 @@
 //!                    \--> swarm task: dial, close, gossip <-- gate: admits members; non-members may only join
 //! ```
 //!
-//! The mesh admits peers according to the roster, maintains connections, bounds every queue and frame, and measures
-//! round-trip times. It does not interpret or retry frames, and does not guarantee delivery.
+//! The mesh admits peers according to the roster, maintains connections, bounds every queue and frame, and chooses
+//! the path to each peer (`paths`). It does not interpret or retry frames, and does not guarantee delivery.
 
 mod addresses;
 mod behaviour;
@@ -32,6 +32,7 @@ mod join;
 mod lane;
 mod link;
 mod members_only;
+mod paths;
 mod peers;
 mod ping;
 mod pipe;
@@ -41,6 +42,7 @@ mod roster;
 mod stats;
 mod swarm;
 mod topic;
+mod transport;
 mod tunnel;
 
 #[cfg(test)]
@@ -63,7 +65,6 @@ pub use topic::{GossipTopic, Topic};
 pub use tunnel::{Tunnel, TunnelIo};
 
 use arc_swap::ArcSwap;
-use consensus_core::internal::Shared;
 use core::Core;
 use futures::StreamExt as _;
 use libp2p::swarm::SwarmEvent;
@@ -106,7 +107,8 @@ impl Mesh {
             dial_map.insert(region.clone(), addresses::parse("mesh.dial_map", text)?);
         }
         let (diverted, diverted_in) = mpsc::channel(direct::HANDSHAKES_MAX);
-        let mut swarm = behaviour::build(seed, &config.settings, &roster, diverted)?;
+        let sockets = transport::Sockets::new(Some(diverted));
+        let mut swarm = behaviour::build(seed, &config.settings, &roster, Arc::clone(&sockets))?;
         let listening = listen(&mut swarm, &config.settings).await?;
 
         let mut control = swarm.behaviour().members.inner.streams.new_control();
@@ -118,8 +120,14 @@ impl Mesh {
             me: config.me,
             federation: config.federation,
             roster,
-            dial_map: dial_map.clone(),
-            congestion_control: std::sync::OnceLock::new(),
+            dial_map,
+            relays: config.settings.relay,
+            uses_relays: config.settings.use_relays,
+            sockets,
+            acceptor: std::sync::OnceLock::new(),
+            callbacks: direct::Callbacks::default(),
+            reachability: paths::reachability::Reachability::default(),
+            local: std::sync::OnceLock::new(),
             tunnels: std::sync::OnceLock::new(),
             links: ArcSwap::default(),
             denied: Mutex::default(),
@@ -132,6 +140,7 @@ impl Mesh {
             subscriptions: ArcSwap::default(),
             capabilities: tokio::sync::watch::Sender::default(),
             control: control.clone(),
+            urgent_control: swarm.behaviour().members.inner.urgent_streams.new_control(),
             pinger: ping::Pinger {
                 control: ping_control.clone(),
                 interval: config.settings.ping_interval,
@@ -164,15 +173,21 @@ impl Mesh {
             commands: commands_in,
             publishes: publishes_in,
             judging,
-            dialer: dialer::Dialer::new(dial_map, config.settings.redial),
+            dialer: dialer::Dialer::new(config.settings.redial),
+            dialling: HashMap::new(),
             relays: config.settings.use_relays.then(|| relays::Relays::new(config.settings.redial.1)),
             penalties: HashMap::new(),
         };
         core.tasks.spawn(supervise("mesh_swarm", task.run()));
-        let local = handle::serve_local(&core);
-        let mesh = MeshHandle { core: Shared::new(core), local };
-        let accept = direct::accept(Arc::clone(&mesh.core), direct::grant(&mesh)?, diverted_in);
-        mesh.core.tasks.spawn(supervise("mesh_direct", accept));
+        handle::serve_local(&core);
+
+        let mesh = MeshHandle::of(&core);
+        direct::start(&mesh, diverted_in)?;
+        paths::trial::serve(&mesh);
+        paths::report::serve(&mesh);
+        paths::reachability::serve(&mesh);
+        core.tasks.spawn(supervise("mesh_reachability", paths::reachability::keep_checking(Arc::clone(&core))));
+
         for topic in Topic::ALL {
             mesh.subscribe(topic.into(), Arc::new(handlers::BuiltInTopic(topic, mesh.core.handlers.gossip.clone())));
         }
@@ -218,6 +233,7 @@ async fn listen(
 /// Formats an error with its sources, because the transport's top-level messages are often empty.
 fn error_chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
-    let texts: Vec<String> = causes.map(ToString::to_string).filter(|text| !text.is_empty()).collect();
+    let mut texts: Vec<String> = causes.map(ToString::to_string).filter(|text| !text.is_empty()).collect();
+    texts.dedup();
     texts.join(": ")
 }

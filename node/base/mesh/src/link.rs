@@ -2,16 +2,21 @@
 
 use crate::class::Channel;
 use crate::core::Core;
+use crate::direct::Access;
 use crate::lane::{Lane, LaneTask};
+use crate::paths::{ControlPath, Paths};
 use crate::peers::{PeerView, RoundTrips};
-use crate::{MeshError, StreamClass};
+use crate::{BulkStream, MeshError, StreamClass, transport};
 use cpi::ids::MemberId;
 use libp2p::PeerId;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
+
+/// Measurements that one member may have this node make at once.
+const TRIALS_MAX: usize = 2;
 
 pub(super) struct Link {
     pub member: MemberId,
@@ -29,8 +34,14 @@ pub(super) struct Link {
     /// Limits the member's direct connections, and identifies them.
     pub direct_permits: Arc<Semaphore>,
     pub direct_token: [u8; 32],
-    /// This node's direct connections to the member.
-    pub direct: tokio::sync::Mutex<crate::direct::Access>,
+    /// Limits the measurements that the member requests.
+    pub trial_permits: Semaphore,
+    /// The bytes that the member's control connections have delivered.
+    pub received_bytes: Arc<AtomicU64>,
+    pub late_ping: Notify,
+    paths: Mutex<Paths>,
+    /// What the member has granted for direct connections. Each control connection has its own.
+    access: Mutex<Arc<tokio::sync::Mutex<Access>>>,
     /// By channel; bulk has none.
     lanes: Vec<Option<Lane>>,
     state: Mutex<LinkState>,
@@ -44,15 +55,14 @@ pub(super) struct LinkState {
     pub first_dialled: Option<Instant>,
     pub round_trips: RoundTrips,
     pub last_seen: Option<Instant>,
-    pub address: Option<String>,
-    pub is_quic: bool,
-    pub relay: Option<MemberId>,
+    /// When the current or last control connection was established.
+    connected_at: Option<Instant>,
     pub agent: Option<String>,
     pub score: f64,
 }
 
 impl Link {
-    /// Creates the link and starts its lanes and pings.
+    /// Creates the link and starts its lanes, its pings and the monitor of its paths.
     pub fn start(core: &Arc<Core>, member: MemberId, peer: PeerId) -> Arc<Self> {
         let (connected, _) = watch::channel(false);
         let cancel = core.stop.child_token();
@@ -72,14 +82,62 @@ impl Link {
             parallel_permits: Arc::new(Semaphore::new(StreamClass::Bulk.limits().serving_max / 2)),
             direct_permits: Arc::new(Semaphore::new(crate::direct::SERVING_MAX)),
             direct_token: rand::random(),
-            direct: tokio::sync::Mutex::default(),
+            trial_permits: Semaphore::new(TRIALS_MAX),
+            received_bytes: core.sockets.received_from(peer),
+            late_ping: Notify::new(),
+            paths: Mutex::default(),
+            access: Mutex::default(),
             lanes,
             state: Mutex::default(),
             inbound: Mutex::default(),
             inbound_pings: Mutex::default(),
         });
         core.tasks.spawn(crate::ping::measure(Arc::clone(core), Arc::clone(&link)));
+        core.spawn(crate::paths::monitor::run(Arc::clone(core), Arc::clone(&link)));
         link
+    }
+
+    pub fn with_paths<R>(&self, change: impl FnOnce(&mut Paths) -> R) -> R {
+        change(&mut self.paths.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Records a new control connection, and returns whether it replaces one.
+    pub fn connect(&self, path: ControlPath) -> bool {
+        let replaces = *self.connected.borrow();
+        self.with_paths(|paths| paths.connected(path, replaces));
+        self.with_state(|state| {
+            state.last_seen = Some(Instant::now());
+            state.connected_at = state.last_seen;
+        });
+        *self.access.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
+
+        self.connected.send_replace(true)
+    }
+
+    /// Whether one control connection has lasted from `since` until now.
+    pub fn has_been_connected_since(&self, since: Instant) -> bool {
+        *self.connected.borrow() && self.with_state(|state| state.connected_at.is_some_and(|at| at <= since))
+    }
+
+    pub fn access(&self) -> Arc<tokio::sync::Mutex<Access>> {
+        Arc::clone(&self.access.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The member that relays the control connection.
+    pub fn relay(&self) -> Option<MemberId> {
+        self.with_paths(|paths| paths.control.as_ref()?.relay)
+    }
+
+    /// Cancelled when the direct connections that exist now must end.
+    pub fn route_ended(&self) -> CancellationToken {
+        self.with_paths(|paths| paths.route_ended.clone())
+    }
+
+    /// Records the congestion control that the kernel gave a direct connection.
+    pub fn note_socket(&self, stream: &BulkStream) {
+        if let Some(name) = stream.tcp().and_then(transport::congestion_control_of) {
+            self.with_paths(|paths| paths.congestion_control = Some(name));
+        }
     }
 
     /// Whether this node redials the member whenever it is disconnected.
@@ -127,6 +185,7 @@ impl Link {
     pub fn view(&self, region: cpi::ids::RegionName) -> PeerView {
         let ms = |d: std::time::Duration| d.as_secs_f64() * 1e3;
         let connected = *self.connected.borrow();
+        let control = self.with_paths(|paths| paths.control.clone()).filter(|_| connected);
         self.with_state(|state| PeerView {
             member: self.member,
             region,
@@ -134,8 +193,8 @@ impl Link {
             rtt_ms: state.round_trips.smoothed().map(ms),
             rtt_p99_ms: state.round_trips.p99().map(ms),
             last_seen_ms: state.last_seen.map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
-            address: state.address.clone().filter(|_| connected),
-            relay: state.relay.filter(|_| connected),
+            address: control.as_ref().filter(|path| !path.is_relayed()).map(|path| path.address.to_string()),
+            relay: control.as_ref().and_then(|path| path.relay),
             agent: state.agent.clone(),
             score: state.score,
         })

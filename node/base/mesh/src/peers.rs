@@ -85,6 +85,11 @@ impl RoundTrips {
         self.smoothed().is_some_and(confirms) && self.minimum().is_some_and(confirms)
     }
 
+    /// Whether `rtt` is long enough to hold a retransmission or a queue.
+    pub fn is_late(&self, rtt: Duration) -> bool {
+        self.minimum().is_some_and(|minimum| rtt > minimum + JITTER.max(minimum / 2))
+    }
+
     pub fn p99(&self) -> Option<Duration> {
         let mut sorted: Vec<u64> = self.recent_us.iter().copied().collect();
         sorted.sort_unstable();

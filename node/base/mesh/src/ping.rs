@@ -1,8 +1,10 @@
-//! Measures round trips with libp2p's ping protocol, and closes a connection that stops responding.
+//! Measures round trips with libp2p's ping protocol, and closes a connection that delivers nothing.
 //!
 //! libp2p's own behaviour pings at a fixed interval, and each ping wakes every protocol of the connection at both ends.
 //! Among 30 members that is half of an idle node's work. Here a ping wakes only its stream's task, and the interval
 //! grows while the round trip is steady.
+//!
+//! A ping may wait behind other data, so a late one only makes the paths' monitor look. Any received byte counts as life.
 
 use crate::core::{Command, Core};
 use crate::link::Link;
@@ -11,8 +13,10 @@ use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use libp2p::ping::PROTOCOL_NAME;
 use libp2p::{PeerId, Stream};
 use libp2p_stream::{Control, IncomingStreams, OpenStreamError};
+use node_api::paths::PathTransport;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -23,8 +27,8 @@ type Payload = [u8; 32];
 const PINGS_PER_INTERVAL: u32 = 4;
 /// The interval grows no further, unless the configured one is longer.
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// Consecutive timeouts after which the connection is closed.
-const TIMEOUTS_MAX: u32 = 2;
+/// The connection is closed if a ping is outstanding and no byte arrives for this many halves of the timeout.
+const SILENT_HALVES_MAX: u32 = 4;
 /// The delay before a stream that the peer dropped is opened again.
 const REOPEN_DELAY: Duration = Duration::from_millis(200);
 
@@ -87,37 +91,71 @@ pub(super) async fn measure(core: Arc<Core>, link: Arc<Link>) {
 
 async fn ping_while_responsive(core: &Core, link: &Link) {
     let pinger = &core.pinger;
-    let (mut stream, mut interval, mut timeouts, mut reopen_delay) = (None, pinger.interval, 0, REOPEN_DELAY);
+    let mut stream = None;
+    let mut interval = pinger.interval;
+    let mut reopen_delay = REOPEN_DELAY;
+
     loop {
-        match pinger.ping(link.peer, &mut stream).await {
+        let outcome = tokio::select! {
+            biased;
+            outcome = ping_until_answered(pinger, link, &mut stream) => outcome,
+            () = silence(link, pinger.timeout) => return,
+        };
+
+        match outcome {
             Ok(rtt) => {
-                // QUIC detects a dead peer by itself. Over TCP only pings do.
-                let may_slow_down = link.with_state(|state| {
-                    let is_steady = state.round_trips.is_expected(rtt);
+                let (is_steady, is_late) = link.with_state(|state| {
+                    let verdict = (state.round_trips.is_expected(rtt), state.round_trips.is_late(rtt));
                     state.round_trips.record(rtt);
                     state.last_seen = Some(Instant::now());
-                    is_steady && state.is_quic
+                    verdict
                 });
+                if is_late {
+                    link.late_ping.notify_one();
+                }
                 let _ = core.commands.send(Command::Rescore(link.peer));
+
+                // QUIC detects a dead peer by itself. Over TCP only pings do.
+                let transport = link.with_paths(|paths| paths.control.as_ref().map(|path| path.transport));
+                let may_slow_down = is_steady && transport == Some(PathTransport::Quic);
                 interval =
                     if may_slow_down { pinger.longer(interval, core.links.load().len()) } else { pinger.interval };
-                (timeouts, reopen_delay) = (0, REOPEN_DELAY);
+                reopen_delay = REOPEN_DELAY;
                 sleep(interval).await;
             }
             Err(error) => {
                 tracing::debug!(member = %link.member, %error, "ping failed");
                 interval = pinger.interval;
-                if error.kind() == io::ErrorKind::TimedOut {
-                    timeouts += 1;
-                    if timeouts == TIMEOUTS_MAX {
-                        return;
-                    }
-                    sleep(interval).await;
-                } else {
-                    sleep(reopen_delay).await;
-                    reopen_delay = (reopen_delay * 2).min(INTERVAL_MAX);
-                }
+                sleep(reopen_delay).await;
+                reopen_delay = (reopen_delay * 2).min(INTERVAL_MAX);
             }
+        }
+    }
+}
+
+/// Repeats a ping that times out.
+async fn ping_until_answered(pinger: &Pinger, link: &Link, stream: &mut Option<Stream>) -> io::Result<Duration> {
+    loop {
+        match pinger.ping(link.peer, stream).await {
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => link.late_ping.notify_one(),
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Completes once the connection has delivered nothing for twice `timeout`. It counts steps and not elapsed time, so a
+/// pause of this process is not taken for silence.
+async fn silence(link: &Link, timeout: Duration) {
+    let mut silent_halves = 0;
+    while silent_halves < SILENT_HALVES_MAX {
+        let before = link.received_bytes.load(Ordering::Relaxed);
+        sleep(timeout / 2).await;
+
+        if link.received_bytes.load(Ordering::Relaxed) == before {
+            silent_halves += 1;
+        } else {
+            silent_halves = 0;
+            link.with_state(|state| state.last_seen = Some(Instant::now()));
         }
     }
 }

@@ -7,17 +7,18 @@ use crate::core::{Command, Core};
 use crate::dialer::Dialer;
 use crate::gate::GateEvent;
 use crate::gossip::InboundGossip;
+use crate::paths::ControlPath;
 use crate::peers::PeerEvent;
 use crate::relays::Relays;
 use crate::stats::add;
-use crate::{addresses, capabilities, gossip, relays};
+use crate::{addresses, capabilities, gossip, relays, transport};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use libp2p::core::ConnectedPoint;
 use libp2p::gossipsub::{self, MessageAcceptance, PublishError};
-use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{ConnectionId, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, identify, relay};
+use node_api::paths::{PathDirection, PathTransport};
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
@@ -35,6 +36,8 @@ pub(super) struct SwarmTask {
     pub publishes: mpsc::Receiver<(&'static str, Bytes)>,
     pub judging: mpsc::Sender<InboundGossip>,
     pub dialer: Dialer,
+    /// The direct dials in flight, one for each peer. It has no id while its names are resolved.
+    pub dialling: HashMap<PeerId, Option<ConnectionId>>,
     /// `None` if this node uses no relays.
     pub relays: Option<Relays>,
     pub penalties: HashMap<PeerId, (f64, Instant)>,
@@ -49,11 +52,7 @@ impl SwarmTask {
             tokio::select! {
                 biased;
                 () = self.core.stop.cancelled() => break,
-                _ = relay_timer.tick(), if self.relays.is_some() => {
-                    if let Some(relays) = &mut self.relays {
-                        relays.maintain(&self.core, &mut self.swarm);
-                    }
-                }
+                _ = relay_timer.tick(), if self.relays.is_some() => self.maintain_relays(),
                 Some(command) = self.commands.recv() => self.on_command(command),
                 event = self.swarm.select_next_some() => self.on_event(event),
                 Some((topic, payload)) = self.publishes.recv() => self.publish(topic, payload),
@@ -61,6 +60,12 @@ impl SwarmTask {
             }
         }
         self.close_all().await;
+    }
+
+    fn maintain_relays(&mut self) {
+        if let Some(relays) = &mut self.relays {
+            relays.maintain(&self.core, &mut self.swarm);
+        }
     }
 
     /// Closes all connections cleanly, so that peers need not wait for a timeout.
@@ -93,11 +98,17 @@ impl SwarmTask {
             }
             Command::Unresponsive(peer) => {
                 if let Some(connection) = self.swarm.behaviour().members.connections().of(&peer) {
-                    tracing::debug!(%peer, "pings timed out; closing connection");
+                    tracing::debug!(%peer, "the connection delivers nothing; closing it");
                     self.swarm.close_connection(connection);
                 }
             }
-            Command::Dial { peer, addresses } => self.dial(peer, addresses),
+            Command::Dial { peer, addresses, replaces } => self.dial(peer, addresses, replaces),
+            Command::Switch { peer, to_quic } => {
+                let Some(link) = self.core.link_of_peer(&peer) else { return };
+                let mut addresses = self.core.addresses_of(link.member);
+                addresses.retain(|address| addresses::is_quic(address) == to_quic);
+                self.start_dial(peer, addresses, true);
+            }
         }
     }
 
@@ -186,31 +197,65 @@ impl SwarmTask {
     fn dial_due(&mut self) {
         for peer in self.dialer.take_due(Instant::now()) {
             let Some(link) = self.core.link_of_peer(&peer) else { continue };
-            let addresses = self.dialer.addresses(&self.core.roster.load(), link.member);
-            if addresses.is_empty() {
-                tracing::debug!(member = %link.member, "no address to dial");
-            } else if addresses.iter().any(addresses::has_name) {
-                let commands = self.core.commands.clone();
-                self.core.tasks.spawn(async move {
-                    let addresses = addresses::resolve(addresses).await;
-                    let _ = commands.send(Command::Dial { peer, addresses });
-                });
-            } else {
-                self.dial(peer, addresses);
-            }
+            self.start_dial(peer, self.core.addresses_of(link.member), false);
         }
     }
 
-    fn dial(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
-        use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
-        if self.swarm.behaviour().members.connections().is_direct(&peer) || addresses.is_empty() {
+    /// Resolves names and dials, unless a dial is in flight. With `replaces`, also if there is a direct connection.
+    fn start_dial(&mut self, peer: PeerId, addresses: Vec<Multiaddr>, replaces: bool) {
+        if self.dialling.contains_key(&peer) {
             return;
         }
-        let is_relayed = self.is_connected(&peer);
-        let condition = if is_relayed { PeerCondition::NotDialing } else { PeerCondition::DisconnectedAndNotDialing };
+        if addresses.is_empty() {
+            tracing::debug!(%peer, "no address to dial");
+        } else if addresses.iter().any(addresses::has_name) {
+            self.dialling.insert(peer, None);
+            let core = Arc::clone(&self.core);
+            self.core.spawn(async move {
+                let addresses = core.sockets.resolve(addresses).await;
+                let _ = core.commands.send(Command::Dial { peer, addresses, replaces });
+            });
+        } else {
+            self.dial(peer, addresses, replaces);
+        }
+    }
+
+    fn dial(&mut self, peer: PeerId, addresses: Vec<Multiaddr>, replaces: bool) {
+        use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
+        self.dialling.remove(&peer);
+        if self.swarm.behaviour().members.connections().is_direct(&peer) && !replaces {
+            return;
+        }
+        if addresses.is_empty() {
+            return self.note_dial_failure(&peer, transport::UNRESOLVED.to_owned());
+        }
+
+        let condition = if self.is_connected(&peer) { PeerCondition::Always } else { PeerCondition::Disconnected };
         let options = DialOpts::peer_id(peer).addresses(addresses).condition(condition).build();
-        if let Err(error) = self.swarm.dial(options) {
-            tracing::debug!(%peer, %error, "failed to start dial");
+        let connection = options.connection_id();
+        match self.swarm.dial(options) {
+            Ok(()) => drop(self.dialling.insert(peer, Some(connection))),
+            Err(error) => tracing::debug!(%peer, %error, "failed to start dial"),
+        }
+    }
+
+    /// Returns whether `connection` was the direct dial in flight.
+    fn dial_ended(&mut self, peer: &PeerId, connection: ConnectionId) -> bool {
+        if let Some(relays) = &mut self.relays {
+            relays.dial_ended(peer, connection);
+        }
+        let is_direct = self.dialling.get(peer) == Some(&Some(connection));
+        is_direct && self.dialling.remove(peer).is_some()
+    }
+
+    /// Keeps the cause for `member test`, and logs the first of a series.
+    fn note_dial_failure(&self, peer: &PeerId, cause: String) {
+        let Some(link) = self.core.link_of_peer(peer) else { return };
+        if self.swarm.behaviour().members.connections().is_direct(peer) {
+            return;
+        }
+        if link.with_paths(|paths| paths.dial_failure.replace(cause.clone())).is_none() {
+            tracing::info!(member = %link.member, cause, "cannot dial peer; will keep trying");
         }
     }
 
@@ -226,8 +271,8 @@ impl SwarmTask {
                 self.on_closed(peer_id, cause.as_deref().unwrap_or("closed locally"));
             }
             SwarmEvent::OutgoingConnectionError { peer_id: Some(peer), connection_id, error } => {
-                if let Some(relays) = &mut self.relays {
-                    relays.dial_ended(&peer, connection_id);
+                if self.dial_ended(&peer, connection_id) {
+                    self.note_dial_failure(&peer, transport::describe(&error));
                 }
                 add(&self.core.stats.dials_failed, 1);
                 tracing::debug!(%peer, %error, "dial failed");
@@ -259,12 +304,13 @@ impl SwarmTask {
     }
 
     fn on_connection(&mut self, peer: PeerId, connection: ConnectionId, endpoint: &ConnectedPoint) {
+        self.dial_ended(&peer, connection);
         let (behaviour, address) = (self.swarm.behaviour(), endpoint.get_remote_address());
-        if let Some(relays) = &mut self.relays {
-            relays.dial_ended(&peer, connection);
-        }
         if behaviour.gate.is_non_member(connection) {
-            tracing::info!(%peer, %address, "non-member connected; it may only use the join protocol");
+            // Members dial back under keys of their own.
+            if !self.core.reachability.is_checking() {
+                tracing::info!(%peer, %address, "non-member connected; it may only use the join protocol");
+            }
             return;
         }
         if !behaviour.members.connections().counts(&peer, connection) {
@@ -285,19 +331,26 @@ impl SwarmTask {
             let _ = self.swarm.disconnect_peer_id(peer);
             return;
         };
-        link.with_state(|state| {
-            state.address = (!endpoint.is_relayed()).then(|| address.to_string());
-            state.is_quic = !endpoint.is_relayed() && address.iter().any(|part| part == Protocol::QuicV1);
-            state.relay = relay;
-            state.last_seen = Some(Instant::now());
-        });
+
+        let transport = match address {
+            _ if endpoint.is_relayed() => PathTransport::Relay,
+            _ if addresses::is_quic(address) => PathTransport::Quic,
+            _ if endpoint.is_dialer() && self.core.sockets.is_proxied(address) => PathTransport::Proxy,
+            _ => PathTransport::Tcp,
+        };
+        let direction = if endpoint.is_dialer() { PathDirection::Outbound } else { PathDirection::Inbound };
+
         capabilities::forget(&self.core, link.member);
-        let replaces = link.connected.send_replace(true);
+        let replaces = link.connect(ControlPath { transport, direction, address: address.clone(), relay });
         match relay {
-            None => tracing::info!(member = %link.member, %address, replaces, "peer connected"),
+            None => tracing::info!(member = %link.member, %address, ?transport, replaces, "peer connected"),
             Some(relay) => tracing::info!(member = %link.member, %relay, replaces, "peer connected through a relay"),
         }
         let _ = self.core.events.send(PeerEvent::Connected(link.member));
+        self.core.reachability.new_connection.notify_one();
+
+        // After an outage, the members behind this one have leases to renew too.
+        self.maintain_relays();
     }
 
     fn on_closed(&mut self, peer: PeerId, cause: &str) {
@@ -358,6 +411,7 @@ impl SwarmTask {
                 if let Some(relays) = &mut self.relays {
                     relays.reservation_granted(&relay_peer_id);
                 }
+                self.maintain_relays();
             }
             MembersEvent::RelayServer(relay::Event::CircuitReqAccepted { src_peer_id, dst_peer_id }) => {
                 let member = |peer| self.core.roster.load().member_of(peer).map(tracing::field::display);
@@ -367,6 +421,7 @@ impl SwarmTask {
             | MembersEvent::Gossip(_)
             | MembersEvent::Ping(())
             | MembersEvent::Streams(())
+            | MembersEvent::UrgentStreams(())
             | MembersEvent::RelayClient(_)
             | MembersEvent::RelayServer(_) => {}
         }
@@ -378,7 +433,7 @@ fn decayed(sum: f64, elapsed: Duration) -> f64 {
     sum * 0.5_f64.powf(elapsed.as_secs_f64() / PENALTY_HALF_LIFE.as_secs_f64())
 }
 
-async fn sleep_until(at: Option<Instant>) {
+pub(super) async fn sleep_until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at.into()).await,
         None => std::future::pending().await,

@@ -1,9 +1,10 @@
 //! Tunnels: long-lived byte streams between members, on which streams into runs are multiplexed.
 //!
 //! Unless one is a direct connection, it shares the connection's window with Raft and leases, so a user of a tunnel must
-//! read it continually.
+//! read it continually. It fails when that connection is lost or replaced.
 
 use crate::core::Core;
+use crate::direct::Options;
 use crate::frame::{Hello, Welcome, send_welcome};
 use crate::lane::{OPEN_TIMEOUT, send_hello};
 use crate::link::Link;
@@ -45,6 +46,13 @@ impl MeshHandle {
     /// [`CallError::Unsupported`] if its release has no tunnels.
     pub async fn open_tunnel(&self, member: MemberId) -> Result<Tunnel, CallError> {
         let link = self.core.reach(member, OPEN_TIMEOUT).await.map_err(CallError::Mesh)?;
+
+        // In a relayed connection, a busy session would delay renewals and votes.
+        let options = Options { allows_tcp: link.relay().is_some(), is_tunnel: true };
+        if let Some(stream) = direct::open(&self.core, &link, TUNNEL_HEADER, options).await {
+            return Ok(Box::new(stream));
+        }
+
         let unreachable = || CallError::Mesh(MeshError::Unreachable { member });
         if !self.is_connected(member) {
             return Err(unreachable());
@@ -63,13 +71,12 @@ impl MeshHandle {
         Ok(Box::new(stream.compat()))
     }
 
-    /// Like [`Self::open_tunnel`], with a TCP connection of its own if the member takes one from here. Its traffic then
+    /// Like [`Self::open_tunnel`], with a TCP connection of its own if either side can dial one. Its traffic then
     /// waits in no queue with that of the mesh's connection. Writes must be flushed.
     pub async fn open_direct_tunnel(&self, member: MemberId) -> Result<Tunnel, CallError> {
         let link = self.core.reach(member, OPEN_TIMEOUT).await.map_err(CallError::Mesh)?;
-        if self.is_connected(member)
-            && let Some(stream) = direct::open(self, &link, TUNNEL_HEADER).await
-        {
+        let options = Options { allows_tcp: true, is_tunnel: true };
+        if let Some(stream) = direct::open(&self.core, &link, TUNNEL_HEADER, options).await {
             return Ok(Box::new(stream));
         }
         self.open_tunnel(member).await

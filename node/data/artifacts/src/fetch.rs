@@ -33,6 +33,8 @@ pub(super) const TRIES: u32 = 6;
 const CHUNK_BYTES: usize = 128 << 10;
 /// Chunks queued for the disk writer. The bound applies backpressure to the sender.
 const CHUNKS_WAITING: usize = 8;
+/// A smaller file takes so few round trips that a connection of its own would only delay it.
+const OWN_CONNECTION_BYTES_MIN: u64 = 64 << 10;
 /// Initial retry delay; doubles up to 5 s.
 pub(super) const BACK_OFF: Duration = Duration::from_millis(100);
 /// A capability of every release that serves chunks and checks.
@@ -59,6 +61,12 @@ pub trait StreamOpener: Send + Sync {
         Ok((self.open_stream(to, header).await?, false))
     }
 
+    /// Opens the only stream of a transfer, with a connection of its own if `_direct` is set and there is a way.
+    #[doc(hidden)]
+    async fn open_transfer(&self, to: MemberId, header: Bytes, _direct: bool) -> io::Result<Box<dyn ByteStream>> {
+        self.open_stream(to, header).await
+    }
+
     /// Whether a stream that `_member` closes without a response means that its release lacks `_capability`. A node
     /// that is starting or stopping closes streams too.
     #[doc(hidden)]
@@ -83,6 +91,10 @@ impl StreamOpener for node_mesh::MeshHandle {
         let is_direct = stream.is_direct();
         let stream: Box<dyn ByteStream> = Box::new(stream);
         Ok((stream, is_direct))
+    }
+
+    async fn open_transfer(&self, to: MemberId, header: Bytes, direct: bool) -> io::Result<Box<dyn ByteStream>> {
+        Ok(Box::new(node_mesh::MeshHandle::open_transfer(self, to, header, direct).await.map_err(io::Error::other)?))
     }
 
     fn may_lack(&self, member: MemberId, capability: &str) -> bool {
@@ -490,7 +502,11 @@ impl ArtifactFetcher {
         let header = Ask { task, digest, offset }.to_header();
         let begun = Instant::now();
         let opening = tokio::time::timeout(STALL, async {
-            let mut stream = self.opener.open_stream(member, header).await?;
+            let mut stream = if size_bytes_max.saturating_sub(offset) >= OWN_CONNECTION_BYTES_MIN {
+                self.opener.open_transfer(member, header, self.store.limits().section.direct).await?
+            } else {
+                self.opener.open_stream(member, header).await?
+            };
             let response = Answer::read(&mut stream).await?;
             Ok::<_, io::Error>((stream, response))
         });

@@ -54,7 +54,7 @@ pub(super) async fn members(app: &mut App) -> anyhow::Result<()> {
         roster::save(config.data.dir.clone(), mesh.clone(), members.clone(), stop.clone()),
     );
     let addresses = announced(config, &mesh.listening());
-    let announce = parts::announce(app.me, addresses, registry.clone(), signer.clone(), members.clone());
+    let announce = parts::announce(mesh.clone(), addresses, registry.clone(), signer.clone(), members.clone());
     background::spawn("addresses", stop.clone().run_until_cancelled_owned(announce));
     let applied = apply_initial_policy(&config.data.dir, &app.membership, registry, signer, &proposals).await;
     applied.context("setting the approvals chosen at `causeway init`")?;

@@ -1,7 +1,8 @@
 //! Admission tests: members may use all protocols, non-members only the join protocol, and expelled peers none.
 
 use super::*;
-use crate::behaviour::{keypair, swarm_of};
+use crate::behaviour::keypair;
+use crate::transport::swarm_of;
 use futures::StreamExt as _;
 use libp2p::swarm::SwarmEvent;
 use std::time::Duration;
@@ -139,7 +140,8 @@ async fn a_join_request_is_served_while_the_stream_of_the_previous_one_is_open()
 
     let streams = libp2p_stream::Behaviour::new();
     let mut control = streams.new_control();
-    let mut swarm = swarm_of(keypair(&seed(2)).expect("a key"), TIMEOUT, None, |_| streams).expect("a swarm");
+    let mut swarm = swarm_of(keypair(&seed(2)).expect("a key"), TIMEOUT, transport::Sockets::new(None), |_| streams)
+        .expect("a swarm");
     swarm.dial(member.mesh.listening()[0].parse::<libp2p::Multiaddr>().expect("an address")).expect("dialled");
     let peer = loop {
         if let SwarmEvent::ConnectionEstablished { peer_id, .. } = within(swarm.select_next_some()).await {

@@ -190,7 +190,8 @@ mod liar {
             let key = key(member);
             let raw_behaviour =
                 RawBehaviour { streams: libp2p_stream::Behaviour::new(), ping: ping::Behaviour::default() };
-            let mut swarm = behaviour::swarm_of(key.clone(), TIMEOUT, None, |_| raw_behaviour).expect("transports");
+            let mut swarm = transport::swarm_of(key.clone(), TIMEOUT, transport::Sockets::new(None), |_| raw_behaviour)
+                .expect("transports");
             let mut control = swarm.behaviour().streams.new_control();
             let peer = self::key(to.mesh.me().0).public().to_peer_id();
             let address: libp2p::Multiaddr = to.mesh.listening()[0].parse().expect("an address");

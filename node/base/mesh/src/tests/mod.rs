@@ -4,6 +4,7 @@ mod connections;
 mod endpoints;
 mod gate;
 mod gossip;
+mod paths;
 mod pings;
 mod relays;
 mod streams;

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Starts a member for each element of `(relay, use_relays)`.
-async fn apart(listen: &str, members: &[(bool, bool)]) -> Vec<Node> {
+pub(super) async fn apart(listen: &str, members: &[(bool, bool)]) -> Vec<Node> {
     let mut nodes = Vec::new();
     for (&(relay, use_relays), member) in members.iter().zip(1..) {
         let settings = MeshSettings { relay, use_relays, ..settings(&[listen]) };
@@ -26,7 +26,7 @@ fn route(node: &Node, member: u64) -> Option<Option<MemberId>> {
     Some(peer.relay)
 }
 
-async fn routed(nodes: &[Node], relay: Option<MemberId>) {
+pub(super) async fn routed(nodes: &[Node], relay: Option<MemberId>) {
     timing::until!(
         route(&nodes[0], 2) == Some(relay) && route(&nodes[1], 1) == Some(relay),
         "both ends report the route"

@@ -385,8 +385,8 @@ async fn a_direct_connection_needs_the_token_of_its_member() {
     assert!(within(nodes[0].mesh.open_parallel(MemberId(2), header.clone(), true)).await.expect("served").is_direct());
     let link = |from: usize| nodes[from].mesh.core.link(MemberId(2)).expect("a member");
     // Member 3 presents what member 1 was granted, is refused, and asks for its own.
-    let granted = std::mem::take(&mut *link(0).direct.lock().await);
-    *link(2).direct.lock().await = granted;
+    let granted = std::mem::take(&mut *link(0).access().lock().await);
+    *link(2).access().lock().await = granted;
     let refused = nodes[1].mesh.stats().refused;
     assert!(within(nodes[2].mesh.open_parallel(MemberId(2), header, true)).await.expect("served").is_direct());
     assert_eq!(nodes[1].mesh.stats().refused, refused + 1);

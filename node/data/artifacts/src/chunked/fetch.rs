@@ -99,7 +99,8 @@ impl ArtifactFetcher {
         let request = if is_folder { Chunked::Manifest { task, digest } } else { Chunked::List { task, digest } };
         let capability = if is_folder { FOLDER_MANIFESTS } else { CHUNKS_AND_CHECKS };
 
-        let opening = self.opener.open_stream(member, request.to_header());
+        // The list of a terabyte has tens of megabytes.
+        let opening = self.opener.open_transfer(member, request.to_header(), self.store.limits().section.direct);
         let mut stream = in_time(opening).await.map_err(ListFailure::Unopened)?;
         let size_bytes = match in_time(Answer::read(&mut stream)).await {
             Ok(Answer::Here { size_bytes }) if size_bytes <= wanted.size_bytes_max => size_bytes,

@@ -42,6 +42,8 @@ type Cache = BTreeMap<MemberId, (Instant, Option<Endpoint>)>;
 #[derive(Default)]
 pub(super) struct Endpoints {
     pub own: OnceLock<OwnEndpoint>,
+    /// Replaces the URL of `own`, if that depends on how others reach this node.
+    pub current_url: OnceLock<Box<dyn Fn() -> Option<String> + Send + Sync>>,
     cache: Mutex<Cache>,
 }
 
@@ -76,7 +78,10 @@ impl Endpoints {
             Some(file) => tokio::fs::read_to_string(file).await.map_err(|error| error.to_string())?,
             None => String::new(),
         };
-        Ok(Endpoint { url: own.url.clone(), certificate: first_certificate(&pem) })
+
+        // Every release takes an empty URL for one that it cannot use.
+        let url = self.current_url.get().map_or_else(|| own.url.clone(), |current| current().unwrap_or_default());
+        Ok(Endpoint { url, certificate: first_certificate(&pem) })
     }
 
     /// The endpoint of `member`, or its last known one if it does not respond.

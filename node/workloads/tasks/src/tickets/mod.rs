@@ -58,6 +58,12 @@ impl Tickets {
         let _ = self.endpoints.own.set(endpoint);
     }
 
+    /// Makes the endpoint's URL follow `current`, which returns `None` while other sites cannot reach this node.
+    #[doc(hidden)]
+    pub fn derive_url(&self, current: Box<dyn Fn() -> Option<String> + Send + Sync>) {
+        let _ = self.endpoints.current_url.set(current);
+    }
+
     /// Issues a ticket with the permissions that `caller` holds on a task of this origin.
     pub(crate) async fn issue(&self, caller: &Caller, id: TaskId) -> Result<TicketView, ApiError> {
         let (task, parts) = (self.tasks.find(id)?, &self.tasks.parts);

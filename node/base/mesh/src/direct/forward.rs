@@ -1,0 +1,72 @@
+//! Gets a socket to a relayed member: the relay joins a stream from the caller to one that it opens to the member.
+//!
+//! A circuit carries everything in one ordered stream, so a transfer in it would delay renewals and votes. Here each
+//! transfer has legs of its own, each as fast as the relay's own transfers. The TLS inside them is from end to end, so
+//! the relay cannot read it.
+
+use super::{Options, Purpose, credentials};
+use crate::bulk::{self, BulkStream};
+use crate::core::Core;
+use crate::link::Link;
+use crate::transport;
+use cpi::ids::MemberId;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+
+/// The relay's buffer for each direction.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// The header of both legs.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Forward {
+    to: MemberId,
+    is_tunnel: bool,
+}
+
+impl Forward {
+    pub(super) fn tune(self, leg: &BulkStream) {
+        leg.tcp().into_iter().filter(|_| self.is_tunnel).for_each(transport::limit_unacknowledged);
+    }
+}
+
+/// Opens the first leg, to the relay of the member's control connection.
+pub(super) async fn request(core: &Arc<Core>, link: &Link, options: Options) -> io::Result<BulkStream> {
+    let relay = link.relay().ok_or_else(|| io::Error::other("it is not relayed"))?;
+    let forward = Forward { to: link.member, is_tunnel: options.is_tunnel };
+    open_leg(core, relay, Purpose::Forward(forward), options).await
+}
+
+/// As the relay, opens the second leg and copies until both directions have ended.
+pub(super) async fn relay(core: &Arc<Core>, from: &Link, forward: Forward, mut first: BulkStream) {
+    if !core.relays {
+        return;
+    }
+    forward.tune(&first);
+
+    let options = Options { allows_tcp: true, is_tunnel: forward.is_tunnel };
+    let copied = async {
+        let mut second = open_leg(core, forward.to, Purpose::Forwarded(forward), options).await?;
+        tokio::io::copy_bidirectional_with_sizes(&mut first, &mut second, BUFFER_BYTES, BUFFER_BYTES).await
+    };
+    if let Err(error) = copied.await {
+        tracing::debug!(from = %from.member, to = %forward.to, %error, "a forwarded connection broke");
+    }
+}
+
+async fn open_leg(core: &Arc<Core>, to: MemberId, purpose: Purpose, options: Options) -> io::Result<BulkStream> {
+    let link = core.link(to).map_err(io::Error::other)?;
+    if link.relay().is_some() {
+        return Err(io::Error::other("the relay is not connected directly"));
+    }
+    if !credentials(core, &link).await.is_some_and(|credentials| credentials.has_paths) {
+        return Err(io::Error::other("the release of the relay forwards only the control connection"));
+    }
+
+    let header = purpose.to_header();
+    match super::open(core, &link, &header, options).await {
+        // A leg is idle for as long as its transfer is, which says nothing of the way.
+        Some(leg) => Ok(leg.ignoring_stalls()),
+        None => bulk::open(core, to, header).await.map_err(io::Error::other),
+    }
+}
