@@ -200,8 +200,17 @@ fn time_limit(state: &AppState, method: &Method, template: &str) -> Duration {
     let transfer = matches!(template, "/v1/artifacts" | "/v1/artifacts/{digest}" | "/v1/artifacts/{digest}/chunks")
         && matches!(*method, Method::PUT | Method::POST);
     let is_slow = transfer || matches!(template, "/v1/audit:verify" | "/v1/tasks/{id}/results" | "/v1/tasks/{id}/apps");
-    // A terabyte takes five days at 20 Mbit/s.
-    if is_slow { Duration::from_secs(7 * 24 * 3600) } else { Duration::from_millis(state.limits().request_timeout_ms) }
+    if is_slow {
+        // A terabyte takes five days at 20 Mbit/s.
+        return Duration::from_secs(7 * 24 * 3600);
+    }
+
+    let configured = Duration::from_millis(state.limits().request_timeout_ms);
+    match template {
+        // They wait for the timeouts of dials, and are needed most when those add up.
+        "/v1/paths/check" | "/v1/members/{member}/test" => configured.max(Duration::from_secs(90)),
+        _ => configured,
+    }
 }
 
 /// Whether this is an error from axum (405, a truncated body) that has no problem body yet.

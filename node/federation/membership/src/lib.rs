@@ -7,6 +7,7 @@ pub mod first_start;
 pub mod join;
 pub mod known;
 pub mod location;
+mod paths;
 pub mod proposals;
 pub mod recovery;
 pub mod roster;

@@ -311,6 +311,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         set_location => Region(Members),
         recover => Region(Members),
     ]
+    .merge(crate::paths::router())
 }
 
 #[cfg(test)]

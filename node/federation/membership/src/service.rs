@@ -71,6 +71,14 @@ impl MemberService {
         Self { own: Some((version, configured)), ..self }
     }
 
+    pub(crate) fn me(&self) -> MemberId {
+        self.me
+    }
+
+    pub(crate) fn mesh(&self) -> &MeshHandle {
+        &self.mesh
+    }
+
     /// Votes to correct a member's location.
     pub async fn set_location(&self, id: &str, request: LocationRequest) -> Result<MemberView, ApiError> {
         let wrong = |field, expected: String| ApiError::field(node_api::problem::FieldError::new(field, expected));
@@ -143,7 +151,7 @@ impl MemberService {
         }
     }
 
-    fn named(&self, id: &str) -> Option<MemberRecord> {
+    pub(crate) fn named(&self, id: &str) -> Option<MemberRecord> {
         let reader = self.registry.reader();
         if let Ok(member) = id.parse::<MemberId>()
             && let Some(record) = reader.member(member)

@@ -324,6 +324,8 @@ const REPEATABLE: &[&str] = &[
     "/v1/members/{member}/enterprises",
     "/v1/members/{member}/recover",
     "/v1/members/{member}/location",
+    "/v1/members/{member}/test",
+    "/v1/paths/check",
     "/v1/members/invitations:revoke",
     "/v1/keys:rotate",
     "/v1/policy",
