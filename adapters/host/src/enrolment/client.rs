@@ -1,6 +1,7 @@
 //! The machine's side of an enrolment.
 
 use super::{ALPN, Request, Response, WorkerToken, read_line, write_line};
+use adapter_dial::{DialError, Dialler};
 use adapter_protocol::plugin::NODE_NAME;
 use cpi::ids::ContentDigest;
 use rcgen::KeyPair;
@@ -17,7 +18,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use zeroize::Zeroizing;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for the TCP connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the TLS handshake, the request and the response together.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The result of an enrolment.
 pub struct Enrolled {
@@ -59,18 +63,46 @@ pub enum EnrolError {
 
 /// Generates a key and obtains a certificate for it, as the worker `name`.
 pub async fn enrol(token: &WorkerToken, name: &str) -> Result<Enrolled, EnrolError> {
+    Ok(enrol_with_proxy(token, name).await?.0)
+}
+
+/// Like [`enrol`], and also returns the proxy's `HOST:PORT` if the connection went through it.
+#[doc(hidden)]
+pub async fn enrol_with_proxy(token: &WorkerToken, name: &str) -> Result<(Enrolled, Option<String>), EnrolError> {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let request = Request { secret: token.secret, name: name.to_owned(), public_key: key.public_key_raw().to_vec() };
-    let response = tokio::time::timeout(TIMEOUT, exchange(token, &request)).await;
     let address = token.address.clone();
-    match response.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-        Ok(Response::Accepted { pool, ca_pem, cert_pem }) => {
-            Ok(Enrolled { pool, ca_pem, cert_pem, key_pem: Zeroizing::new(key.serialize_pem()) })
+
+    let dialler = Dialler::from_environment();
+    let connection = match dialler.connect(&address, CONNECT_TIMEOUT).await {
+        Ok(connection) => connection,
+        Err(error) => return Err(EnrolError::Connection { address, source: explain(error, &dialler) }),
+    };
+    let proxy = dialler.proxy().filter(|_| connection.is_proxied).map(|proxy| proxy.address().to_owned());
+
+    let response = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange(connection.stream, token, &request)).await;
+    let silent = || io::Error::new(io::ErrorKind::TimedOut, "the connection opened, but the node did not respond");
+    match (response.unwrap_or_else(|_| Err(silent())), proxy) {
+        (Ok(Response::Accepted { pool, ca_pem, cert_pem }), proxy) => {
+            Ok((Enrolled { pool, ca_pem, cert_pem, key_pem: Zeroizing::new(key.serialize_pem()) }, proxy))
         }
-        Ok(Response::Refused(why)) => Err(EnrolError::Refused(why)),
-        Err(error) if is_about_certificate(&error) => Err(EnrolError::OtherNode { address }),
-        Err(source) => Err(EnrolError::Connection { address, source }),
+        (Ok(Response::Refused(why)), _) => Err(EnrolError::Refused(why)),
+        (Err(error), None) if is_about_certificate(&error) => Err(EnrolError::OtherNode { address }),
+        (Err(source), None) => Err(EnrolError::Connection { address, source }),
+        (Err(error), Some(proxy)) => {
+            let cause = format!("through proxy {proxy}: {error}; check that the proxy does not inspect TLS");
+            Err(EnrolError::Connection { address, source: io::Error::new(error.kind(), cause) })
+        }
     }
+}
+
+/// Suggests a proxy if none is set and the network, not the node, stopped the connection.
+fn explain(error: DialError, dialler: &Dialler) -> io::Error {
+    let kind = error.direct.kind();
+    if error.proxy.is_some() || dialler.proxy().is_some() || kind == io::ErrorKind::ConnectionRefused {
+        return error.into();
+    }
+    io::Error::new(kind, format!("{error}; if this site needs a proxy, set HTTPS_PROXY (sudo does not pass it on)"))
 }
 
 fn is_about_certificate(error: &io::Error) -> bool {
@@ -78,7 +110,7 @@ fn is_about_certificate(error: &io::Error) -> bool {
     matches!(tls, Some(rustls::Error::InvalidCertificate(_)))
 }
 
-async fn exchange(token: &WorkerToken, request: &Request) -> io::Result<Response> {
+async fn exchange(stream: TcpStream, token: &WorkerToken, request: &Request) -> io::Result<Response> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = PinnedCa { ca: token.ca, algorithms: provider.signature_verification_algorithms };
     let mut config = ClientConfig::builder_with_provider(provider)
@@ -89,7 +121,6 @@ async fn exchange(token: &WorkerToken, request: &Request) -> io::Result<Response
         .with_no_client_auth();
     config.alpn_protocols = vec![ALPN.to_vec()];
     let name = ServerName::try_from(NODE_NAME).map_err(io::Error::other)?;
-    let stream = TcpStream::connect(&token.address).await?;
     let mut stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
     write_line(&mut stream, request).await?;
     read_line(&mut stream).await

@@ -8,6 +8,8 @@ mod client;
 pub(crate) mod server;
 mod token;
 
+#[doc(hidden)]
+pub use client::enrol_with_proxy;
 pub use client::{EnrolError, Enrolled, enrol};
 pub use server::Enrolment;
 pub use token::{InvalidToken, WorkerToken};

@@ -1,7 +1,8 @@
 //! Remote plugins: the plugin opens a TLS connection to its node and serves the node's calls over it.
 //!
 //! This suits a plugin behind a firewall or inside a cluster. It reconnects indefinitely with exponential backoff. Each
-//! connection opens the backend again, with the configuration that the node sends.
+//! connection opens the backend again, with the configuration that the node sends. If the node cannot be reached directly,
+//! the connection goes through the environment's HTTP proxy.
 
 use super::nodes::{FailoverService, NodeRecord};
 use super::server::{STOP_WITHIN, ServePluginError, builder, server};
@@ -10,6 +11,7 @@ use crate::failover::connect_any;
 use crate::wire::proto::failover_server::FailoverServer;
 use crate::wire::{Tether, TetherEnd};
 use adapter_contract::sync::lock;
+use adapter_dial::Dialler;
 use backon::{BackoffBuilder as _, ExponentialBuilder};
 use cpi::ids::ContentDigest;
 use futures::future::BoxFuture;
@@ -32,6 +34,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Timeout for the TCP connection and TLS handshake together.
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+/// Timeout for the TCP connection. It ends first, so that the log has the failures of the direct path and the proxy.
+const DIAL_WITHIN: Duration = Duration::from_secs(9);
 /// Idle timeout. Nodes respond to pings and poll health, so a connection that is silent for this long is dead.
 const QUIET_MAX: Duration = Duration::from_secs(8);
 /// HTTP/2 keepalive interval.
@@ -118,11 +122,16 @@ impl Dial {
     }
 }
 
-async fn connect(address: String, tls: TlsConnector) -> Result<TlsStream<TcpStream>, String> {
+/// Returns the stream, and whether it goes through the proxy.
+async fn connect(
+    dialler: &Dialler,
+    address: String,
+    tls: TlsConnector,
+) -> Result<(TlsStream<TcpStream>, bool), String> {
     let name = ServerName::try_from(NODE_NAME).expect("NODE_NAME is a valid DNS name");
-    let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
-    let _ = stream.set_nodelay(true);
-    tls.connect(name, stream).await.map_err(|error| error.to_string())
+    let connection = dialler.connect(&address, DIAL_WITHIN).await.map_err(|error| error.to_string())?;
+    let stream = tls.connect(name, connection.stream).await.map_err(|error| error.to_string())?;
+    Ok((stream, connection.is_proxied))
 }
 
 /// Dials the node and serves `backend` to it until `stop`.
@@ -145,6 +154,7 @@ pub(super) fn dial_out(
     stop: CancellationToken,
 ) -> BoxFuture<'_, Result<(), ServePluginError>> {
     Box::pin(async move {
+        let dialler = &Dialler::from_environment();
         let mut wait = waits();
         let mut record = Arc::new(NodeRecord::open(&dial.cert, dial.tls()?.1, &dial.address));
         loop {
@@ -155,15 +165,18 @@ pub(super) fn dial_out(
             }
             let addresses = lock(&record.nodes).addresses();
             let connecting =
-                connect_any(addresses, CONNECT_WITHIN, move |address: String| connect(address, tls.clone()));
+                connect_any(addresses, CONNECT_WITHIN, move |address: String| connect(dialler, address, tls.clone()));
             let connected = tokio::select! {
                 connected = connecting => connected,
                 () = stop.cancelled() => return Ok(()),
             };
             match connected {
-                Ok((address, stream)) => {
+                Ok((address, (stream, is_proxied))) => {
                     let began = Instant::now();
-                    eprintln!("connected to {address}");
+                    match dialler.proxy().filter(|_| is_proxied) {
+                        Some(proxy) => eprintln!("connected to {address} through proxy {}", proxy.address()),
+                        None => eprintln!("connected to {address}"),
+                    }
                     lock(&record.nodes).connected(&address);
                     let (stream, end) = Tether::new(stream, QUIET_MAX);
                     serve_one(Arc::clone(&backend), Arc::clone(&record), Arc::clone(&is_ready), stream, &end, &stop)

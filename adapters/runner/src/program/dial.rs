@@ -69,13 +69,18 @@ async fn open_channel(setting: &Setting, url: &str) -> Result<Channel, String> {
         Some(proxy) => {
             let connector = tower::service_fn(move |target: Uri| {
                 let proxy = proxy.clone();
-                async move { proxy.connect(&target).await.map(hyper_util::rt::TokioIo::new) }
+                async move { proxy.connect(&host_and_port(&target)).await.map(hyper_util::rt::TokioIo::new) }
             });
             endpoint.connect_with_connector(connector).await
         }
         None => endpoint.connect().await,
     };
     connected.map_err(|error| chain(&error))
+}
+
+fn host_and_port(url: &Uri) -> String {
+    let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
+    format!("{}:{port}", url.host().unwrap_or_default())
 }
 
 impl Gateway {

@@ -163,7 +163,7 @@ async fn open(
 async fn own_address(setting: &Setting, url: &str) -> Option<String> {
     let gateway: Uri = url.parse().ok()?;
     let next_hop = match &setting.proxy {
-        Some(proxy) => proxy.address.clone(),
+        Some(proxy) => proxy.address().to_owned(),
         None => format!("{}:{}", gateway.host()?, gateway.port_u16().unwrap_or(443)),
     };
     let there = tokio::net::lookup_host(next_hop).await.ok()?.next()?;

@@ -14,7 +14,6 @@ mod passwd;
 mod phase;
 mod platform;
 mod processes;
-mod proxy;
 mod rank_report;
 mod spool;
 mod store;
@@ -27,6 +26,7 @@ use adapter_contract::ticket::{
     CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RUN_VARIABLE, TOKEN_VARIABLE,
     URL_VARIABLE, VOLUMES_VARIABLE,
 };
+use adapter_dial::Proxy;
 use adapter_protocol::failover::KnownNodes;
 use backon::{BackoffBuilder as _, ExponentialBuilder};
 use job::Job;
@@ -58,7 +58,7 @@ struct Setting {
     nodes: RefCell<KnownNodes>,
     token: String,
     ca_pem: Option<String>,
-    proxy: Option<proxy::Proxy>,
+    proxy: Option<Proxy>,
     run: String,
     instance: String,
     /// This machine, as its platform names it.
@@ -151,6 +151,7 @@ fn setting() -> Result<Setting, String> {
         Err(_) => None,
     };
     let proxy = std::env::var(PROXY_VARIABLE).ok().filter(|url| !url.trim().is_empty());
+    let proxy = proxy.map(|url| Proxy::parse(PROXY_VARIABLE, &url));
     let instance = data_encoding::HEXLOWER.encode(&rand::random::<[u8; 16]>());
     let base =
         std::env::var_os(DIR_VARIABLE).filter(|dir| !dir.is_empty()).map_or_else(std::env::temp_dir, PathBuf::from);
@@ -165,7 +166,7 @@ fn setting() -> Result<Setting, String> {
         nodes: RefCell::new(KnownNodes::new(urls)),
         token,
         ca_pem: std::env::var(CA_VARIABLE).ok(),
-        proxy: proxy.as_deref().map(proxy::Proxy::parse).transpose()?,
+        proxy: proxy.transpose().map_err(|error| error.to_string())?,
         mounts: None,
         volumes: std::env::var_os(VOLUMES_VARIABLE).map(PathBuf::from),
         rank,

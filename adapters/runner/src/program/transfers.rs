@@ -4,11 +4,11 @@
 
 use super::Setting;
 use super::mounts::DataMount;
-use super::proxy::Proxy;
 use super::store::GatewayStore;
 use crate::proto;
 use adapter_contract::job::RunOptions;
 use adapter_contract::ticket::PROXY_VARIABLE;
+use adapter_dial::Proxy;
 use adapter_files::archive::{self, Limits, UnpackOptions};
 use adapter_files::folder::is_pattern;
 use adapter_files::remote::{self, Settings, UploadEvent};
@@ -96,7 +96,7 @@ impl Transfer {
         let secrets = secrets.map(|(name, value)| (name.clone(), String::from_utf8_lossy(value.expose()).into_owned()));
         let own = own.filter(|(name, _)| !name.starts_with("AWS_"));
         // Every other proxy variable takes precedence over `ALL_PROXY`.
-        let proxy = std::env::var(PROXY_VARIABLE).ok().and_then(|url| Proxy::parse(&url).ok());
+        let proxy = std::env::var(PROXY_VARIABLE).ok().and_then(|url| Proxy::parse(PROXY_VARIABLE, &url).ok());
         let proxy = proxy.map(|proxy| ("ALL_PROXY".to_owned(), proxy.url()));
         let settings = Settings {
             env: proxy.into_iter().chain(own).chain(order.env.clone()).chain(secrets).collect(),

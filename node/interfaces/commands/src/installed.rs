@@ -1,8 +1,13 @@
 //! Where `causeway setup` puts a node's files, and how the CLI finds that node if another user runs it.
 
 #[cfg(target_os = "linux")]
+mod proxy;
+#[cfg(target_os = "linux")]
 mod service;
 
+#[cfg(target_os = "linux")]
+#[doc(hidden)]
+pub use proxy::ProxyEnvironment;
 #[cfg(target_os = "linux")]
 pub(crate) use service::service_url;
 

@@ -5,12 +5,14 @@ use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::{bytes, thousandths};
 use adapter_contract::vault::replace_file;
-use adapter_host::enrolment::{EnrolError, WorkerToken, enrol};
+use adapter_host::enrolment::{EnrolError, WorkerToken, enrol_with_proxy};
 use anyhow::Context as _;
 use clap::Args;
+use node_commands::installed::ProxyEnvironment;
 use node_commands::internal::worker::{hardware, systemd};
 use node_import::values;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 
 const TOKEN_BYTES_MAX: u64 = 4096;
 
@@ -71,7 +73,7 @@ pub(super) fn run(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliEr
     let text = toml::to_string(&config).map_err(anyhow::Error::new)?;
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let enrolled = runtime.block_on(enrol(&token, &name)).map_err(|error| {
+    let (enrolled, proxy) = runtime.block_on(enrol_with_proxy(&token, &name)).map_err(|error| {
         let exit = if matches!(error, EnrolError::Connection { .. }) { Exit::Unavailable } else { Exit::Denied };
         CliError::failed(exit, &error)
     })?;
@@ -89,13 +91,35 @@ pub(super) fn run(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliEr
         bytes(config.storage_bytes),
         folder.join(CONFIG).display()
     ));
+    if let Some(proxy) = proxy {
+        context.output.say(format!(
+            "connected through proxy {proxy}, which hides this machine's address; for tasks with several ranks, run \
+             `causeway worker change {name} --address IP` on the node"
+        ));
+    }
+
     let again =
         format!("causeway worker run --dir {}", shlex::try_quote(&folder.to_string_lossy()).unwrap_or_default());
     let Some(lock) = lock else {
-        systemd::install(&folder).with_context(|| format!("the machine has joined; start it with `{again}`"))?;
+        install_service(&folder, context)
+            .with_context(|| format!("the machine has joined; start it with `{again}`"))?;
         context.output.say(format!("started {0}.service; `journalctl -u {0}` shows its log", systemd::UNIT));
         return Ok(Exit::Ok);
     };
     context.output.say(format!("running in the foreground; `{again}` starts it again"));
     daemon::run(&folder, lock)
+}
+
+/// Installs and starts the systemd unit, with this command's proxy. Without one, that of an earlier join is kept.
+fn install_service(folder: &Path, context: &Context) -> anyhow::Result<()> {
+    if let Some(proxy) = ProxyEnvironment::current() {
+        proxy.write(Path::new(systemd::PROXY_FILE))?;
+        context.output.say(format!(
+            "saved {} in {}; to change the proxy, edit that file and restart {}.service",
+            proxy.variable(),
+            systemd::PROXY_FILE,
+            systemd::UNIT
+        ));
+    }
+    systemd::install(folder)
 }

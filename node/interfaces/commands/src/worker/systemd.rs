@@ -5,6 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 pub const UNIT: &str = "causeway-worker";
+/// The unit's proxy variables. The file need not exist.
+pub const PROXY_FILE: &str = "/etc/causeway/worker-proxy.env";
 
 /// Whether systemd runs, and this user may install units.
 pub fn is_usable() -> bool {
@@ -34,6 +36,7 @@ Wants=network-online.target
 After=causeway.service
 
 [Service]
+EnvironmentFile=-{PROXY_FILE}
 ExecStart={program} worker run --dir {folder}
 # Moves the runs if the machine shuts down, but not if only this service stops.
 ExecStop={program} host shutdown --if-stopping --worker-dir {folder}
