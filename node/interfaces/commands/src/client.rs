@@ -7,7 +7,7 @@ pub(crate) use crate::internal::EmptyBody;
 
 use crate::exit::CliError;
 use crate::find::Target;
-use crate::https_proxy;
+use crate::https_proxy::ForwardProxy;
 use crate::own_certificate::trust_only;
 use crate::rate_limit::retrying;
 use crate::reply::Reply;
@@ -41,9 +41,28 @@ pub struct Client {
     key: Option<Zeroizing<String>>,
     timeout: Duration,
     project: Option<String>,
-    /// Connects through `HTTPS_PROXY`, and is used while the flag is set.
-    proxied: Option<Arc<(reqwest::Client, AtomicBool)>>,
+    proxied: Option<Arc<ProxiedClient>>,
     nodes: Arc<Nodes>,
+}
+
+/// Connects through the environment's proxy.
+struct ProxiedClient {
+    http: reqwest::Client,
+    /// The environment variable that names the proxy.
+    variable: &'static str,
+    /// Cleared once only a direct connection has succeeded.
+    is_used: AtomicBool,
+}
+
+impl ProxiedClient {
+    /// The client for the node at `url`, if a proxy applies to it.
+    fn for_node(
+        url: &str,
+        build: &dyn Fn(Option<reqwest::Proxy>) -> Result<reqwest::Client, CliError>,
+    ) -> Result<Option<Arc<Self>>, CliError> {
+        let Some(ForwardProxy { variable, proxy }) = ForwardProxy::from_environment(url) else { return Ok(None) };
+        Ok(Some(Arc::new(Self { http: build(Some(proxy))?, variable, is_used: AtomicBool::new(true) })))
+    }
 }
 
 impl std::fmt::Debug for Client {
@@ -120,9 +139,10 @@ impl Client {
     pub fn new(target: Target, timeout: Duration) -> Result<Self, CliError> {
         let http = connector(&target, None)?;
         // A node on this machine is always reached directly.
-        let proxy = https_proxy::from_environment(&target.url).filter(|_| target.node.is_none());
-        let proxied = proxy.map(|proxy| connector(&target, Some(proxy))).transpose()?;
-        let proxied = proxied.map(|http| Arc::new((http, AtomicBool::new(true))));
+        let proxied = match target.node {
+            Some(_) => None,
+            None => ProxiedClient::for_node(&target.url, &|proxy| connector(&target, proxy))?,
+        };
         let base = target.url.trim_end_matches('/').to_owned();
         Ok(Self {
             http,
@@ -149,9 +169,10 @@ impl Client {
         certificate: Option<&str>,
         timeout: Duration,
     ) -> Result<Self, CliError> {
-        let build = || {
+        let try_build = |proxy: Option<reqwest::Proxy>| {
             let builder =
                 reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT).no_proxy();
+            let builder = proxy.into_iter().fold(builder, reqwest::ClientBuilder::proxy);
             let builder = match certificate {
                 Some(pem) => builder.tls_backend_preconfigured(trust_only(pem.as_bytes(), Path::new(""))?),
                 None if url.starts_with("http://") => builder.tls_certs_only([]),
@@ -160,10 +181,15 @@ impl Client {
             // Another region must not direct this machine's requests elsewhere.
             anyhow::Ok(builder.redirect(reqwest::redirect::Policy::none()).build()?)
         };
-        let http = build().map_err(|error| CliError::Connect { addr: url.to_owned(), cause: format!("{error:#}") })?;
+        let build = |proxy| {
+            try_build(proxy).map_err(|error| CliError::Connect { addr: url.to_owned(), cause: format!("{error:#}") })
+        };
+        let http = build(None)?;
+        let proxied = ProxiedClient::for_node(url, &build)?;
+
         let key = Some(Zeroizing::new(ticket.to_owned()));
         let base = url.trim_end_matches('/').to_owned();
-        Ok(Self { http, base, key, timeout, project: None, proxied: None, nodes: Arc::default() })
+        Ok(Self { http, base, key, timeout, project: None, proxied, nodes: Arc::default() })
     }
 
     /// The node's base URL.
@@ -213,26 +239,27 @@ impl Client {
         })
     }
 
-    /// Sends a request. `HTTPS_PROXY` is often meant for the internet while the node is on the local network, so if
+    /// Sends a request. The proxy is often meant for the internet while the node is on the local network, so if
     /// only a direct connection succeeds, all later ones are direct.
     async fn transmit(&self, request: Request) -> Result<Response, Unanswered> {
         let unanswered =
             |error: reqwest::Error| Unanswered { error: self.network_error(&error), was_sent: !error.is_connect() };
-        let Some((proxied, is_used)) = self.proxied.as_deref().filter(|it| it.1.load(Ordering::Relaxed)) else {
+        let Some(proxied) = self.proxied.as_deref().filter(|it| it.is_used.load(Ordering::Relaxed)) else {
             return self.http.execute(request).await.map_err(unanswered);
         };
         let copy = request.try_clone();
-        let (error, copy) = match (proxied.execute(request).await, copy) {
+        let (error, copy) = match (proxied.http.execute(request).await, copy) {
             (Err(error), Some(copy)) if error.is_connect() => (error, copy),
             (sent, _) => return sent.map_err(unanswered),
         };
         match self.http.execute(copy).await {
             Err(direct) if direct.is_connect() => {
-                let cause = format!("through HTTPS_PROXY: {}; directly: {}", root_cause(&error), root_cause(&direct));
+                let cause =
+                    format!("through {}: {}; directly: {}", proxied.variable, root_cause(&error), root_cause(&direct));
                 Err(Unanswered { error: CliError::Connect { addr: self.base.clone(), cause }, was_sent: false })
             }
             sent => {
-                is_used.store(false, Ordering::Relaxed);
+                proxied.is_used.store(false, Ordering::Relaxed);
                 sent.map_err(unanswered)
             }
         }

@@ -17,12 +17,13 @@ nginx=$("$here/../../../../scripts/nginx.sh")
 python3 "$here/connect_proxy.py" > proxy.log &
 eventually test -s proxy.log
 
-unset https_proxy no_proxy NO_PROXY
+unset CAUSEWAY_PROXY https_proxy no_proxy NO_PROXY
 HTTPS_PROXY=http://127.0.0.1:$(head -n 1 proxy.log) CAUSEWAY_TOKEN=$(cat "$NODE0/api.key")
 export HTTPS_PROXY CAUSEWAY_TOKEN
 at() { local host=$1; shift; "$PROGRAM" --addr "https://$host:$port" --ca-file tls.pem "$@"; }
 eventually prints /dev/pts/ at node.test exec job --tty -- tty
 grep -q "CONNECT node.test:$port" proxy.log
+CAUSEWAY_PROXY=$HTTPS_PROXY https_proxy=http://127.0.0.1:1 prints own at node.test exec job -- echo own
 fails 42 '' at node.test exec job -- sh -c 'exit 42'
 head -c 3000000 /dev/urandom > data
 at node.test ssh-config > config
