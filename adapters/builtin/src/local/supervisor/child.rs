@@ -85,6 +85,7 @@ impl Child<'_> {
             set_limit(Resource::RLIMIT_NPROC, u64::from(self.processes_max), "limit of processes")?;
         }
         unistd::chdir(&inside.work).step("the run's folder")?;
+        sys::withhold_privileged_ports();
         prctl::set_no_new_privs().step("no new privileges")?;
         self.sandbox.close(&inside, &self.record.grant).step("Landlock")?;
         if let Some(uid) = self.record.uid {

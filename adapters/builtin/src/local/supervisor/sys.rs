@@ -192,6 +192,14 @@ pub(super) fn filter_calls(filter: &mut [libc::sock_filter]) -> io::Result<()> {
     Ok(())
 }
 
+/// Keeps executed programs from inheriting `CAP_NET_BIND_SERVICE`, which a node without root needs for port 443.
+pub(super) fn withhold_privileged_ports() {
+    const CAP_NET_BIND_SERVICE: libc::c_ulong = 10;
+    let (lower, unused) = (libc::PR_CAP_AMBIENT_LOWER as libc::c_ulong, libc::c_ulong::MIN);
+    // SAFETY: the call takes only integers. It fails only on a kernel without ambient capabilities.
+    unsafe { libc::prctl(libc::PR_CAP_AMBIENT, lower, CAP_NET_BIND_SERVICE, unused, unused) };
+}
+
 /// Gives up all capabilities.
 pub(super) fn drop_capabilities() -> io::Result<()> {
     const VERSION_3: u32 = 0x2008_0522;
