@@ -32,6 +32,10 @@ node:
     type: LoadBalancer
     # A map for each pod.
     annotations: []
+    # The ports of those Services. One of them can be 443, for sites that reach no other port.
+    ports: { api: 7480, mesh: 7481, runners: 7490, plugins: 7491 }
+  # A Secret with the variables of an HTTP proxy: HTTPS_PROXY or CAUSEWAY_PROXY, and optionally NO_PROXY.
+  proxySecret: ""
   # "::" in an IPv6 cluster.
   listenIP: 0.0.0.0
   storage:
@@ -49,6 +53,7 @@ node:
 # The API and the portal of the active node.
 service:
   type: ClusterIP
+  port: 7480
   annotations: {}
   # Names by which clients reach it, for the generated certificate.
   hosts: []

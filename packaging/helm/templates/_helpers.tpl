@@ -11,6 +11,16 @@
 {{ ternary 2 1 .Values.node.standby }}
 {{- end }}
 
+{{/* The ports that other machines dial, as YAML. Without `node.hosts` they dial the pods, whose ports are fixed. */}}
+{{- define "causeway.ports" -}}
+{{- $ports := dict "api" 7480 "mesh" 7481 "runners" 7490 "plugins" 7491 }}
+{{- if .Values.node.hosts }}
+{{- range $name, $port := .Values.node.hostService.ports }}{{ $_ := set $ports $name (int $port) }}{{ end }}
+{{- end }}
+{{- if ne (values $ports | uniq | len) (len $ports) }}{{ fail "the ports in node.hostService.ports must differ" }}{{ end }}
+{{- toYaml $ports }}
+{{- end }}
+
 {{/* Takes the root context and a component's name. */}}
 {{- define "causeway.labels" -}}
 app.kubernetes.io/name: causeway
@@ -72,6 +82,9 @@ env:
     valueFrom: { fieldRef: { fieldPath: metadata.name } }
 envFrom:
   - configMapRef: { name: {{ .Release.Name }}-environment }
+  {{- with .Values.node.proxySecret }}
+  - secretRef: { name: {{ quote . }} }
+  {{- end }}
 volumeMounts:
   - { name: data, mountPath: /var/lib/causeway }
   - { name: config, mountPath: /etc/causeway/config, readOnly: true }

@@ -40,6 +40,9 @@ metadata:
 data:
   NODES_DOMAIN: {{ include "causeway.domain" . }}
   HOSTS: {{ join " " .Values.node.hosts | quote }}
+  {{- range $name, $port := include "causeway.ports" . | fromYaml }}
+  {{ upper $name }}_PORT: {{ quote $port }}
+  {{- end }}
   LISTEN_IP: {{ quote .Values.node.listenIP }}
   STANDBY: {{ quote .Values.node.standby }}
   PLUGINS: {{ keys $plugins | sortAlpha | join " " | quote }}

@@ -9,7 +9,7 @@ spec:
   type: {{ .Values.service.type }}
   selector: {{- include "causeway.labels" (list . "node") | nindent 4 }}
   ports:
-    - { name: https, port: 7480, targetPort: https }
+    - { name: https, port: {{ .Values.service.port | default 7480 | int }}, targetPort: https }
 ---
 # A DNS name for each pod. A node needs its peers to become ready, so readiness does not count here.
 apiVersion: v1
@@ -27,6 +27,7 @@ spec:
 {{- if and .Values.node.hosts (ne (len .Values.node.hosts) $nodes) }}
 {{- fail (printf "node.hosts needs %d entries, one for each pod" $nodes) }}
 {{- end }}
+{{- $ports := include "causeway.ports" . | fromYaml }}
 {{- range $ordinal, $_ := .Values.node.hosts }}
 ---
 apiVersion: v1
@@ -43,9 +44,9 @@ spec:
   selector:
     statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $ordinal }}
   ports:
-    - { name: https, port: 7480, targetPort: https }
-    - { name: mesh-quic, port: 7481, targetPort: mesh-quic, protocol: UDP }
-    - { name: mesh-tcp, port: 7481, targetPort: mesh-tcp }
-    - { name: runners, port: 7490, targetPort: runners }
-    - { name: plugins, port: 7491, targetPort: plugins }
+    - { name: https, port: {{ $ports.api }}, targetPort: https }
+    - { name: mesh-quic, port: {{ $ports.mesh }}, targetPort: mesh-quic, protocol: UDP }
+    - { name: mesh-tcp, port: {{ $ports.mesh }}, targetPort: mesh-tcp }
+    - { name: runners, port: {{ $ports.runners }}, targetPort: runners }
+    - { name: plugins, port: {{ $ports.plugins }}, targetPort: plugins }
 {{- end }}
