@@ -63,7 +63,7 @@ enum Command {
     /// The data dictionary and its releases.
     #[command(subcommand)]
     Dict(dict::DictCommand),
-    /// Members of the federation: invite, approve, list, suspend, expel, leave.
+    /// Members of the federation: invite, approve, list, test, suspend, expel, leave.
     #[command(subcommand)]
     Member(MemberCommand),
     /// Pools: list, add, change, import, cordon, drain, retire.
@@ -176,7 +176,7 @@ enum PoolCommand {
 #[derive(Debug, Subcommand)]
 enum MemberCommand {
     #[command(flatten)]
-    Remote(member::MemberCommand),
+    Remote(member::MemberVerb),
     /// Joins a federation with an invitation token. Run it on the new region's machine before starting its node.
     Join(daemon::JoinArgs),
 }
@@ -216,7 +216,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Man(arguments) => man::run(&arguments),
         Command::Id(command) => block_on(id::run(command, context)),
         Command::Dict(command) => block_on(dict::run(command, context)),
-        Command::Member(MemberCommand::Remote(command)) => block_on(member::run(command, context)),
+        Command::Member(MemberCommand::Remote(command)) => block_on(command.run(context)),
         Command::Pool(PoolCommand::Other(command)) => block_on(command.run(context)),
         Command::Pool(PoolCommand::Exec(arguments)) => block_on(node_cli::enter::pool::run(arguments, context)),
         Command::Worker(command) => command.run(context),

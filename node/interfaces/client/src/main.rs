@@ -45,7 +45,7 @@ enum Command {
     Pool(Draining<node_commands::spot::PoolVerb>),
     /// Members of the federation: list, get.
     #[command(subcommand)]
-    Member(node_commands::member::MemberCommand),
+    Member(node_commands::member::MemberVerb),
     /// Alerts about your project's volumes, datasets, services, bookings and tasks: list, show.
     #[command(subcommand)]
     Alert(node_commands::alert::AlertCommand),
@@ -97,7 +97,7 @@ fn run() -> ExitCode {
     let result = match command {
         Command::User(verb) => verb.run(&context),
         Command::Pool(command) => block_on(command.run(&context)),
-        Command::Member(command) => block_on(node_commands::member::run(command, &context)),
+        Command::Member(command) => block_on(command.run(&context)),
         Command::Alert(command) => block_on(node_commands::alert::run(command, &context)),
         Command::Dict(command) => block_on(node_commands::dict::run(command, &context)),
         Command::Completion { shell } => {

@@ -1,6 +1,7 @@
 //! What `node-cli` and the client program build their commands from. This is no API.
 
 pub use crate::drain::Draining;
+pub use crate::member::reachability::warn_if_unreachable;
 pub use crate::removal::{Removal, WithRemovals};
 
 use serde::Serialize;

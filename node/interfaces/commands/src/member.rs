@@ -1,7 +1,9 @@
-//! `member`: lists members, and invites, admits, suspends and expels them.
+//! `member`: lists and tests members, and invites, admits, suspends and expels them.
 
 mod invitations;
 mod keys;
+pub(crate) mod paths;
+pub(crate) mod reachability;
 
 use crate::client::{EmptyBody, Extra, encode};
 use crate::exit::{CliError, Exit};
@@ -178,6 +180,26 @@ pub enum MemberCommand {
     },
 }
 
+/// The `member` subcommands, with those that the released [`MemberCommand`] cannot gain.
+#[doc(hidden)]
+#[derive(Debug, Subcommand)]
+pub enum MemberVerb {
+    #[command(flatten)]
+    Other(MemberCommand),
+    /// Tests the network: whether members can dial this node, and the round trip, loss and rate of each path to them.
+    Test(paths::TestArgs),
+}
+
+impl MemberVerb {
+    /// Runs the subcommand.
+    pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
+        match self {
+            Self::Other(command) => run(command, context).await,
+            Self::Test(arguments) => paths::run(arguments, context).await,
+        }
+    }
+}
+
 fn approvals(text: &str) -> Result<u32, &'static str> {
     text.parse().map(ApprovalRule::encoded)
 }
@@ -212,6 +234,7 @@ pub async fn run(command: MemberCommand, context: &Context) -> Result<Exit, CliE
                 output.say("without --enterprise CODE the region will not be able to register identifiers");
             }
             say_holders(context, &answer.holders, "approve the join");
+            reachability::warn_if_unreachable(&client, output).await;
             if !answer.id.is_empty() {
                 output.say(format!("to revoke the invitation: causeway member revoke {}", answer.id));
             }

@@ -41,6 +41,7 @@ pub(super) async fn write(
     membership: &Membership,
     output: &Output,
 ) -> Result<(), CliError> {
+    let mut is_join_pending = false;
     for Invitee { region, enterprise } in invitees {
         let members = client.list_as::<MemberView>("/v1/members", Vec::new(), true).await?;
         let is_admitted = |member: &&MemberView| matches!(member.state.as_str(), "active" | "suspended");
@@ -48,6 +49,7 @@ pub(super) async fn write(
             output.say(format!("{region} is already a member"));
             continue;
         }
+        is_join_pending = true;
         let path = format!("{region}.token");
         let exists = std::fs::symlink_metadata(&path).is_ok();
         if exists {
@@ -97,6 +99,10 @@ pub(super) async fn write(
                 code.enterprise
             ));
         }
+    }
+
+    if is_join_pending {
+        node_commands::internal::warn_if_unreachable(client, output).await;
     }
     Ok(())
 }
