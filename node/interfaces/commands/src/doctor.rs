@@ -7,8 +7,9 @@ mod hosts;
 mod isolation;
 mod losses;
 mod machine;
+mod paths;
 mod prices;
-mod relays;
+mod topology;
 
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column};
@@ -340,8 +341,11 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
     if let Ok(members) = client.list_as::<MemberView>("/v1/members", Vec::new(), true).await {
         check_membership(findings, &members.items);
         governance::check(findings, &client, &members.items).await;
-        relays::check(findings, &members.items);
-        losses::check(findings, &client, &members.items).await;
+
+        // A node before 0.5.0 has no paths.
+        let views = crate::member::reachability::fetch(&client, true).await.unwrap_or_default();
+        paths::check(findings, &members.items, views.first());
+        losses::check(findings, &client, &members.items, &views).await;
     }
     if let Ok(ring) = client.list_as::<MemberView>("/v1/ring", Vec::new(), false).await {
         let peers: Vec<&MemberView> = ring.items.iter().filter(|peer| peer.connection != "self").collect();
