@@ -53,6 +53,28 @@ test("the generated client matches the node's OpenAPI document", () => {
   expect(() => execFileSync(process.execPath, ['scripts/schema.js', '--check'], { env })).not.toThrow();
 });
 
+test("an operator follows the topology to its paths, tests one, and reads another region's remedy", async ({
+  page,
+}) => {
+  await openAs(page, 'operator', '/');
+  await page.getByRole('region', { name: 'Federation' }).getByRole('link', { name: 'Network' }).click();
+  const row = page.getByRole('row', { name: /^dalian/ });
+  await expect(row).toContainText(/(QUIC|TCP).*dialled by/);
+  await row.getByRole('button', { name: 'Test' }).click();
+  const dialog = page.getByRole('dialog');
+  await dialog.getByRole('button', { name: 'Test' }).click();
+  await expect(dialog).toContainText(/Works.*Carries control.*B\/s/);
+  await expectAccessible(page);
+
+  const json = await call('GET', '/v1/paths?members=true');
+  const [peer] = json.items.find(({ region }) => region === 'dalian').peers;
+  Object.assign(peer, { control: { transport: 'relay', direction: 'outbound', relay: 'jinhua' }, remedy: MARKUP });
+  await page.route('**/v1/paths?members=true', (route) => route.fulfill({ json }));
+  await page.goto('/admin/members?tab=network&from=dalian');
+  await expect(page.getByRole('row', { name: /Relay jinhua/ })).toContainText(MARKUP);
+  await expect(page.getByRole('button', { name: 'Test' })).toHaveCount(0);
+});
+
 test('an operator is led to a standby that is unreachable', async ({ page }) => {
   await openAs(page, 'operator', '/admin/maintenance');
   const panel = page.getByRole('region', { name: 'Standby node' });

@@ -1013,6 +1013,14 @@ export interface paths {
 		};
 		post: operations["members_suspend"];
 	};
+	"/v1/members/{member}/test": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["members_test_paths"];
+	};
 	"/v1/netting": {
 		parameters: {
 			query?: never;
@@ -1230,6 +1238,22 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["partners_export_statements"];
+	};
+	"/v1/paths": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["members_paths"];
+	};
+	"/v1/paths/check": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["members_check_reachability"];
 	};
 	"/v1/payments": {
 		parameters: {
@@ -4457,6 +4481,13 @@ export interface components {
 			size_bytes?: number | null;
 			spec?: components["schemas"]["WorkspaceSpec"];
 		};
+		NodePathsView: {
+			peers: components["schemas"]["PeerPathsView"][];
+			reachability: components["schemas"]["ReachabilityView"];
+			region: string;
+			relays: boolean;
+			uses_relays: boolean;
+		};
 		Nothing: Record<string, never>;
 		Notification: {
 			to: string[];
@@ -5191,6 +5222,17 @@ export interface components {
 		};
 		Page_NetworkedWorker: {
 			items: (components["schemas"]["WorkerView"] & components["schemas"]["WorkerNetwork"])[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_NodePathsView: {
+			items: {
+				peers: components["schemas"]["PeerPathsView"][];
+				reachability: components["schemas"]["ReachabilityView"];
+				region: string;
+				relays: boolean;
+				uses_relays: boolean;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -6037,11 +6079,30 @@ export interface components {
 			name: string;
 			tax_id: string;
 		};
+		PathDirection: "outbound" | "inbound";
 		PathFields: {
 			address: string;
 			chip_model?: string;
 			chip_type?: string;
 			chip_uid?: string;
+		};
+		PathTestView: {
+			carries_bulk: boolean;
+			carries_control: boolean;
+			congestion_control?: string | null;
+			failure?: string | null;
+			loss?: number | null;
+			path: components["schemas"]["PathView"];
+			peer_congestion_control?: string | null;
+			receive_bytes_per_second?: number | null;
+			rtt_ms?: number | null;
+			send_bytes_per_second?: number | null;
+		};
+		PathTransport: "quic" | "tcp" | "proxy" | "relay";
+		PathView: {
+			direction: components["schemas"]["PathDirection"];
+			relay?: string | null;
+			transport: components["schemas"]["PathTransport"];
 		};
 		PaymentClaim: {
 			payer: string;
@@ -6058,6 +6119,22 @@ export interface components {
 			payer: string;
 			reference: string;
 			state: components["schemas"]["PaymentStatus"];
+		};
+		PeerPathsView: {
+			bulk?: components["schemas"]["PathView"] | null;
+			bytes_per_second?: number | null;
+			congestion_control?: string | null;
+			control?: components["schemas"]["PathView"] | null;
+			loss?: number | null;
+			region: string;
+			remedy?: string | null;
+			rtt_ms?: number | null;
+		};
+		PeerTestView: {
+			is_connected: boolean;
+			paths: components["schemas"]["PathTestView"][];
+			region: string;
+			remedies: string[];
 		};
 		PendingClaimView: {
 			change: string;
@@ -6475,6 +6552,13 @@ export interface components {
 		RatePeriodView: {
 			from: string;
 			price_hour_micro: number;
+		};
+		ReachabilityView: {
+			checked_by: string[];
+			observed_addresses: string[];
+			reachable_addresses: string[];
+			tcp: boolean;
+			udp: boolean;
 		};
 		Readiness: {
 			checks: components["schemas"]["Check"][];
@@ -12738,6 +12822,43 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	members_test_paths: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				member: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["Nothing"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PeerTestView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	settlement_netting: {
 		parameters: {
 			query?: never;
@@ -13907,6 +14028,67 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	members_paths: {
+		parameters: {
+			query?: {
+				members?: boolean;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_NodePathsView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	members_check_reachability: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["Nothing"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ReachabilityView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	settlement_payments: {

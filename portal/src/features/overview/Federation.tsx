@@ -3,10 +3,11 @@
 import { useLayoutEffect, useMemo, useRef, useState, type ReactNode } from 'react';
 import { Link } from 'react-router';
 import type { Schema } from '@/api/client';
+import { p, pathName, rate, type PeerPaths } from '@/features/admin/members/paths';
 import { nameOf, type Entry } from '@/features/resources/codes';
 import { acceptsWork, type Pool } from '@/features/resources/usage';
 import { labels, texts } from '@/i18n';
-import { duration, MISSING, milli } from '@/ui/format';
+import { duration, MISSING, milli, percent } from '@/ui/format';
 import type { Tone } from '@/ui/Status';
 import { arc, boxOf, CROWD, GRID, labelOn, layOut, type Arc, type Box, type Point } from './layout';
 import { loadOf } from './load';
@@ -44,8 +45,21 @@ function troubleOf(member: Member, pools: Pool[]): [code: string, tone: Tone] | 
   return [pools.every((pool) => pool.stale) ? 'stale' : 'closed', 'warning'];
 }
 
+/** What is known of the path to a region. A user who may not read the paths still sees the relay. */
+function pathFacts(member: Member, path?: PeerPaths): (string | false | null | undefined)[] {
+  if (!path?.control) return [member.relay && t.via(member.relay)];
+  return [
+    pathName(path.control),
+    path.loss != null && `${p.loss} ${percent(path.loss)}`,
+    path.bytes_per_second != null && rate(path.bytes_per_second),
+    path.congestion_control,
+    path.remedy,
+  ];
+}
+
 interface RegionProps {
   member: Member;
+  path?: PeerPaths;
   pools: Pool[];
   city?: Entry;
   at: Point;
@@ -53,7 +67,7 @@ interface RegionProps {
   withRoundTrip: boolean;
 }
 
-function Region({ member, pools, city, at, withRoundTrip }: RegionProps): ReactNode {
+function Region({ member, path, pools, city, at, withRoundTrip }: RegionProps): ReactNode {
   const { resource, total, share } = loadOf(pools);
   const [trouble, tone = share > 0.9 ? 'warning' : 'accent'] = troubleOf(member, pools) ?? [];
   const isKnown = total > 0 && member.connection !== 'away';
@@ -69,7 +83,7 @@ function Region({ member, pools, city, at, withRoundTrip }: RegionProps): ReactN
     size,
     isKnown && `${t.allocated} ${load}`,
     roundTrip,
-    member.relay && t.via(member.relay),
+    ...pathFacts(member, path),
   ];
   return (
     <Link
@@ -136,10 +150,12 @@ export function Legend(): ReactNode {
 
 export function Federation({
   members,
+  paths,
   pools,
   cities,
 }: {
   members: Member[];
+  paths: PeerPaths[];
   pools: Pool[];
   cities: Entry[];
 }): ReactNode {
@@ -164,6 +180,7 @@ export function Federation({
     return { cityOf: found, ...(width > 0 ? layOut(places, width, HEIGHT) : { points: [], height: HEIGHT }) };
   }, [codes, cities, width]);
   const links = connections(members, points);
+  const pathTo = (member: Member): PeerPaths | undefined => paths.find(({ region }) => region === member.region);
 
   return (
     <div ref={frame} className={members.length > CROWD ? 'federation crowded' : 'federation'}>
@@ -173,7 +190,7 @@ export function Federation({
         </pattern>
         <rect className="dots" width="100%" height="100%" fill="url(#dots)" />
         {links.map(({ member, curve }) => (
-          <g key={member.id} className={`link ${member.connection}`}>
+          <g key={member.id} className={`link ${member.connection}${pathTo(member)?.remedy ? ' poor' : ''}`}>
             <path d={curve.path} />
             {member.connection === 'connected' && (
               <path
@@ -205,6 +222,7 @@ export function Federation({
               <Region
                 key={member.request ?? member.id}
                 member={member}
+                path={pathTo(member)}
                 pools={own}
                 city={cityOf[index]}
                 at={at}

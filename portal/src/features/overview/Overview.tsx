@@ -1,9 +1,10 @@
 import { PlusOutlined } from '@ant-design/icons';
 import { Button } from 'antd';
 import type { ReactNode } from 'react';
-import { useNavigate } from 'react-router';
+import { Link, useNavigate } from 'react-router';
 import { usePools } from '@/api/lists';
 import { useAccess } from '@/api/session';
+import { NETWORK_TAB, p, usePaths } from '@/features/admin/members/paths';
 import { useTable, type Entry } from '@/features/resources/codes';
 import { useMembers } from '@/features/tasks/choices';
 import { texts } from '@/i18n';
@@ -32,6 +33,8 @@ const NO_CITIES: Entry[] = [];
 
 function FederationPanel(): ReactNode {
   const [members, pools, cities] = [useMembers(), usePools(), useTable('cities')];
+  const { can } = useAccess();
+  const paths = usePaths().data?.peers ?? [];
   const shown = members.data?.filter(({ state }) => state !== 'expelled') ?? [];
   const admitted = shown.filter(({ state }) => state !== 'waiting');
   const online = admitted.filter(({ state, connection }) => state === 'active' && connection !== 'away');
@@ -39,7 +42,12 @@ function FederationPanel(): ReactNode {
     <Panel
       title={t.federation}
       description={members.data && t.online(online.length, admitted.length)}
-      actions={<Legend />}
+      actions={
+        <>
+          <Legend />
+          {can('inspect') && <Link to={NETWORK_TAB}>{p.network}</Link>}
+        </>
+      }
       flush
     >
       <Loaded query={members}>
@@ -47,7 +55,7 @@ function FederationPanel(): ReactNode {
           cities.isPending || pools.isPending ? (
             <Loading />
           ) : (
-            <Federation members={shown} pools={pools.data ?? []} cities={cities.data ?? NO_CITIES} />
+            <Federation members={shown} paths={paths} pools={pools.data ?? []} cities={cities.data ?? NO_CITIES} />
           )
         }
       </Loaded>

@@ -12,6 +12,8 @@ import { UrlTabs } from '@/ui/UrlTabs';
 import { Described } from '../parts';
 import { FederationPolicy } from './FederationPolicy';
 import { Invitations, Invite } from './Invitations';
+import { Network } from './Network';
+import { p } from './paths';
 import { openProposals, Proposals } from './Proposals';
 import { connections, memberStates, registryRole, useMembers, usePolicy, w, type Member } from './roster';
 
@@ -96,6 +98,7 @@ export default function Members(): ReactNode {
       <UrlTabs
         tabs={[
           { key: 'members', label: t.list, children: list },
+          can('inspect') && { key: 'network', label: p.network, children: <Network members={members.data ?? []} /> },
           {
             key: 'votes',
             label: (
