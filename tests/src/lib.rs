@@ -2,8 +2,10 @@
 
 pub mod bench;
 pub mod chaos;
+pub mod freezes;
 pub mod history;
 pub mod images;
+pub mod internet;
 pub mod openapi;
 pub mod ports;
 pub mod registry;

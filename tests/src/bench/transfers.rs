@@ -89,18 +89,19 @@ pub async fn edit(mib: u64, rtt_ms: u64) -> anyhow::Result<Value> {
     Ok(json!({ "mib": mib, "rtt_ms": rtt_ms, "first": first, "second": second, "time_ratio": ratio }))
 }
 
-async fn pair(link: impl FnOnce(&Network) -> anyhow::Result<()>) -> anyhow::Result<Network> {
+/// Two nodes, and what `link` returns when it connects them.
+async fn pair<T>(link: impl FnOnce(&Network) -> anyhow::Result<T>) -> anyhow::Result<(Network, T)> {
     let mut network = Network::new(&RingOptions { nodes: 2, ..RingOptions::production() }).await?;
-    link(&network)?;
+    let link = link(&network)?;
     network.found().await?;
     network.join(1, 0).await?;
     network.wait_for_member(0, 1, |member| member["rtt_ms"].is_number()).await?;
-    Ok(network)
+    Ok((network, link))
 }
 
 /// The rate on a link that delays and loses IP packets, compared with that of rsync over ssh. Needs root, `sshd` and `rsync`.
 pub async fn rsync(mib: u64, rtt_ms: u64, loss_per_million: u64) -> anyhow::Result<Value> {
-    let network = pair(|network| network.long_link(0, 1, rtt_ms, loss_per_million)).await?;
+    let (network, _wire) = pair(|network| network.long_link(0, 1, rtt_ms, loss_per_million)).await?;
     let (folder, address) = (network.folder().display().to_string(), Network::address(1));
     write_input(network.folder(), mib)?;
     let ours = stage(&network.cli(0), &network.nodes, network.folder(), mib).await?;
@@ -131,7 +132,7 @@ pub async fn rsync(mib: u64, rtt_ms: u64, loss_per_million: u64) -> anyhow::Resu
 
 /// The bytes on the network after an insertion into a file that was sent before, as the devices count them. Needs root.
 pub async fn change(mib: u64) -> anyhow::Result<Value> {
-    let network = pair(|network| network.link(0, 1)).await?;
+    let (network, ()) = pair(|network| network.link(0, 1)).await?;
     let (cli, folder) = (network.cli(0), network.folder());
     write_input(folder, mib)?;
     let first = stage(&cli, &network.nodes, folder, mib).await?;

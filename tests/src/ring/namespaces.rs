@@ -3,12 +3,15 @@
 
 use super::options::{MeshPlace, config_text};
 use super::{RingOptions, TURNS, Wait, binary, enterprise, kill_runs_below};
+use crate::internet::Wire;
 use anyhow::{Context as _, ensure};
 use node_lab::process::{NodeProcess, Shell};
 use serde_json::Value;
 use std::io::{BufRead as _, BufReader};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Nodes in separate network namespaces. Dropping it kills the nodes and removes the namespaces.
@@ -87,16 +90,22 @@ impl Network {
         self.bring_up(one, other)
     }
 
-    /// Like [`Self::link`], with a round-trip time, and random loss in each direction. Needs `python3`.
-    pub fn long_link(&self, one: usize, other: usize, rtt_ms: u64, loss_per_million: u64) -> anyhow::Result<()> {
-        let (pid, script) = (self.holders[other].id(), self.folder().join("long_link.py"));
-        std::fs::write(&script, include_str!("long_link.py"))?;
-        self.run(one, &format!("python3 '{}' to{other} to{one} {rtt_ms} {loss_per_million}", script.display()))?;
-        self.run(
-            one,
-            &format!("ip link set to{other} txqueuelen 5000 && ip link set to{one} txqueuelen 5000 netns {pid}"),
-        )?;
-        self.bring_up(one, other)
+    /// Like [`Self::link`], with a round-trip time, and random loss in each direction. The link lasts as long as the
+    /// returned wire. Needs `nft`.
+    pub fn long_link(&self, one: usize, other: usize, rtt_ms: u64, loss_per_million: u64) -> anyhow::Result<Wire> {
+        let wire = Wire::new(Duration::from_millis(rtt_ms));
+        for (from, to) in [(one, other), (other, one)] {
+            let namespace = PathBuf::from(format!("/proc/{}/ns/net", self.holders[from].id()));
+            let address: Ipv4Addr = Self::address(from).parse()?;
+            wire.attach(&namespace, &format!("to{to}"), vec![address.octets().to_vec()])?;
+
+            let loss = format!("iifname to{to} numgen random mod 1000000 < {loss_per_million} drop");
+            let table = format!("table inet to{to} {{ chain loss {{ type filter hook input priority 0; {loss}; }}; }}");
+            self.run(from, &format!("ip link set to{to} txqueuelen 5000 && nft '{table}'"))?;
+        }
+
+        self.bring_up(one, other)?;
+        Ok(wire)
     }
 
     fn bring_up(&self, one: usize, other: usize) -> anyhow::Result<()> {
