@@ -26,6 +26,10 @@ pub enum Check {
     Residency,
     /// No hard limit is exceeded by more than the stated bound.
     Limits,
+    /// A network event neither freezes a run nor makes it begin again.
+    Continuity,
+    /// A session or a service's request goes on, or ends promptly with an error. The next one works.
+    Sessions,
     /// A healthy federation does what its users ask.
     Action,
     /// Every node and worker comes back, and none panics.
@@ -61,7 +65,7 @@ impl Findings {
         }
     }
 
-    fn announce(&self, line: &str) {
+    pub fn announce(&self, line: &str) {
         println!("{:>5} s  {line}", self.shell.elapsed().as_secs());
         self.shell.note(line);
     }

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! shell     the programs under test, and the journal of commands
+//! network   the sites that regions have if an event needs them
 //! region    one region's node, workers and tenant
 //! world     the federation, and what was acknowledged to its users
 //! objects   the kinds of object, and how users create, change and delete them
@@ -19,6 +20,7 @@ mod checks;
 mod events;
 mod findings;
 mod memory;
+mod network;
 mod objects;
 mod region;
 mod registry;
@@ -27,8 +29,9 @@ mod world;
 
 use self::events::Event;
 use self::findings::{Check, Findings};
+use self::network::Addressing;
 use self::shell::Shell;
-use self::world::World;
+use self::world::{Layout, World};
 use anyhow::Context as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -57,6 +60,9 @@ pub struct MixOptions {
     /// These events in this order, instead of the seed's.
     #[arg(long, requires = "mix", value_delimiter = ',')]
     events: Vec<Event>,
+    /// Only network events, with fewer workers and objects, by default in three regions. With three events each, ten seeds in a row cover every kind.
+    #[arg(long, requires = "mix", conflicts_with = "events")]
+    network: bool,
     /// Let a restricted record out on purpose. The run then passes only if the check of residency, and no other, fails.
     #[arg(long, requires = "mix")]
     plant_leak: bool,
@@ -95,18 +101,25 @@ impl Drop for Cleanup {
 
 fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Result<bool> {
     let mut random = ChaCha8Rng::seed_from_u64(soak.seed);
-    let regions = options.regions.map_or(1 + (soak.seed % 3) as usize, usize::from);
-    let count = (soak.duration.as_secs() / ROUND.as_secs()) as usize;
-    let mut events = events::schedule(&mut random, regions, count, options)?;
+    let default_regions = if options.network { 3 } else { 1 + (soak.seed % 3) as usize };
+    let regions = options.regions.map_or(default_regions, usize::from);
+    let rounds = (soak.duration.as_secs() / ROUND.as_secs()) as usize;
+    let mut events = events::schedule(&mut random, soak.seed, regions, rounds, options)?;
     println!("regions: {regions}; events: {events:?}");
+
+    let addressing = addressing(soak.seed, &events);
+    if let Some(addressing) = addressing {
+        println!("each region is a site of its own; addresses: {addressing:?}");
+    }
 
     let shell = Rc::new(Shell::new(options, &soak.folder)?);
     let mut findings = Findings::new(soak.seed, Rc::clone(&shell));
 
     // If a federation does not recover, the remaining events get a new one.
     while !events.is_empty() {
-        let has_cloud = random.random_ratio(1, 3) || events.contains(&Event::MachineReleased);
-        let mut world = match World::start(Rc::clone(&shell), random.random(), regions, has_cloud) {
+        let has_cloud = (random.random_ratio(1, 3) && !options.network) || events.contains(&Event::MachineReleased);
+        let layout = Layout { regions, has_cloud, addressing, is_small: options.network };
+        let mut world = match World::start(Rc::clone(&shell), random.random(), layout) {
             Ok(world) => world,
             Err(error) => {
                 findings.add(Check::Recovery, "setup", &error);
@@ -131,6 +144,17 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
     Ok(if options.plant_leak { findings.has_only(Check::Residency) } else { passed })
 }
 
+/// What the regions announce, or `None` if they can share the loopback interface.
+fn addressing(seed: u64, events: &VecDeque<Event>) -> Option<Addressing> {
+    if !events.iter().any(|event| event.needs_sites()) {
+        return None;
+    }
+    if events.contains(&Event::NameMoves) {
+        return Some(Addressing::Names);
+    }
+    Some(if seed.is_multiple_of(2) { Addressing::Ipv6 } else { Addressing::Ipv4 })
+}
+
 fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Findings) -> anyhow::Result<()> {
     findings.begin("the start");
     world.may_book = !events.contains(&Event::Upgrade);
@@ -140,7 +164,8 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
     while let Some(event) = events.pop_front() {
         objects::delete_some(world, findings);
         objects::act(world, findings);
-        let record = checks::residency::create(world, findings);
+        // A network event moves no data that a restriction could apply to.
+        let record = if event.is_network() { None } else { checks::residency::create(world, findings) };
         let capped = checks::limits::create(world, event, findings);
 
         let began = Instant::now();

@@ -62,6 +62,11 @@ impl Kind {
         self.is_long_task() || self.has_results() || self == Self::Output
     }
 
+    /// Whether a run of only network events has it.
+    pub fn is_in_small_world(self) -> bool {
+        matches!(self, Self::Gang | Self::Service | Self::Dataset | Self::Result)
+    }
+
     /// Whether its content is in the nodes' stores.
     pub fn is_stored(self) -> bool {
         self.has_results() || matches!(self, Self::Dataset | Self::Output)
@@ -189,6 +194,10 @@ pub fn act(world: &mut World, findings: &mut Findings) {
 }
 
 fn create(world: &mut World, kind: Kind) -> anyhow::Result<()> {
+    if world.is_small && !kind.is_in_small_world() {
+        return Ok(());
+    }
+
     let name = world.shell.name(&kind.name());
     let needs_seller = matches!(kind, Kind::Booking | Kind::Gang | Kind::Spot | Kind::Elastic);
     let mut object = Object {
@@ -204,6 +213,12 @@ fn create(world: &mut World, kind: Kind) -> anyhow::Result<()> {
         runs: None,
         saved: None,
     };
+
+    // Network events are watched through these two.
+    if world.network.is_some() && matches!(kind, Kind::Gang | Kind::Service) {
+        object.home = world.buyer;
+        object.provider = world.seller;
+    }
 
     match kind {
         Kind::Dependant => return create_dependant(world, object),

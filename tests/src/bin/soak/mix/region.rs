@@ -1,8 +1,9 @@
 //! One region as its operator makes it: a node from `setup`, workers, prices and a tenant. Each machine has a tmpfs.
 
-use super::shell::{Shell, append};
+use super::shell::{Shell, append, write_launcher};
 use super::{block_on, text};
 use anyhow::{Context as _, ensure};
+use e2e::internet::{Condition, PortForward, Site};
 use e2e::ring::{Disk, items, kill_runs_below};
 use node_cli::{CliError, Client};
 use node_lab::process::NodeProcess;
@@ -21,11 +22,17 @@ const CLOUD_SIZE: &str = "cpu_milli = 64000, memory_bytes = 536870912";
 const CLOUD_EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/elastic");
 /// The project of what a restored region finds without an owner.
 pub const RESTORED: &str = "_restored";
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The parent of the runs' cgroups.
 pub fn cgroup() -> String {
     std::env::temp_dir().file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// Makes a command line run at `site`, where the developer's proxy does not apply.
+fn at_site(site: Option<&Site>, line: &str) -> String {
+    let Some(site) = site else { return line.to_owned() };
+    format!("nsenter --net={} env -u HTTPS_PROXY -u https_proxy -u CAUSEWAY_PROXY {line}", site.namespace().display())
 }
 
 /// The machine of a node. Dropping it destroys the machine.
@@ -34,18 +41,24 @@ pub struct Node {
     pub process: NodeProcess,
     pub disk: Disk,
     /// The API's port. Those of the mesh, the workers and the standby follow.
-    pub port: usize,
+    pub port: u16,
+    /// Lets the users and the checks reach the API of a node at a site.
+    _api: Option<PortForward>,
 }
 
 impl Node {
-    pub fn new(shell: &Shell, region: &str) -> anyhow::Result<Self> {
+    pub fn new(shell: &Shell, region: &str, site: Option<&Site>) -> anyhow::Result<Self> {
         let name = shell.name(&format!("{region}-node"));
         let folder = shell.folder.join(&name);
-        let mut process = NodeProcess::new(&shell.launcher(), region, &folder, &folder.with_extension("toml"));
+        let launcher = shell.launcher().with_file_name(&name);
+        write_launcher(&launcher, &at_site(site, &format!("'{}'", shell.launcher().display())))?;
+
+        let mut process = NodeProcess::new(&launcher, region, &folder, &folder.with_extension("toml"));
         process.log = shell.logs.join(&name).with_extension("log");
 
-        let port = 10_000 + 4 * (shell.number() % 5000);
-        Ok(Self { name, process, disk: Disk::mount(&folder, DISK_MIB)?, port })
+        let port = 10_000 + 4 * (shell.number() % 5000) as u16;
+        let _api = site.map(|site| site.forward_port(port)).transpose()?;
+        Ok(Self { name, process, disk: Disk::mount(&folder, DISK_MIB)?, port, _api })
     }
 
     pub fn start(&mut self, shell: &Shell) -> anyhow::Result<()> {
@@ -78,6 +91,8 @@ pub struct Worker {
     pub folder: PathBuf,
     pub disk: Disk,
     process: Child,
+    /// The command line that starts it after it has joined.
+    run_line: String,
 }
 
 impl Worker {
@@ -85,7 +100,7 @@ impl Worker {
     pub fn restart(&mut self, shell: &Shell) -> anyhow::Result<()> {
         self.process.kill()?;
         self.process.wait()?;
-        self.process = shell.spawn(&self.name, &format!("causeway worker run --dir \"$PWD\"/{}", self.name))?;
+        self.process = shell.spawn(&self.name, &self.run_line)?;
         Ok(())
     }
 
@@ -128,15 +143,17 @@ pub struct Region {
     pub rack: String,
     pub project: String,
     pub user: String,
+    /// Where all its machines are. Without one, they are on the loopback interface that all regions share.
+    pub site: Option<Site>,
     shell: Rc<Shell>,
 }
 
 impl Region {
     /// A region with an empty machine.
-    pub fn new(shell: Rc<Shell>) -> anyhow::Result<Self> {
+    pub fn new(shell: Rc<Shell>, site: Option<Site>) -> anyhow::Result<Self> {
         let name = shell.name("r");
         Ok(Self {
-            node: Node::new(&shell, &name)?,
+            node: Node::new(&shell, &name, site.as_ref())?,
             name,
             member: String::new(),
             workers: Vec::new(),
@@ -144,8 +161,26 @@ impl Region {
             rack: String::new(),
             project: String::new(),
             user: String::new(),
+            site,
             shell,
         })
+    }
+
+    pub fn site(&self) -> anyhow::Result<&Site> {
+        self.site.as_ref().with_context(|| format!("{} has no site of its own", self.name))
+    }
+
+    /// Makes a command line run on the region's network.
+    pub fn at_site(&self, line: &str) -> String {
+        at_site(self.site.as_ref(), line)
+    }
+
+    /// Replaces what its router does to packets.
+    pub fn set_conditions(&self, conditions: &[Condition]) -> anyhow::Result<()> {
+        let site = self.site()?;
+        site.set(conditions)?;
+        self.shell.note(&format!("the router of {}, site {}, has {conditions:?}", self.name, site.number()));
+        Ok(())
     }
 
     /// Runs a verb as the operator.
@@ -265,7 +300,8 @@ impl Region {
 
     fn start_cloud(&mut self) -> anyhow::Result<()> {
         let name = self.shell.name("cloud");
-        let process = self.shell.spawn(&name, &format!("python3 -B '{CLOUD_EXAMPLE}/cloud.py' {name} 1"))?;
+        let line = self.at_site(&format!("python3 -B '{CLOUD_EXAMPLE}/cloud.py' {name} 1"));
+        let process = self.shell.spawn(&name, &line)?;
         self.cloud = Some(Cloud { folder: self.shell.folder.join(&name), process });
 
         let log = self.shell.logs.join(&name).with_extension("log");
@@ -345,8 +381,10 @@ impl Region {
         let invitation: Value = serde_json::from_str(&self.operate(&format!("worker invite --pool {pool} -o json"))?)?;
         std::fs::write(folder.with_extension("token"), text(&invitation, "token"))?;
         let options = format!("--name {name} --dir \"$PWD\"/{name} --foreground {size} --storage 20G");
-        let process = self.shell.spawn(&name, &format!("causeway worker join - {options} <{name}.token"))?;
-        let mut worker = Worker { name, pool: pool.to_owned(), folder, disk, process };
+        let join_line = self.at_site(&format!("causeway worker join - {options} <{name}.token"));
+        let run_line = self.at_site(&format!("causeway worker run --dir \"$PWD\"/{name}"));
+        let process = self.shell.spawn(&name, &join_line)?;
+        let mut worker = Worker { name, pool: pool.to_owned(), folder, disk, process, run_line };
         self.wait_for_worker(&worker.name)?;
 
         // The file ends in the table `[local]`.

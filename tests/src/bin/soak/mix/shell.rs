@@ -35,6 +35,14 @@ pub fn append(path: &Path, text: &str) -> anyhow::Result<()> {
     Ok(open_to_append(path)?.write_all(text.as_bytes())?)
 }
 
+/// Creates or replaces a script that runs `line` with the script's arguments.
+pub fn write_launcher(path: &Path, line: &str) -> anyhow::Result<()> {
+    let draft = path.with_extension("new");
+    std::fs::write(&draft, format!("#!/bin/sh\nexec {line} \"$@\"\n"))?;
+    std::fs::set_permissions(&draft, Permissions::from_mode(0o755))?;
+    Ok(std::fs::rename(draft, path)?)
+}
+
 impl Shell {
     pub fn new(options: &MixOptions, output: &Path) -> anyhow::Result<Self> {
         let programs = match &options.programs {
@@ -71,10 +79,7 @@ impl Shell {
         let program = program.canonicalize().with_context(|| format!("finding {}", program.display()))?;
         self.note(&format!("causeway is {} {variables}", program.display()));
 
-        let draft = self.launcher().with_extension("new");
-        std::fs::write(&draft, format!("#!/bin/sh\nexec env {variables} '{}' \"$@\"\n", program.display()))?;
-        std::fs::set_permissions(&draft, Permissions::from_mode(0o755))?;
-        Ok(std::fs::rename(draft, self.launcher())?)
+        write_launcher(&self.launcher(), &format!("env {variables} '{}'", program.display()))
     }
 
     /// A number that this run has not used yet.
@@ -115,6 +120,13 @@ impl Shell {
         command
     }
 
+    /// A command that becomes the program of `line`, so that killing it kills that program.
+    pub fn line(&self, line: &str) -> Command {
+        let mut command = self.command("sh");
+        command.arg("-c").arg(format!("exec {line}"));
+        command
+    }
+
     /// Runs a line that changes nothing, and returns its output.
     pub fn query(&self, line: &str) -> anyhow::Result<String> {
         let limit = self.timeout.as_secs().to_string();
@@ -136,7 +148,7 @@ impl Shell {
         self.record(&format!("{line} &"));
 
         let log = open_to_append(&self.logs.join(name).with_extension("log"))?;
-        Ok(self.command("sh").arg("-c").arg(format!("exec {line}")).stdout(log.try_clone()?).stderr(log).spawn()?)
+        Ok(self.line(line).stdout(log.try_clone()?).stderr(log).spawn()?)
     }
 
     /// Whether the installed program has this verb with `--cascade`, which earlier releases lack.

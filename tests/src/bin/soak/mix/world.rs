@@ -1,5 +1,6 @@
 //! The federation under test, and what it has acknowledged to its users.
 
+use super::network::{Addressing, Network};
 use super::objects::Object;
 use super::region::Region;
 use super::shell::Shell;
@@ -15,12 +16,25 @@ use std::rc::Rc;
 const CITIES: [&str; 3] = ["Beijing", "Dalian", "Jinhua"];
 /// Enough for a booking, a gang of two and a spare.
 const SELLER_WORKERS: usize = 4;
+/// Enough for the gang.
+const SMALL_SELLER_WORKERS: usize = 2;
+
+/// What a new federation consists of.
+pub struct Layout {
+    pub regions: usize,
+    pub has_cloud: bool,
+    /// `None` if the regions share the loopback interface.
+    pub addressing: Option<Addressing>,
+    pub is_small: bool,
+}
 
 pub struct World {
     pub shell: Rc<Shell>,
     pub random: ChaCha8Rng,
     /// A new member takes the position of one that has left.
     pub regions: Vec<Region>,
+    /// `None` if the regions share the loopback interface.
+    pub network: Option<Network>,
     /// The names and member ids of the regions that have left.
     pub departed: Vec<String>,
     /// The position of the region that owns most objects.
@@ -28,6 +42,8 @@ pub struct World {
     /// The position of the region that has most workers.
     pub seller: usize,
     pub has_cloud: bool,
+    /// Whether it has only the objects that [use the network most](super::objects::Kind::is_in_small_world).
+    pub is_small: bool,
     /// False until just before the seller's upgrade, because the bookings of earlier releases lock volumes out.
     pub may_book: bool,
     /// Whether the operator lifts a record's restrictions, unknown to the check that must then fail.
@@ -42,17 +58,21 @@ pub struct World {
 }
 
 impl World {
-    pub fn start(shell: Rc<Shell>, seed: u64, regions: usize, has_cloud: bool) -> anyhow::Result<Self> {
+    pub fn start(shell: Rc<Shell>, seed: u64, layout: Layout) -> anyhow::Result<Self> {
+        let Layout { regions, has_cloud, addressing, is_small } = layout;
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let buyer = random.random_range(0..regions);
+        let network = addressing.map(|addressing| Network::new(Rc::clone(&shell), addressing)).transpose()?;
         let mut world = Self {
             shell,
             random,
             regions: Vec::new(),
+            network,
             departed: Vec::new(),
             buyer,
             seller: (buyer + 1) % regions,
             has_cloud,
+            is_small,
             may_book: true,
             plants_leak: false,
             plants_overspending: false,
@@ -70,12 +90,13 @@ impl World {
 
     /// Sets up a region, and inserts it at position `at`.
     pub fn add_region(&mut self, at: usize) -> anyhow::Result<()> {
-        let mut region = Region::new(Rc::clone(&self.shell))?;
+        let site = self.network.as_mut().map(Network::add_site).transpose()?;
+        let mut region = Region::new(Rc::clone(&self.shell), site)?;
         self.set_up(&region, at)?;
 
         region.start(self.has_cloud && at == self.seller)?;
         region.add_rack(self.rack_size(at))?;
-        if at == self.seller {
+        if at == self.seller && !self.is_small {
             region.add_spot_pool()?;
         }
 
@@ -84,15 +105,22 @@ impl World {
     }
 
     pub fn rack_size(&self, at: usize) -> usize {
-        if at == self.seller { SELLER_WORKERS } else { 1 }
+        if at != self.seller {
+            return 1;
+        }
+        if self.is_small { SMALL_SELLER_WORKERS } else { SELLER_WORKERS }
     }
 
     fn set_up(&self, region: &Region, at: usize) -> anyhow::Result<()> {
         let Region { name, node, .. } = region;
         let code = enterprise(at);
         let files = format!("--config \"$PWD\"/{0}.toml --data-dir \"$PWD\"/{0}", node.name);
-        let listeners = format!("--address 127.0.0.1 --http-port {} --port {}", node.port, node.port + 1);
-        let setup = format!("causeway setup {files} {listeners} --city {}", CITIES[at]);
+        let address = match &self.network {
+            Some(network) => format!("{} --ticket-port 0", network.address(region.site()?)),
+            None => "127.0.0.1".to_owned(),
+        };
+        let listeners = format!("--address {address} --http-port {} --port {}", node.port, node.port + 1);
+        let setup = region.at_site(&format!("causeway setup {files} {listeners} --city {}", CITIES[at]));
 
         let Some((inviter, voters)) = self.regions.split_first() else {
             return self.shell.run(&format!("{setup} --found --name {name} --enterprise {code}")).map(drop);
@@ -135,6 +163,18 @@ impl World {
             ensure!(is_voter || self.regions.len() < 3, "{} is no voter", other.name);
         }
         Ok(())
+    }
+
+    /// Waits until no region reaches another through a relay.
+    pub fn wait_until_direct(&self) -> anyhow::Result<()> {
+        self.shell.eventually(|| {
+            for region in &self.regions {
+                for member in region.list(None, "members", &[])? {
+                    ensure!(member["relay"].is_null(), "{} still reaches {} by a relay", region.name, member["region"]);
+                }
+            }
+            Ok(())
+        })
     }
 
     pub fn has_left(&self, region: &Value) -> bool {

@@ -1,7 +1,7 @@
 //! Reads an object back as its user would. Every obstacle has been removed, so nothing may still wait.
 
 use crate::mix::objects::{Kind, LARGE_BYTES, Object, is_booked, task};
-use crate::mix::region::Region;
+use crate::mix::region::{REQUEST_TIMEOUT, Region};
 use crate::mix::world::World;
 use crate::mix::{block_on, elements, text};
 use anyhow::{Context as _, bail, ensure};
@@ -9,6 +9,7 @@ use e2e::soak::has_ended;
 use node_cli::{Client, Target};
 use serde_json::{Value, json};
 use std::fmt;
+use std::time::Duration;
 
 pub enum Status {
     Intact,
@@ -175,18 +176,21 @@ fn workspace(world: &World, object: &mut Object, view: &Value) -> anyhow::Result
     compare(&exec(world, object, "sh -c 'cat ~/file'")?, &object.content())
 }
 
-/// Calls a service with its key.
+/// A client that has the key of a service.
+pub fn service_client(world: &World, service: &Object, timeout: Duration) -> anyhow::Result<Client> {
+    let key = std::fs::read_to_string(world.shell.folder.join(&service.name).with_extension("key"))?;
+    let url = world.regions[service.home].client()?.base().to_owned();
+
+    let target = Target { url, key: Some(key.trim().to_owned().into()), ca_file: None, node: None };
+    Ok(Client::new(target, timeout)?)
+}
+
 fn service(world: &World, object: &Object, view: &Value) -> anyhow::Result<Status> {
     if view["state"] != "ready" {
         return waits(object, view);
     }
 
-    let key = std::fs::read_to_string(world.shell.folder.join(&object.name).with_extension("key"))?;
-    let admin = world.regions[object.home].client()?;
-    let target =
-        Target { url: admin.base().to_owned(), key: Some(key.trim().to_owned().into()), ca_file: None, node: None };
-    let client = Client::new(target, admin.timeout())?;
-
+    let client = service_client(world, object, REQUEST_TIMEOUT)?;
     match block_on(client.post("/openai/v1/completions", json!({ "model": object.name, "prompt": "?" }))) {
         Ok(response) => compare(text(&response, "id"), &object.content()),
         // Its key is newer than the backup too.

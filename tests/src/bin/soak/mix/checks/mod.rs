@@ -1,6 +1,7 @@
 //! What must hold once things have settled. A check is repeated until it passes, and is violated if it never does.
 
 mod contents;
+pub mod continuity;
 mod emptiness;
 pub mod limits;
 mod ownership;

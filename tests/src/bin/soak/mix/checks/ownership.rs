@@ -35,13 +35,7 @@ pub fn folders_in(folder: &Path) -> Vec<String> {
 
 /// The ids of the tasks that have a process. The PID namespace has only the soak's own.
 pub fn tasks_with_processes() -> BTreeSet<String> {
-    let mut tasks = BTreeSet::new();
-    for pid in folders_in(Path::new("/proc")) {
-        let variables = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-        let variables = String::from_utf8_lossy(&variables);
-        tasks.extend(variables.split('\0').find_map(|pair| pair.strip_prefix("CAUSEWAY_TASK=")).map(str::to_owned));
-    }
-    tasks
+    e2e::freezes::processes_by_task().into_keys().collect()
 }
 
 pub fn check(world: &World) -> anyhow::Result<Problems> {

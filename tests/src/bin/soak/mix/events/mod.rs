@@ -2,6 +2,7 @@
 //! the manual allows it to harm.
 
 mod capacity;
+mod network;
 mod nodes;
 mod removals;
 
@@ -12,11 +13,14 @@ use super::registry::RegistryClients;
 use super::world::World;
 use anyhow::ensure;
 use clap::ValueEnum;
-use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::VecDeque;
 use std::time::Duration;
+
+/// A network event takes about as long as this many others.
+const NETWORK_ROUNDS: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Event {
@@ -48,6 +52,18 @@ pub enum Event {
     Upgrade,
     DaysLater,
     MonthsLater,
+    Cut,
+    Flap,
+    OneWay,
+    Loss,
+    SmallMtu,
+    UdpBlocked,
+    UdpLossy,
+    UdpThrottled,
+    NatForgets,
+    NatMoves,
+    NameMoves,
+    DeadRelay,
 }
 
 impl Event {
@@ -55,18 +71,45 @@ impl Event {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
+    /// Whether it is one of the events in [`network`].
+    pub fn is_network(self) -> bool {
+        let is_outage = matches!(self, Self::Cut | Self::Flap | Self::OneWay | Self::DeadRelay);
+        let harms_udp = matches!(self, Self::UdpBlocked | Self::UdpLossy | Self::UdpThrottled);
+        let moves_address = matches!(self, Self::NatForgets | Self::NatMoves | Self::NameMoves);
+        is_outage || harms_udp || moves_address || matches!(self, Self::Loss | Self::SmallMtu)
+    }
+
+    /// Whether each region must be behind a router of its own.
+    pub fn needs_sites(self) -> bool {
+        self.is_network() || self == Self::Partition
+    }
+
     fn needs_partner(self) -> bool {
-        matches!(self, Self::Partition | Self::MemberLeft | Self::MemberExpelled)
+        self.needs_sites() || matches!(self, Self::MemberLeft | Self::MemberExpelled)
+    }
+
+    fn regions_min(self) -> usize {
+        match self {
+            // The third one is the relay.
+            Self::OneWay | Self::DeadRelay => 3,
+            _ if self.needs_partner() => 2,
+            _ => 1,
+        }
+    }
+
+    fn rounds(self) -> usize {
+        if self.is_network() { NETWORK_ROUNDS } else { 1 }
     }
 
     fn shifts_clocks(self) -> bool {
         matches!(self, Self::DaysLater | Self::MonthsLater)
     }
 
-    /// Whether it is a fault of a node that all runs and all of the registry must outlast.
+    /// Whether it is a fault of a node or of the network that all runs and all of the registry must outlast.
     fn is_transparent(self) -> bool {
         let is_outage = matches!(self, Self::Restart | Self::Kill | Self::Pause | Self::Partition | Self::FullDisk);
-        is_outage || matches!(self, Self::KeyRotation | Self::Takeover | Self::Switch | Self::Upgrade)
+        let is_change = matches!(self, Self::KeyRotation | Self::Takeover | Self::Switch | Self::Upgrade);
+        is_outage || is_change || self.is_network()
     }
 
     /// The position of the region at which it happens.
@@ -75,6 +118,7 @@ impl Event {
             Self::OriginRestored | Self::UserRemoved | Self::ProjectRemoved | Self::DependencyDeleted => world.buyer,
             // The founder of two is the only voter, which cannot be expelled.
             Self::MemberLeft | Self::MemberExpelled if world.regions.len() == 2 => 1,
+            _ if self.is_network() => [world.buyer, world.seller][world.random.random_range(0..2)],
             _ if self.is_transparent() || self.needs_partner() => world.random.random_range(0..world.regions.len()),
             _ => world.seller,
         }
@@ -95,38 +139,68 @@ impl Event {
     }
 }
 
-/// Draws `count` events, of which none repeats before all were drawn. An upgrade comes first, and a later date last.
+/// Draws events for `rounds`, unless the options list them. An upgrade comes first, and a later date last.
 pub fn schedule(
     random: &mut ChaCha8Rng,
+    seed: u64,
     regions: usize,
-    count: usize,
+    rounds: usize,
     options: &MixOptions,
 ) -> anyhow::Result<VecDeque<Event>> {
     let mut kinds = Event::value_variants().to_vec();
-    kinds.retain(|event| *event != Event::Upgrade && !event.shifts_clocks() && (regions > 1 || !event.needs_partner()));
+    kinds.retain(|event| *event != Event::Upgrade && !event.shifts_clocks() && event.regions_min() <= regions);
 
-    let mut events = VecDeque::from(options.events.clone());
-    if events.is_empty() {
-        while events.len() < count {
-            kinds.shuffle(random);
-            events.extend(kinds.iter().copied());
-        }
-        events.truncate(count);
-
-        if random.random_ratio(1, 3) {
-            events[count - 1] = if random.random_bool(0.5) { Event::DaysLater } else { Event::MonthsLater };
-        }
-    }
+    let mut events = if options.network {
+        kinds.retain(|event| event.is_network());
+        ensure!(!kinds.is_empty(), "--network needs --regions 2 or 3");
+        draw_network_events(seed, &kinds, rounds / NETWORK_ROUNDS)
+    } else if options.events.is_empty() {
+        draw_events(random, kinds, rounds)
+    } else {
+        VecDeque::from(options.events.clone())
+    };
     if options.old.is_some() && !events.contains(&Event::Upgrade) {
         events.push_front(Event::Upgrade);
     }
 
     for (index, event) in events.iter().enumerate() {
-        ensure!(regions > 1 || !event.needs_partner(), "{} needs --regions 2 or 3", event.name());
+        ensure!(regions >= event.regions_min(), "{} needs --regions {} or more", event.name(), event.regions_min());
         ensure!(*event != Event::Upgrade || options.old.is_some(), "upgrade needs --old");
         ensure!(!event.shifts_clocks() || index + 1 == events.len(), "{} must be the last event", event.name());
     }
     Ok(events)
+}
+
+/// No kind repeats before all were drawn.
+fn draw_events(random: &mut ChaCha8Rng, mut kinds: Vec<Event>, rounds: usize) -> VecDeque<Event> {
+    let mut events = VecDeque::new();
+    while events.len() < rounds {
+        kinds.shuffle(random);
+        events.extend(kinds.iter().copied());
+    }
+    while events.len() > 1 && events.iter().map(|event| event.rounds()).sum::<usize>() > rounds {
+        events.pop_back();
+    }
+
+    if random.random_ratio(1, 3) {
+        events.pop_back();
+        events.push_back(if random.random_bool(0.5) { Event::DaysLater } else { Event::MonthsLater });
+    }
+    events
+}
+
+/// All seeds share one endless series of permutations of `kinds`, and each continues where the previous one stopped.
+/// So a few short runs cover every kind.
+fn draw_network_events(seed: u64, kinds: &[Event], count: usize) -> VecDeque<Event> {
+    let first = seed.wrapping_mul(count as u64);
+    let positions = (0..count as u64).map(|offset| first.wrapping_add(offset));
+
+    let events = positions.map(|position| {
+        let mut permutation = kinds.to_vec();
+        permutation.shuffle(&mut ChaCha8Rng::seed_from_u64(position / kinds.len() as u64));
+        permutation[(position % kinds.len() as u64) as usize]
+    });
+    events.collect()
 }
 
 /// Applies an event and heals it. Fails if the federation does not recover.
@@ -173,6 +247,7 @@ pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyho
         Event::PoolRetired => removals::retire_pool(world, at)?,
         Event::MemberLeft => removals::leave(world, at)?,
         Event::MemberExpelled => removals::expel(world, at)?,
+        _ => network::inject(world, event, at, findings)?,
     }
     world.wait_until_whole()?;
 

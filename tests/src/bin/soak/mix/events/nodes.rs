@@ -6,6 +6,7 @@ use crate::mix::region::{DISK_MIB, Node};
 use crate::mix::world::World;
 use crate::mix::{checks, elements, text};
 use anyhow::{Context as _, ensure};
+use e2e::internet::Condition;
 use rand::RngExt as _;
 use std::thread::sleep;
 use std::time::Duration;
@@ -37,16 +38,9 @@ pub fn pause(world: &World, at: usize, outage: Duration) -> anyhow::Result<()> {
 
 /// Cuts a node off from the other regions. Its clients and workers still reach it.
 pub fn partition(world: &World, at: usize, outage: Duration) -> anyhow::Result<()> {
-    let port = world.regions[at].node.port + 1;
-    let all: Vec<String> = world.regions.iter().map(|region| (region.node.port + 1).to_string()).collect();
-
-    // A TCP connection does not show who dialled it, so the others keep only QUIC.
-    let rules = format!("udp sport {port} drop; udp dport {port} drop; tcp dport {{ {} }} drop;", all.join(","));
-    world
-        .shell
-        .run(&format!("nft 'table inet fault {{ chain cut {{ type filter hook input priority 0; {rules} }}; }}'"))?;
+    world.regions[at].set_conditions(&[Condition::Cut])?;
     sleep(outage);
-    world.shell.run("nft delete table inet fault").map(drop)
+    world.regions[at].set_conditions(&[])
 }
 
 pub fn rotate_keys(world: &World, at: usize) -> anyhow::Result<()> {
@@ -72,7 +66,7 @@ pub fn fill_disk(world: &mut World, at: usize, outage: Duration) -> anyhow::Resu
 /// Returns a standby that is in sync, and has followed some of the users' actions.
 fn add_standby(world: &mut World, at: usize, findings: &mut Findings) -> anyhow::Result<Node> {
     let region = &world.regions[at];
-    let mut standby = Node::new(&world.shell, &region.name)?;
+    let mut standby = Node::new(&world.shell, &region.name, region.site.as_ref())?;
 
     let mut config = std::fs::read_to_string(&region.node.process.config)?.replace(&region.node.name, &standby.name);
     for offset in 0..4 {
@@ -83,7 +77,8 @@ fn add_standby(world: &mut World, at: usize, findings: &mut Findings) -> anyhow:
     }
     std::fs::write(&standby.process.config, config)?;
 
-    region.operate(&format!("standby invite | causeway standby join - --config {}.toml", standby.name))?;
+    let join = region.at_site(&format!("causeway standby join - --config {}.toml", standby.name));
+    region.operate(&format!("standby invite | {join}"))?;
     standby.start(&world.shell)?;
     wait_for_sync(world, at)?;
 
