@@ -5,7 +5,8 @@ use e2e::bench::checkpoint::Part;
 use e2e::bench::place::PlacementParams;
 use e2e::bench::{
     access, array, available, billing, checkpoint, etcd, fifty, files, flood, gossip, idle, inventory, lists, memory,
-    million, overload, place, plugins, predict, reads, receipts, resolve, standby, thirty, transfers, workers, writes,
+    million, network, overload, place, plugins, predict, reads, receipts, resolve, standby, thirty, transfers, workers,
+    writes,
 };
 use std::process::ExitCode;
 
@@ -36,6 +37,7 @@ const USAGE: &str = "usage: bench resolve [IDENTIFIERS] [SECONDS] [CONNECTIONS]
        bench rsync [MIB] [RTT_MS] [LOSS_PER_MILLION]  one input on a long link, compared with rsync over ssh; needs root
        bench change [MIB]                     bytes sent again after an insertion; needs root
        bench transfer-latency [MIB] [RTT_MS]  decisions and lease renewals during a transfer, compared with idle ones
+       bench network [--help]                 cuts, NAT, a proxy, lossy UDP and a relay with real packets; prints a table; needs root
        bench idle [SECONDS]
        bench memory [PER_SECOND] [MINUTES]    whether memory levels off under a steady flow of tasks
        bench workers [WORKERS] [RUNS] [SECONDS]  memory and CPU use of one node with stand-in workers and lasting runs
@@ -75,6 +77,10 @@ fn main() -> ExitCode {
     e2e::ring::poll_promptly();
 
     let mut arguments: Vec<String> = std::env::args().skip(1).collect();
+    if arguments.first().is_some_and(|name| name == "network") {
+        return network::main(&arguments);
+    }
+
     let Ok(durability) = durability(&mut arguments) else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);

@@ -20,6 +20,7 @@ pub mod inventory;
 pub mod lists;
 pub mod memory;
 pub mod million;
+pub mod network;
 pub mod open_loop;
 pub mod overload;
 pub mod place;
