@@ -210,9 +210,11 @@ fn root_sets_up_the_systemd_service_for_its_user_and_finds_its_node() {
     let (machine, user) = (Machine::shared(), nobody());
     let (program, config) = (machine.program.display(), machine.path("node.toml"));
     let (config, uid, gid) = (config.display(), user.uid, user.gid);
+    let proxy_file = machine.path("proxy.env").display().to_string();
     let systemctl = format!(
         "#!/bin/sh\nPATH=/usr/bin:/bin\ncase \"$*\" in\n\
-         show*) echo 'ExecStart={{ path={program} ; argv[]={program} node --config {config} ; }}'; echo User=nobody ;;\n\
+         show*) echo 'ExecStart={{ path={program} ; argv[]={program} node --config {config} ; }}'; echo User=nobody\n\
+           echo 'EnvironmentFiles={proxy_file} (ignore_errors=yes)' ;;\n\
          'enable --now causeway')\n\
            env -i setpriv --reuid {uid} --regid {gid} --clear-groups {program} node --config {config} >journal 2>&1 & ;;\n\
          *) exit 1 ;;\nesac\n"
@@ -227,9 +229,48 @@ fn root_sets_up_the_systemd_service_for_its_user_and_finds_its_node() {
     assert!(machine.expect(2, &format!("{found} --user root"), "").contains("systemctl edit"));
     assert!(machine.expect(0, &found, "").contains("start the node with: systemctl enable --now causeway"));
     assert_eq!(std::fs::metadata(machine.path("data/keys")).unwrap().uid(), uid.as_raw());
-    machine.expect(0, "setup --start", "");
+
+    let mut start = machine.command("setup --start");
+    let started = start.env("HTTPS_PROXY", "http://site:hunter2@127.0.0.1:1").output().unwrap();
+    let printed = String::from_utf8_lossy(&started.stderr);
+    assert!(started.status.success() && printed.contains(&format!("saved HTTPS_PROXY in {proxy_file}")), "{printed}");
+    assert!(!printed.contains("hunter2") && !printed.contains("does not read that file"), "{printed}");
+    assert!(machine.read("proxy.env").contains("HTTPS_PROXY=\"http://site:hunter2@127.0.0.1:1\"\n"));
+    assert_eq!(std::fs::metadata(&proxy_file).unwrap().mode() & 0o777, 0o600);
     assert!(machine.read("journal").contains("the node is up"));
     assert_eq!(items(&machine.json("member list"))[0]["region"], "service");
+}
+
+#[test]
+fn port_443_is_chosen_or_forwarded_and_a_missing_permission_is_explained() {
+    // A network namespace of its own has port 443 free, and reserves it for root.
+    let setup = |machine: &Machine, flags: &str| {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"]);
+        if let Some(user) = &machine.user {
+            command.args(format!("setpriv --reuid {} --regid {} --clear-groups", user.uid, user.gid).split(' '));
+        }
+        let line = format!("setup --found --name hub --city Kobe --config node.toml --data-dir data {flags}");
+        let output = command.arg(&machine.program).args(line.split(' ')).current_dir(machine.folder.path()).output();
+        String::from_utf8(output.unwrap().stderr).unwrap()
+    };
+
+    let mut machine = Machine::shared();
+    let printed = setup(&machine, "--address 192.0.2.1 --port 443 --user nobody");
+    assert!(printed.contains("user nobody may not listen on port 443"), "{printed}");
+    machine.user = Some(nobody());
+    let printed = setup(&machine, "--address 192.0.2.1 --port 443");
+    assert!(printed.contains("may not listen on port 443; run `setup` as root"), "{printed}");
+    machine.user = None;
+    let printed = setup(&machine, "--address 192.0.2.1 --port 443");
+    assert!(printed.contains("/ip4/192.0.2.1/udp/443/") && printed.contains("TCP port 7581"), "{printed}");
+
+    let machine = Machine::new();
+    assert!(setup(&machine, "--address 192.0.2.1:443").contains("forward port 443 to port 7481"));
+    let config = machine.read("node.toml");
+    assert!(config.contains("/ip4/0.0.0.0/tcp/7481") && config.contains("/ip4/192.0.2.1/tcp/443"), "{config}");
+    assert!(setup(&machine, "--address 192.0.2.1:443").contains("start the node with"));
+    assert!(setup(&machine, "--address 192.0.2.1:444").contains("--address differs"));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Collects what a new configuration needs, from flags, the invitation, this machine and prompts.
 
+use super::ports;
 use super::{Admission, Service, SetupArgs, conflict};
 use adapter_builtin::local::{AcceleratorOptions, Network};
 use cpi::dictionary::{City, Dictionary};
@@ -11,12 +12,11 @@ use node_cli::{CliError, Context, installed};
 use node_config::internal::Config;
 use node_membership::join::Membership;
 use std::io::{IsTerminal as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 const MIB: u64 = 1 << 20;
-const HTTP_PORT: u16 = 7480;
-const MESH_PORTS: std::ops::Range<u16> = 7481..7581;
 
 /// The values of a new configuration.
 pub(super) struct Answers {
@@ -25,7 +25,10 @@ pub(super) struct Answers {
     pub(super) city: String,
     pub(super) data_dir: PathBuf,
     pub(super) host: Host,
+    /// The port on which the mesh listens.
     pub(super) port: u16,
+    /// The port that other regions dial. It differs from `port` if a router forwards it.
+    pub(super) announced_port: u16,
     pub(super) http_port: u16,
     pub(super) ticket_port: Option<u16>,
     pub(super) machine: Machine,
@@ -40,6 +43,27 @@ pub(super) struct Answers {
 pub(super) enum Host {
     Ip(IpAddr),
     Name(String),
+}
+
+/// The value of `--address`: `HOST` or `HOST:PORT`.
+struct Address {
+    host: Host,
+    port: Option<u16>,
+}
+
+impl Address {
+    fn parse(text: &str) -> Result<Self, CliError> {
+        // An IPv6 address has colons of its own, so it needs brackets before a port.
+        let (host, port) = match text.rsplit_once(':') {
+            Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
+            _ => (text, None),
+        };
+        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+
+        let invalid = |_| usage(format!("{text:?}: expected HOST, or HOST:PORT with a port from 1 to 65535"));
+        let port = port.map(str::parse::<NonZeroU16>).transpose().map_err(invalid)?;
+        Ok(Self { host: Host::parse(host)?, port: port.map(NonZeroU16::get) })
+    }
 }
 
 impl Host {
@@ -110,12 +134,12 @@ impl Answers {
             Some(city) => find_city(city)?,
             None => ask("City (name or code)", "", "--city CITY", find_city)?,
         };
-        let host = match (&arguments.address, machine::address()) {
-            (Some(address), _) => Host::parse(address)?,
-            (None, Some(detected)) if !prompted => Host::Ip(detected.into()),
+        let Address { host, port: forwarded_port } = match (&arguments.address, machine::address()) {
+            (Some(address), _) => Address::parse(address)?,
+            (None, Some(detected)) if !prompted => Address { host: Host::Ip(detected.into()), port: None },
             (None, detected) => {
                 let default = detected.map(|address| address.to_string()).unwrap_or_default();
-                ask("Address at which other regions reach this machine", &default, "--address HOST", Host::parse)?
+                ask("Address at which other regions reach this machine", &default, "--address HOST", Address::parse)?
             }
         };
         if prompted && !arguments.start {
@@ -132,11 +156,18 @@ impl Answers {
                  other members add one with `causeway member enterprises`",
             );
         }
-        let (port, http_port) = free_ports(host.listen_address(), arguments.port, arguments.http_port)?;
-        let ticket_port = ticket_port(host.listen_address(), arguments.ticket_port, port, http_port)?;
+
+        ports::check_privileges(arguments, service)?;
+        let (port, http_port) = ports::mesh_and_http(host.listen_address(), arguments.port, arguments.http_port)?;
+        let ticket_port = ports::tickets(host.listen_address(), arguments.ticket_port, port, http_port)?;
+        let announced_port = forwarded_port.unwrap_or(port);
+
         let machine = Machine::detect(&data_dir)?;
         let (chips, network) = (detect_chips()?, choose_network(&host, service.runs_as_root()));
-        Ok((admission, Self { name, city, data_dir, host, port, http_port, ticket_port, machine, chips, network }))
+        Ok((
+            admission,
+            Self { name, city, data_dir, host, port, announced_port, http_port, ticket_port, machine, chips, network },
+        ))
     }
 
     /// What the pool offers: all cores, 90 % of the memory, and half of the free disk space, because artifacts and
@@ -152,7 +183,7 @@ impl Answers {
     }
 
     /// Describes what was detected and chosen.
-    pub(super) fn summary(&self) -> String {
+    pub(super) fn summary(&self, admission: &Admission) -> String {
         let dictionary = Dictionary::latest();
         let place = match dictionary.cities.get(&self.city) {
             Some(city) => describe(city),
@@ -160,8 +191,20 @@ impl Answers {
         };
         let reach = match &self.host {
             Host::Ip(address) if address.is_loopback() => ", which only this machine can reach",
-            Host::Ip(IpAddr::V4(address)) if address.is_private() => ", a private address; --address sets another",
+            Host::Ip(IpAddr::V4(address)) if address.is_private() => match admission {
+                Admission::Found => {
+                    ", a private address, which regions outside this network cannot join; --address sets another"
+                }
+                Admission::Join { .. } => {
+                    ", a private address; the node adds its public one if other members can dial that"
+                }
+            },
             _ => "",
+        };
+        let forwarding = if self.announced_port == self.port {
+            String::new()
+        } else {
+            format!("\nforward port {} to port {} of this machine, for UDP and TCP", self.announced_port, self.port)
         };
         let offered = self.offered();
         let tickets =
@@ -174,13 +217,13 @@ impl Answers {
         };
         format!(
             "region {} in {place}\noffers {chips}{} cores ({}), {} of memory and {} of storage, free of charge until you set \
-             a price\n{network}\nother regions dial {}{reach}{}",
+             a price\n{network}\nother regions dial {}{reach}{forwarding}{}",
             self.name,
             self.machine.cores,
             self.machine.cpu_model(&dictionary),
             bytes(offered.memory_bytes),
             bytes(offered.storage_bytes),
-            self.host.multiaddresses(self.port)[0],
+            self.host.multiaddresses(self.announced_port)[0],
             tickets.unwrap_or_default(),
         )
     }
@@ -229,20 +272,23 @@ pub(super) fn check_unchanged(
     path: &Path,
 ) -> Result<(), CliError> {
     let city = arguments.city.as_deref().map(find_city).transpose()?;
-    let host = arguments.address.as_deref().map(Host::parse).transpose()?;
+    let address = arguments.address.as_deref().map(Address::parse).transpose()?;
     let data_dir = context.wanted().data_dir.as_ref().map(std::path::absolute).transpose()?;
     let mesh = &config.mesh;
-    let announces = |host: Host| {
+    let has_port = |address: &str, port: u16| address.split('/').nth(4) == Some(&port.to_string());
+    let announces = |Address { host, port }| {
         let prefix = host.multiaddresses(0)[0].replace("udp/0/quic-v1", "");
-        mesh.announce.iter().chain(&mesh.listen).any(|address| address.starts_with(&prefix))
+        let matches =
+            |address: &String| address.starts_with(&prefix) && port.is_none_or(|port| has_port(address, port));
+        mesh.announce.iter().chain(&mesh.listen).any(matches)
     };
-    let listens_on = |port: u16| mesh.listen.iter().any(|address| address.split('/').nth(4) == Some(&port.to_string()));
+    let listens_on = |port: u16| mesh.listen.iter().any(|address| has_port(address, port));
     let ticket_port = config.tickets.listen.parse().map_or(0, |address: SocketAddr| address.port());
     let differences = [
         ("--ticket-port", arguments.ticket_port.is_some_and(|port| port != ticket_port)),
         ("--name", arguments.name.as_ref().is_some_and(|name| *name != config.region.name)),
         ("--city", city.is_some_and(|city| city != config.region.city)),
-        ("--address", host.is_some_and(|host| !announces(host))),
+        ("--address", address.is_some_and(|address| !announces(address))),
         ("--port", arguments.port.is_some_and(|port| !listens_on(port))),
         ("--http-port", arguments.http_port.is_some_and(|port| !config.http.listen.ends_with(&format!(":{port}")))),
         ("--data-dir", data_dir.is_some_and(|dir| dir != config.data.dir)),
@@ -343,37 +389,6 @@ fn find_city(text: &str) -> Result<String, CliError> {
     }
 }
 
-/// Checks the chosen mesh and HTTP ports, and picks free ones for those that were not chosen.
-fn free_ports(address: IpAddr, mesh: Option<u16>, http: Option<u16>) -> Result<(u16, u16), CliError> {
-    let bind_mesh = |port| UdpSocket::bind((address, port)).and_then(|_| TcpListener::bind((address, port))).map(drop);
-    let bind_http = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(drop);
-    let unusable = |flag: &str, port: u16, error| {
-        conflict(format!("cannot listen on port {port}: {error}; choose another {flag}"))
-    };
-    let free = || MESH_PORTS.clone().find(|port| Some(*port) != http && bind_mesh(*port).is_ok());
-    let mesh = mesh.or_else(free).unwrap_or(MESH_PORTS.start);
-    bind_mesh(mesh).map_err(|error| unusable("--port", mesh, error))?;
-    // With port 0 the node picks a free port at each start, and the CLI finds it.
-    let http = http.unwrap_or_else(|| if mesh != HTTP_PORT && bind_http(HTTP_PORT).is_ok() { HTTP_PORT } else { 0 });
-    if http == mesh {
-        return Err(usage("--port and --http-port must differ"));
-    }
-    bind_http(http).map_err(|error| unusable("--http-port", http, error))?;
-    Ok((mesh, http))
-}
-
-/// Checks the chosen port for tickets, or picks one. On loopback none is needed, because the HTTP API accepts tickets.
-fn ticket_port(address: IpAddr, chosen: Option<u16>, mesh: u16, http: u16) -> Result<Option<u16>, CliError> {
-    let is_free = |port: &u16| ![mesh, http].contains(port) && TcpListener::bind((address, *port)).is_ok();
-    match chosen {
-        Some(0) => Ok(None),
-        Some(port) if is_free(&port) => Ok(Some(port)),
-        Some(port) => Err(conflict(format!("cannot listen on port {port}; choose another --ticket-port"))),
-        None if address.is_loopback() => Ok(None),
-        None => Ok((100..200).filter_map(|above| mesh.checked_add(above)).find(is_free)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -401,6 +416,24 @@ mod tests {
         assert_eq!(first("2001:db8::1").as_deref(), Some("/ip6/2001:db8::1/udp/7/quic-v1"));
         assert_eq!(first("node.example.org").as_deref(), Some("/dns4/node.example.org/udp/7/quic-v1"));
         for text in ["", "0.0.0.0", "203.0.113.777", "host:7481", "a\"b"] {
+            assert_eq!(first(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_address_may_have_a_port() {
+        let first = |text| Address::parse(text).map(|it| it.host.multiaddresses(it.port.unwrap_or(7)).remove(1)).ok();
+        for (text, expected) in [
+            ("203.0.113.7:443", "/ip4/203.0.113.7/tcp/443"),
+            ("node.example.org:443", "/dns4/node.example.org/tcp/443"),
+            ("[2001:db8::1]:443", "/ip6/2001:db8::1/tcp/443"),
+            ("[2001:db8::1]", "/ip6/2001:db8::1/tcp/7"),
+            ("2001:db8::1:443", "/ip6/2001:db8::1:443/tcp/7"),
+            ("::1", "/ip6/::1/tcp/7"),
+        ] {
+            assert_eq!(first(text).as_deref(), Some(expected));
+        }
+        for text in ["host:", "host:0", "host:65536", ":443", "0.0.0.0:443", "https://host", "https://host:443"] {
             assert_eq!(first(text), None, "{text}");
         }
     }

@@ -114,7 +114,7 @@ fn render(answers: &Answers) -> Result<String, CliError> {
     let data_dir = answers.data_dir.to_str().ok_or_else(|| CliError::usage("the data folder's path is not UTF-8"))?;
     let data_dir = json!(data_dir);
     let listen = json!(Host::Ip(host.listen_address()).multiaddresses(*port));
-    let announce = json!(host.multiaddresses(*port));
+    let announce = json!(host.multiaddresses(answers.announced_port));
     let tickets = answers.ticket_port.map(|port| SocketAddr::new(host.listen_address(), port).to_string());
     let tickets = json!(tickets.unwrap_or_default());
     let cpu_model = machine.cpu_model(&Dictionary::latest());

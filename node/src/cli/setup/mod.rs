@@ -10,6 +10,8 @@
 mod answers;
 mod config_file;
 mod invitations;
+mod ports;
+mod reachability;
 mod service;
 
 use super::daemon::read_token;
@@ -58,7 +60,8 @@ pub struct SetupArgs {
     /// This region's city, by name or code. It decides the country, and so data residency.
     #[arg(long, value_name = "CITY")]
     city: Option<String>,
-    /// The IP address or host name at which other regions reach this machine. Default: the default route's address.
+    /// The IP address or host name at which other regions reach this machine. Add `:PORT` if a router forwards another
+    /// port to --port. Default: the default route's address.
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
     /// The UDP and TCP port for other regions. Default: 7481, or the next free one.
@@ -68,7 +71,7 @@ pub struct SetupArgs {
     #[arg(long, value_name = "PORT")]
     http_port: Option<u16>,
     /// The TCP port at which other regions' users reach their tasks with a ticket; 0 for none. Default: 100 above
-    /// --port, or the next free one; none if --address is loopback.
+    /// --port (7581 if that is below 1024), or the next free one; none if --address is loopback.
     #[arg(long, value_name = "PORT")]
     ticket_port: Option<u16>,
     /// The founder's enterprise code. Default: a code issued by the federation, derived from the region's name.
@@ -129,6 +132,7 @@ pub fn run(mut arguments: SetupArgs, context: &Context) -> Result<Exit, CliError
         None => arguments.found.then_some(Admission::Found),
     };
     let existing = file.existing()?;
+    let was_member = existing.as_ref().is_some_and(|config| Membership::path(&config.data.dir).exists());
     if !arguments.invite.is_empty() && !arguments.start && !existing.as_ref().is_some_and(service::is_running) {
         return Err(CliError::usage("--invite needs a running node: add --start"));
     }
@@ -146,7 +150,7 @@ pub fn run(mut arguments: SetupArgs, context: &Context) -> Result<Exit, CliError
         }
         None => {
             let (admission, answers) = Answers::collect(&mut arguments, requested, &service, context)?;
-            output.say(answers.summary());
+            output.say(answers.summary(&admission));
             let config = file.stage(&answers)?;
             admit(&arguments, &admission, &config, file.staged(), &service)?;
             file.commit()?;
@@ -154,10 +158,17 @@ pub fn run(mut arguments: SetupArgs, context: &Context) -> Result<Exit, CliError
         }
     };
     let membership = Membership::load(&config.data.dir).map_err(|error| CliError::failed(Exit::Failed, &error))?;
+    if !service::is_running(&config) {
+        service.keep_proxy(output)?;
+    }
     if arguments.start || !arguments.invite.is_empty() {
+        let has_joined = arguments.join.is_some() || (!was_member && !membership.is_founder());
         node_cli::block_on(async {
             let client = service.start(&config, arguments.wait, output).await?;
             invitations::write(&client, &arguments.invite, &membership, output).await?;
+            if has_joined {
+                reachability::report(&client, &config, output).await;
+            }
             Ok(Exit::Ok)
         })?;
     }

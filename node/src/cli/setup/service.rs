@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use nix::unistd::{User, geteuid};
 use node_api::node_file::NodeFile;
+use node_cli::installed::ProxyEnvironment;
 use node_cli::{CliError, Client, Exit, Output, Wanted};
 use node_config::internal::Config;
 use std::io::Write as _;
@@ -15,25 +16,60 @@ use std::time::{Duration, Instant};
 const UNIT: &str = "causeway";
 /// The log of a node that runs without systemd, in its data folder.
 const LOG_FILE: &str = "node.log";
+/// The unit's proxy variables, beside the configuration.
+const PROXY_FILE: &str = "proxy.env";
+/// How to let a process without privileges listen on port 443.
+pub(super) const ALLOW_PORTS: &str = "lower the sysctl net.ipv4.ip_unprivileged_port_start";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How the node of one configuration file is run.
 pub(super) struct Service {
     config: PathBuf,
-    has_unit: bool,
+    unit: Option<Unit>,
     /// The node's user, if that is not the current one.
     user: Option<User>,
+}
+
+/// The settings of the systemd unit that runs the node.
+struct Unit {
+    user: String,
+    environment_files: Vec<PathBuf>,
+    /// Whether it grants `CAP_NET_BIND_SERVICE` to its user.
+    grants_privileged_ports: bool,
+}
+
+impl Unit {
+    /// The unit, if one is installed that runs the node with `config`.
+    fn find(config: &Path) -> Option<Self> {
+        let properties = "--property=ExecStart,User,EnvironmentFiles,AmbientCapabilities";
+        let shown = Command::new("systemctl").args(["show", UNIT, properties]).output().ok()?;
+        let shown = String::from_utf8_lossy(&shown.stdout);
+        let property = |name: &str| shown.lines().find_map(|line| line.strip_prefix(name));
+        if !property("ExecStart=")?.contains(&format!(" --config {} ", config.display())) {
+            return None;
+        }
+
+        // Each file has a line of its own, as in `EnvironmentFiles=/etc/causeway/proxy.env (ignore_errors=yes)`.
+        let files = shown.lines().filter_map(|line| line.strip_prefix("EnvironmentFiles=")?.rsplit_once(" ("));
+        let capabilities = property("AmbientCapabilities=").unwrap_or_default();
+        Some(Self {
+            user: property("User=").filter(|user| !user.is_empty()).unwrap_or("root").to_owned(),
+            environment_files: files.map(|(path, _)| path.into()).collect(),
+            grants_privileged_ports: capabilities.contains("cap_net_bind_service"),
+        })
+    }
 }
 
 impl Service {
     /// Looks for a systemd unit that runs `config`. `user` is the value of `--user`.
     pub(super) fn find(config: &Path, user: Option<&str>) -> Result<Self, CliError> {
-        let unit_user = geteuid().is_root().then(|| unit_user(config)).flatten();
+        let unit = geteuid().is_root().then(|| Unit::find(config)).flatten();
+        let unit_user = unit.as_ref().map(|unit| unit.user.as_str());
         let lookup = |name: &str| {
             let found = name.parse().map_or_else(|_| User::from_name(name), |uid: u32| User::from_uid(uid.into()));
             found.ok().flatten().ok_or_else(|| CliError::usage(format!("there is no user {name:?}")))
         };
-        let (chosen, of_unit) = (user.map(lookup).transpose()?, unit_user.as_deref().map(lookup).transpose()?);
+        let (chosen, of_unit) = (user.map(lookup).transpose()?, unit_user.map(lookup).transpose()?);
         if let (Some(chosen), Some(of_unit)) = (&chosen, &of_unit)
             && chosen.uid != of_unit.uid
         {
@@ -46,11 +82,50 @@ impl Service {
         if user.is_some() && !geteuid().is_root() {
             return Err(CliError::usage("only root can set up a node for another --user"));
         }
-        Ok(Self { config: config.to_owned(), has_unit: unit_user.is_some(), user })
+        Ok(Self { config: config.to_owned(), unit, user })
     }
 
     pub(super) fn runs_as_root(&self) -> bool {
         geteuid().is_root() && self.user.is_none()
+    }
+
+    /// If the node runs as another user who may not listen on ports such as 443, returns that user and the remedy.
+    pub(super) fn lacks_privileged_ports(&self) -> Option<(&str, String)> {
+        let user = self.user.as_ref()?;
+        let remedy = match &self.unit {
+            Some(unit) if unit.grants_privileged_ports => return None,
+            Some(_) => format!("set `AmbientCapabilities=CAP_NET_BIND_SERVICE` with `systemctl edit {UNIT}`"),
+            None => ALLOW_PORTS.to_owned(),
+        };
+        Some((&user.name, remedy))
+    }
+
+    /// Saves this command's proxy variables for the unit, unless it has some. A child process inherits them.
+    pub(super) fn keep_proxy(&self, output: &Output) -> anyhow::Result<()> {
+        let Some(proxy) = ProxyEnvironment::current() else { return Ok(()) };
+        let variable = proxy.variable();
+        let Some(unit) = &self.unit else {
+            output.say(format!("the node takes its proxy from {variable}; set that whenever you start the node"));
+            return Ok(());
+        };
+
+        let path = self.config.with_file_name(PROXY_FILE);
+        let shown = path.display();
+        if path.exists() {
+            output.say(format!("keeping the existing proxy settings {shown}"));
+        } else {
+            proxy.write(&path)?;
+            output.say(format!(
+                "saved {variable} in {shown}; to change the proxy, edit that file and restart {UNIT}.service"
+            ));
+        }
+
+        if !unit.environment_files.contains(&path) {
+            output.say(format!(
+                "warning: {UNIT}.service does not read that file; set `EnvironmentFile={shown}` with `systemctl edit {UNIT}`"
+            ));
+        }
+        Ok(())
     }
 
     /// Creates the data folder for a node of another user, who may not be allowed to. `init` creates it otherwise.
@@ -79,7 +154,7 @@ impl Service {
 
     /// The shell command that starts the node.
     pub(super) fn start_command(&self) -> String {
-        if self.has_unit {
+        if self.unit.is_some() {
             return format!("systemctl enable --now {UNIT}");
         }
         let as_user = self.user.as_ref().map(|user| format!("runuser -u {} -- ", user.name)).unwrap_or_default();
@@ -94,7 +169,7 @@ impl Service {
         let log = config.data.dir.join(LOG_FILE);
         let mut child = None;
         if !is_running(config) {
-            if self.has_unit {
+            if self.unit.is_some() {
                 let status =
                     Command::new("systemctl").args(["enable", "--now", UNIT]).stdout(Stdio::null()).status()?;
                 if !status.success() {
@@ -145,15 +220,6 @@ impl Service {
         command.arg("node").arg("--config").arg(&self.config).process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn()
     }
-}
-
-/// The user of the systemd unit, if one is installed that runs the node with `config`.
-fn unit_user(config: &Path) -> Option<String> {
-    let shown = Command::new("systemctl").args(["show", UNIT, "--property=ExecStart,User"]).output().ok()?;
-    let shown = String::from_utf8_lossy(&shown.stdout);
-    let property = |name: &str| shown.lines().find_map(|line| line.strip_prefix(name));
-    let user = property("User=").filter(|user| !user.is_empty()).unwrap_or("root");
-    property("ExecStart=")?.contains(&format!(" --config {} ", config.display())).then(|| user.to_owned())
 }
 
 /// Whether a node runs on the configuration's data folder.
