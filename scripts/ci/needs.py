@@ -67,6 +67,11 @@ NEEDS = [
         "jobs::containers::",
     ),
     Need("Python's venv and PyPI", "scripts/rotel.sh", "jobs::python:: observability::traces::"),
+    Need(
+        "root, iproute2 and Squid",
+        "[ $(id -u) = 0 ] && unshare --net --mount ip link set lo up && scripts/squid.sh",
+        "federation::proxy::",
+    ),
     Need("promtool", "scripts/promtool.sh", "observability::monitoring::"),
     Need("hledger", "hash hledger", "money::billing:: money::settlement::"),
     Need("strace", "hash strace", "starts::forks_and_mounts"),

@@ -4,6 +4,7 @@ pub(crate) mod governance;
 pub(crate) mod joining;
 mod pending;
 mod pool_identifiers;
+mod proxy;
 mod registry;
 mod relaying;
 mod releases;
