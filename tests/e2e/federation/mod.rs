@@ -2,6 +2,7 @@
 
 pub(crate) mod governance;
 pub(crate) mod joining;
+mod paths;
 mod pending;
 mod pool_identifiers;
 mod proxy;

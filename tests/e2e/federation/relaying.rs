@@ -66,6 +66,7 @@ async fn two_regions_without_a_route_work_through_a_third_and_prefer_a_direct_li
     let doctor = network.cli(2).output(&["doctor"]).await.unwrap();
     let report = String::from_utf8_lossy(&doctor.stdout);
     assert!(report.contains("r0 through r1"), "{report}");
+    assert!(report.contains("r1 is the only relay between r0 and r2"), "{report}");
 
     let text = identifier(2, 1);
     network.wait_for(2, &["id", "register", &text], |registered| registered["state"] == "active").await.unwrap();

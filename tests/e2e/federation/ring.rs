@@ -29,6 +29,7 @@ async fn tasks_run_in_an_undisturbed_federation() {
             logs_of_failed_attempts_are_readable_after_a_retry_succeeds,
             remote_logs_stream_while_the_task_runs,
             cancel_really_stops_the_run,
+            super::paths::member_test_measures_the_paths_that_the_nodes_report,
             super::pending::a_refused_command_is_counted_and_logged_with_the_peer,
             super::releases::identifiers_of_later_versions_are_stored_and_resolved_unchanged
         ]
