@@ -154,7 +154,7 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh tests/packages/windows/run.sh \
 	$(wildcard scripts/backends/kubelet/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh scripts/ring.sh scripts/ci/busy.sh scripts/deny.sh scripts/syft.sh
-LINTED_PYTHON := tests/marathon scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/ring/long_link.py tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py tests/counterparts/chat tests/packages/helm
+LINTED_PYTHON := tests/marathon scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py tests/counterparts/chat tests/packages/helm
 
 quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
@@ -199,6 +199,11 @@ bench: release-tools ## the default benchmarks of BENCHMARKS.md (about 40 minute
 
 bench-transfers: release-tools ## the benchmarks of large files; needs root, sshd and rsync
 	for one in input distance rsync 'rsync 1024 117 1000' change transfer-latency; do $(RELEASE)/bench $$one || exit; done
+
+.PHONY: bench-network
+bench-network: build ## cuts, NAT, Squid, lossy UDP and a relay with real packets (needs root; ROWS=cuts,relay selects some; PROGRAMS, MIB)
+	@scripts/setup.sh soak
+	$(BIN)/bench network $(if $(PROGRAMS),--programs $(PROGRAMS)) $(if $(ROWS),--rows $(ROWS)) $(if $(MIB),--mib $(MIB))
 
 bench-checkpoint: release-tools ## checkpoints of MIB (2048) MiB in FILES (4) files, compared with restic; needs root
 	$(RELEASE)/bench checkpoint $(or $(MIB),2048) $(or $(FILES),4)
@@ -273,10 +278,11 @@ soak-standby: release-tools ## both nodes of a region under seeded faults for MI
 	@scripts/setup.sh soak
 	$(RELEASE)/soak --standby --minutes $(MINUTES) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
 
-mix: build ## all features together under seeded events, for about MINUTES minutes, 5 by default (needs root; OLD=path/to/causeway adds an upgrade)
+mix: build ## all features together under seeded events, for about MINUTES minutes, 5 by default (needs root; OLD=path/to/causeway adds an upgrade; NETWORK=1 draws only network events)
 	@scripts/setup.sh mix
 	$(BIN)/soak --mix --minutes $(if $(filter file,$(origin MINUTES)),5,$(MINUTES)) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak \
-		$(if $(PROGRAMS),--programs $(PROGRAMS)) $(if $(OLD),--old $(OLD)) $(if $(REGIONS),--regions $(REGIONS)) $(if $(EVENTS),--events $(EVENTS))
+		$(if $(PROGRAMS),--programs $(PROGRAMS)) $(if $(OLD),--old $(OLD)) $(if $(REGIONS),--regions $(REGIONS)) $(if $(EVENTS),--events $(EVENTS)) \
+		$(if $(NETWORK),--network)
 
 mix-leak: build ## shows that the mix finds a restricted record outside its province, by letting one out (needs root)
 	@scripts/setup.sh mix
