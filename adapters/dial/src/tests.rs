@@ -1,3 +1,5 @@
+//! Tests of the dialler and the proxy, on loopback.
+
 use crate::{Dialler, Proxy, ProxyError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

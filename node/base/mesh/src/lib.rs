@@ -47,6 +47,9 @@ mod tunnel;
 
 #[cfg(test)]
 mod tests;
+// `golden::calls!` names this crate.
+#[cfg(test)]
+extern crate self as node_mesh;
 
 pub use bulk::BulkStream;
 pub use class::{ClassLimits, StreamClass};

@@ -4,6 +4,7 @@ use crate::class::Channel;
 use crate::core::Core;
 use crate::direct::Access;
 use crate::lane::{Lane, LaneTask};
+use crate::paths::pacing::Pacing;
 use crate::paths::{ControlPath, Paths};
 use crate::peers::{PeerView, RoundTrips};
 use crate::{BulkStream, MeshError, StreamClass, transport};
@@ -39,6 +40,7 @@ pub(super) struct Link {
     /// The bytes that the member's control connections have delivered.
     pub received_bytes: Arc<AtomicU64>,
     pub late_ping: Notify,
+    pub pacing: Pacing,
     paths: Mutex<Paths>,
     /// What the member has granted for direct connections. Each control connection has its own.
     access: Mutex<Arc<tokio::sync::Mutex<Access>>>,
@@ -85,6 +87,7 @@ impl Link {
             trial_permits: Semaphore::new(TRIALS_MAX),
             received_bytes: core.sockets.received_from(peer),
             late_ping: Notify::new(),
+            pacing: Pacing::default(),
             paths: Mutex::default(),
             access: Mutex::default(),
             lanes,
@@ -133,8 +136,13 @@ impl Link {
         self.with_paths(|paths| paths.route_ended.clone())
     }
 
-    /// Records the congestion control that the kernel gave a direct connection.
+    /// Paces a new direct connection, and records the congestion control that the kernel gave it.
     pub fn note_socket(&self, stream: &BulkStream) {
+        let is_remote =
+            stream.tcp().and_then(|socket| socket.peer_addr().ok()).is_some_and(|it| !it.ip().is_loopback());
+        if is_remote && let Some(socket) = stream.lend_socket() {
+            self.pacing.add(socket);
+        }
         if let Some(name) = stream.tcp().and_then(transport::congestion_control_of) {
             self.with_paths(|paths| paths.congestion_control = Some(name));
         }

@@ -25,8 +25,9 @@ const DIRECT_FIRST: Duration = Duration::from_secs(2);
 const RELAYS_PER_ROUND: usize = 4;
 /// Delay before asking a member again that did not grant a reservation.
 const RESERVE_RETRY: Duration = Duration::from_secs(10);
-/// Maximum connections that a node relays at once, in total and for one member.
-const CIRCUITS_MAX: usize = 128;
+/// Maximum connections that a node relays at once, in total and for one member. Thirty members behind firewalls are
+/// 435 pairs, and may have only one relay.
+const CIRCUITS_MAX: usize = 1024;
 const CIRCUITS_PER_MEMBER_MAX: usize = 64;
 /// Reservations and circuits end with their connections, not by a timer. Expiry is sent as wall-clock time, so a short
 /// one would also depend on synchronised clocks.

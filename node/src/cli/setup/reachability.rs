@@ -44,7 +44,7 @@ fn describe(view: &ReachabilityView) -> String {
     match (view.udp, view.tcp) {
         (true, true) => format!("other regions can dial this machine{at}, over UDP and TCP"),
         (true, false) => format!("other regions can dial this machine{at} over UDP only; open the port for TCP too"),
-        (false, true) => format!("other regions can dial this machine{at} over TCP only; open the port for UDP too"),
+        (false, true) => format!("other regions can dial this machine{at} over TCP; none got through over UDP, so check that port"),
         (false, false) => "other regions cannot dial this machine, so the node dials them, and uses a relay for those \
                            that it cannot dial; `causeway member test` shows the paths"
             .to_owned(),
@@ -65,6 +65,6 @@ mod tests {
 
         view.tcp = true;
         view.reachable_addresses = vec!["/ip4/203.0.113.7/tcp/443".to_owned()];
-        assert!(describe(&view).contains("at 203.0.113.7 over TCP only"));
+        assert!(describe(&view).contains("at 203.0.113.7 over TCP; none"));
     }
 }

@@ -5,8 +5,9 @@ use crate::paths::Way;
 use crate::priority::LowPriority;
 use crate::transport::Cutoff;
 use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, DuplexStream, ReadBuf};
@@ -34,8 +35,8 @@ pub struct BulkStream {
 enum Inner {
     /// A stream of the control connection.
     Shared(Compat<libp2p::Stream>, LowPriority),
-    /// What is under a direct connection.
-    Socket(BufReader<TcpStream>),
+    /// What is under a direct connection, and a duplicate of it for the link's pacing.
+    Socket(BufReader<TcpStream>, OnceLock<Arc<OwnedFd>>),
     /// TLS over a socket, or over the first leg of a forwarded connection.
     Encrypted(Box<TlsStream<BulkStream>>),
     Local(DuplexStream),
@@ -83,7 +84,7 @@ impl BulkStream {
     }
 
     pub(crate) fn socket(socket: TcpStream) -> Self {
-        Self::of(Inner::Socket(BufReader::with_capacity(READ_BYTES, socket)))
+        Self::of(Inner::Socket(BufReader::with_capacity(READ_BYTES, socket), OnceLock::new()))
     }
 
     pub(crate) fn encrypted(stream: TlsStream<Self>) -> Self {
@@ -108,15 +109,28 @@ impl BulkStream {
     }
 
     pub(crate) fn is_socket(&self) -> bool {
-        matches!(self.inner, Inner::Socket(_))
+        matches!(self.inner, Inner::Socket(..))
     }
 
     /// The TCP socket that carries only this stream.
     pub(crate) fn tcp(&self) -> Option<&TcpStream> {
         match &self.inner {
-            Inner::Socket(socket) => Some(socket.get_ref()),
+            Inner::Socket(socket, _) => Some(socket.get_ref()),
             Inner::Encrypted(stream) => stream.get_ref().0.tcp(),
             Inner::Shared(..) | Inner::Local(_) => None,
+        }
+    }
+
+    /// A reference to that socket which lasts as long as the stream. Only the first call gets one, so the leg of a
+    /// forwarded connection is paced by the link to the relay alone.
+    pub(crate) fn lend_socket(&self) -> Option<Weak<OwnedFd>> {
+        match &self.inner {
+            Inner::Socket(socket, lent) if lent.get().is_none() => {
+                let duplicate = socket.get_ref().as_fd().try_clone_to_owned().ok()?;
+                Some(Arc::downgrade(lent.get_or_init(|| Arc::new(duplicate))))
+            }
+            Inner::Encrypted(stream) => stream.get_ref().0.lend_socket(),
+            _ => None,
         }
     }
 
@@ -128,7 +142,7 @@ impl BulkStream {
     fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
         Pin::new(match &mut self.inner {
             Inner::Shared(stream, _) => stream,
-            Inner::Socket(stream) => stream,
+            Inner::Socket(stream, _) => stream,
             Inner::Encrypted(stream) => stream,
             Inner::Local(stream) => stream,
         })
@@ -152,7 +166,7 @@ impl AsyncRead for BulkStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let polled = match &mut self.inner {
             Inner::Shared(stream, _) => Pin::new(stream).poll_read(cx, buf),
-            Inner::Socket(stream) => Pin::new(stream).poll_read(cx, buf),
+            Inner::Socket(stream, _) => Pin::new(stream).poll_read(cx, buf),
             Inner::Encrypted(stream) => Pin::new(stream).poll_read(cx, buf),
             Inner::Local(stream) => Pin::new(stream).poll_read(cx, buf),
         };

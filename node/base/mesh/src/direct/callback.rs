@@ -108,3 +108,6 @@ async fn dial(core: &Core, link: &Link, ticket: Ticket) -> io::Result<adapter_di
     let (connection, _) = futures::future::select_ok(targets(core, link)?.into_iter().map(connect)).await?;
     Ok(connection)
 }
+
+#[cfg(test)]
+golden::calls!(CALLBACK);

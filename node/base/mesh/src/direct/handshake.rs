@@ -167,3 +167,6 @@ impl Credentials {
         }
     }
 }
+
+#[cfg(test)]
+golden::calls!(GRANT);

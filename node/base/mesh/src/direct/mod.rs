@@ -185,7 +185,7 @@ pub(super) fn open<'a>(
             };
 
             let (way, stream) = race(core, link, &credentials, &ways, options).await?;
-            match introduce(core, link, &credentials, stream, header).await {
+            match introduce(core, &credentials, stream, header).await {
                 Ok(stream) if options.is_tunnel => return Some(stream),
                 Ok(stream) => return Some(stream.reporting_stalls(link, way)),
                 Err(error) => {
@@ -210,21 +210,20 @@ pub(super) async fn open_by(
     let (stream, is_proxied) = attempt(core, link, &credentials, way, options).await?;
 
     match header {
-        Some(header) => Ok((introduce(core, link, &credentials, stream, header).await?, is_proxied)),
+        Some(header) => Ok((introduce(core, &credentials, stream, header).await?, is_proxied)),
         None => Ok((stream, is_proxied)),
     }
 }
 
 async fn introduce(
     core: &Core,
-    link: &Link,
     credentials: &Credentials,
     mut stream: BulkStream,
     header: &[u8],
 ) -> io::Result<BulkStream> {
     tokio::time::timeout(HANDSHAKE_TIMEOUT, credentials.introduce(core.me, &mut stream, header)).await??;
     add(&core.stats.class(StreamClass::Bulk).frames_out, 1);
-    Ok(stream.ending_with(&link.route_ended()))
+    Ok(stream)
 }
 
 /// Tries `ways` in order, each after the one before has failed or had its head start. Returns the first that connects.
@@ -270,7 +269,11 @@ async fn attempt(
         };
         Ok((credentials.connect(socket).await?, is_proxied))
     };
-    let outcome = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting).await;
+
+    // A connection belongs to the route on which it was begun. If that ends meanwhile, the way is not at fault.
+    let route_ended = link.route_ended();
+    let outcome = route_ended.run_until_cancelled(tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting)).await;
+    let outcome = outcome.ok_or_else(|| io::Error::other("the path changed meanwhile"))?;
     let outcome = outcome.unwrap_or_else(|_| Err(io::Error::other("the handshake got no response")));
 
     match &outcome {
@@ -285,7 +288,7 @@ async fn attempt(
             }
         }
     }
-    outcome
+    outcome.map(|(stream, is_proxied)| (stream.ending_with(&route_ended), is_proxied))
 }
 
 /// Another host may respond at a private address, so the race between addresses includes the handshake.
@@ -310,4 +313,9 @@ fn targets(core: &Core, link: &Link) -> io::Result<Vec<String>> {
 
     let targets: Vec<String> = known.iter().filter_map(addresses::target).collect();
     if targets.is_empty() { Err(io::Error::other("no TCP address is announced")) } else { Ok(targets) }
+}
+
+#[test]
+fn golden_header() {
+    golden::json::<Purpose>("calls/mesh.purpose");
 }

@@ -9,14 +9,16 @@
 //! | `ping` | A control connection that delivers no byte for 10 s is closed. QUIC closes its own after 5 s. |
 //! | [`selector`] | After late pings, the side that dialled measures the path, and leaves it if the other transport is clearly better. |
 //! | [`Paths`] | Which side dials for a direct connection, and how long a way that failed or stalled is left alone. |
+//! | [`pacing`] | Direct connections slow down if they build a queue of more than 150 ms. |
 //! | [`reachability`] | At which addresses other members can dial this node. |
 //!
 //! [`monitor`] drives the selector, with the measurements of [`udp`] and [`trial`]. [`report`] shows all of it.
 //!
 //! A stream of the control connection fails when that is lost or replaced. Direct connections outlast both, unless the
-//! *route* changes: to or from a relay, to another address after a loss, or by an outage of 20 s.
+//! *route* changes: to or from a relay, after a loss to another address or through a relay, or by an outage of 20 s.
 
 pub(crate) mod monitor;
+pub(crate) mod pacing;
 pub(crate) mod reachability;
 mod remedies;
 pub(crate) mod report;
@@ -96,8 +98,8 @@ pub(crate) struct Paths {
     failed: HashMap<Way, Pause>,
     /// The last measurement of the control connection's path.
     measured: Option<Measurement>,
-    /// The measurement of UDP for which the control connection left QUIC.
-    abandoned_udp: Option<Measurement>,
+    /// The measurement of UDP for which the control connection left QUIC, and when.
+    abandoned_udp: Option<(Measurement, Instant)>,
     received_bytes_per_second: Option<u64>,
     /// The algorithm with which the last direct connection sent.
     pub congestion_control: Option<String>,
@@ -109,8 +111,9 @@ impl Paths {
     /// Records a new control connection. `replaces` is false if the member was away.
     pub fn connected(&mut self, path: ControlPath, replaces: bool) {
         if let Some(old) = &self.control {
-            let has_moved = !replaces && addresses::host(&old.address) != addresses::host(&path.address);
-            if old.is_relayed() != path.is_relayed() || old.relay != path.relay || (has_moved && !path.is_relayed()) {
+            // Behind a relay, a changed address does not show.
+            let may_have_moved = path.is_relayed() || addresses::host(&old.address) != addresses::host(&path.address);
+            if old.is_relayed() != path.is_relayed() || old.relay != path.relay || (!replaces && may_have_moved) {
                 self.end_route();
             }
         }
@@ -254,7 +257,8 @@ mod tests {
             (Quic, Quic, 2, false, true),
             (Quic, Relay, 1, false, true),
             (Relay, Quic, 1, true, true),
-            (Relay, Relay, 1, false, false),
+            (Relay, Relay, 1, true, false),
+            (Relay, Relay, 1, false, true),
             (Relay, Relay, 2, false, true),
         ] {
             let mut paths = connected(from, PathDirection::Outbound);

@@ -1,8 +1,8 @@
-//! The driver of one link's [`Selector`]. It also ends the direct connections of a member that stays away.
+//! The driver of one link's [`Selector`] and [`pacing`]. It also ends the direct connections of a member that stays away.
 
 use super::selector::{Action, Measurement, Selector, Transport};
 use super::trial::{self, Candidate, Trial};
-use super::{Way, udp};
+use super::{Way, pacing, udp};
 use crate::core::{Command, Core};
 use crate::link::Link;
 use crate::{addresses, direct};
@@ -39,7 +39,7 @@ pub(crate) async fn run(core: Arc<Core>, link: Arc<Link>) {
             }
         }
     };
-    link.cancel.run_until_cancelled(connections).await;
+    link.cancel.run_until_cancelled(futures::future::join(connections, pacing::run(&link))).await;
 }
 
 /// The side that dialled knows an address that works, and if only that side decides, the two cannot disagree.
@@ -76,7 +76,7 @@ async fn select(core: &Arc<Core>, link: &Link, selector: &mut Selector) {
                 tracing::info!(member = %link.member, ?to, loss, is_throttled, "leaving a bad path");
 
                 let to_quic = to == Transport::Quic;
-                link.with_paths(|paths| paths.abandoned_udp = (!to_quic).then_some(measured));
+                link.with_paths(|paths| paths.abandoned_udp = (!to_quic).then_some((measured, Instant::now())));
                 let _ = core.commands.send(Command::Switch { peer: link.peer, to_quic });
             }
             None => tokio::select! {

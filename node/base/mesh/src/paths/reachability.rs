@@ -134,14 +134,16 @@ pub(super) async fn check(core: &Arc<Core>) -> bool {
     false
 }
 
-/// The directly connected members, those with the best view first: outside this site, and not behind a firewall.
+/// The directly connected members, those with the best view first: outside this site, able to send UDP, and not behind
+/// a firewall.
 fn checkers(core: &Core) -> Vec<Arc<Link>> {
     let mut ranked = Vec::new();
     for link in core.links.load().values().filter(|link| *link.connected.borrow()) {
         let Some(control) = link.with_paths(|paths| paths.control.clone()) else { continue };
         if control.transport != PathTransport::Relay {
             let is_near = addresses::socket_address(&control.address).is_some_and(|it| addresses::is_private(it.ip()));
-            ranked.push(((is_near, control.direction == PathDirection::Inbound), Arc::clone(link)));
+            let may_lack_udp = control.transport != PathTransport::Quic;
+            ranked.push(((is_near, may_lack_udp, control.direction == PathDirection::Inbound), Arc::clone(link)));
         }
     }
     ranked.sort_by_key(|(rank, _)| *rank);
@@ -215,6 +217,9 @@ pub fn public_host(host: &str, view: &ReachabilityView) -> Option<String> {
     let reachable = addresses::parse_known(&view.reachable_addresses);
     reachable.iter().filter_map(addresses::host).find(|host| !is_private(host))
 }
+
+#[cfg(test)]
+golden::calls!(DIAL_BACK);
 
 #[cfg(test)]
 mod tests {

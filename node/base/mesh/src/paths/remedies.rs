@@ -5,12 +5,15 @@ use crate::addresses;
 use crate::core::Core;
 use crate::link::Link;
 use libp2p::Multiaddr;
-use node_api::paths::PathTransport;
+use node_api::paths::{PathTestView, PathTransport};
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
+use std::time::Duration;
 
 /// Below this round trip, the congestion control makes little difference.
 const FAR_MS: u128 = 10;
+/// How long the move from QUIC to TCP is reported, unless a test finds UDP well again.
+const MOVE_SHOWN: Duration = Duration::from_secs(3600);
 
 /// The remedies that follow from what the link knows, the most important first.
 pub(super) fn of(core: &Core, link: &Link) -> Vec<String> {
@@ -48,8 +51,8 @@ pub(super) fn of(core: &Core, link: &Link) -> Vec<String> {
         if let Some(measured) = paths.measured.filter(Measurement::is_bad) {
             let transport = if control.transport == PathTransport::Quic { "UDP" } else { "TCP" };
             remedies.push(format!("{transport} to {region} {}; ask the carrier", fault(&measured)));
-        } else if let Some(measured) = paths.abandoned_udp {
-            remedies.push(format!("UDP to {region} {}, so TCP is used; no action is needed", fault(&measured)));
+        } else if let Some((measured, _)) = paths.abandoned_udp.filter(|(_, at)| at.elapsed() < MOVE_SHOWN) {
+            remedies.push(format!("UDP to {region} {}, so TCP is used instead; ask the carrier", fault(&measured)));
         }
     });
 
@@ -67,6 +70,26 @@ pub(super) fn of(core: &Core, link: &Link) -> Vec<String> {
     remedies
 }
 
+/// What the other member could change, according to a test. `has_paths` is false for release 0.4.0.
+pub(super) fn for_member(region: &str, paths: &[PathTestView], has_paths: bool) -> Option<String> {
+    let bulk = paths.iter().find(|path| path.carries_bulk)?;
+    if !has_paths {
+        let cost = if bulk.carries_control && bulk.path.transport != PathTransport::Tcp {
+            ", and its transfers share the connection of the leases"
+        } else {
+            ""
+        };
+        return Some(format!(
+            "{region} runs release 0.4.0 or older, so rates cannot be measured{cost}; ask it to upgrade"
+        ));
+    }
+
+    let is_far = bulk.rtt_ms.is_some_and(|rtt_ms| rtt_ms >= FAR_MS as f64);
+    let theirs = bulk.peer_congestion_control.as_ref().filter(|name| !name.starts_with("bbr"))?;
+    (is_far && bulk.path.transport != PathTransport::Quic)
+        .then(|| format!("{region} sends with {theirs}, which loss slows down far more than bbr; ask it to enable bbr"))
+}
+
 fn fault(measured: &Measurement) -> String {
     match measured.bytes_per_second {
         Some(rate) if measured.is_throttled => format!("is held to about {:.1} Mbit/s", rate as f64 * 8.0 / 1e6),
@@ -79,16 +102,31 @@ fn open_a_port(core: &Core, link: &Link) -> String {
     let region = core.region_name(link.member);
     let reachability = core.reachability.view.borrow().clone();
 
-    match addresses::parse_known(&reachability.reachable_addresses).last() {
-        Some(address) => format!(
+    let theirs = core.addresses_of(link.member);
+    let is_public = |address: &&Multiaddr| {
+        !addresses::is_quic(address)
+            && addresses::socket_address(address).is_none_or(|it| !addresses::is_private(it.ip()))
+    };
+    let public = theirs.iter().find(is_public).and_then(addresses::target);
+
+    match (addresses::parse_known(&reachability.reachable_addresses).last(), public) {
+        (Some(address), _) => format!(
             "let {region} connect to {}, which other members reach: check its firewall and proxy, and this site's \
              rules for its address",
             addresses::describe(address)
         ),
-        None => format!(
+        (None, Some(target)) if core.sockets.dialler.proxy_for(&target).is_some() => {
+            format!("let the proxy connect to {target}, or ask {region} to accept connections on port 443")
+        }
+        (None, Some(target)) => format!(
+            "check that this site may connect to {target} and that {region} accepts that, or open or forward TCP and \
+             UDP port {} here",
+            ports(&own_addresses(core)),
+        ),
+        (None, None) => format!(
             "open or forward TCP and UDP port {} here or {} at {region}; the public address is then found by itself",
             ports(&own_addresses(core)),
-            ports(&core.addresses_of(link.member)),
+            ports(&theirs),
         ),
     }
 }

@@ -1,5 +1,6 @@
 //! Shows the paths to the other members, and tests them on request.
 
+use super::selector::Measurement;
 use super::trial::{self, Candidate, Trial};
 use super::{ControlPath, Way, WorkingWay, reachability, remedies, udp};
 use crate::core::Core;
@@ -70,14 +71,8 @@ impl MeshHandle {
 
         let region = core.region_name(member);
         let mut remedies = remedies::of(core, &link);
-        let wanted = core.sockets.congestion_control.get();
-        let is_far = paths.iter().any(|path| path.rtt_ms.is_some_and(|rtt_ms| rtt_ms >= 10.0));
-        let bulk = paths.iter().find(|path| path.carries_bulk && path.path.transport != PathTransport::Quic);
-        if let (Some(wanted), Some(theirs)) = (wanted, bulk.and_then(|path| path.peer_congestion_control.as_ref()))
-            && is_far
-            && wanted != theirs
-        {
-            remedies.push(format!("{region} sends with {theirs}, not {wanted}; ask it to run `causeway member test`"));
+        if is_connected {
+            remedies.extend(remedies::for_member(&region, &paths, has_paths(core, &link).await));
         }
         Ok(PeerTestView { region, is_connected, paths, remedies })
     }
@@ -202,6 +197,9 @@ async fn test_direct(core: &Arc<Core>, link: &Link, control: &ControlPath) -> Ve
             Err(error) => tested.failure = Some(error.to_string()),
         }
         tested.carries_control = control.transport != PathTransport::Quic && tested.path.direction == control.direction;
+        if let Some(loss) = tested.loss.filter(|_| tested.carries_control) {
+            link.with_paths(|paths| paths.measured = Some(Measurement { loss, ..Measurement::default() }));
+        }
         paths.push(tested);
     }
 
@@ -247,6 +245,9 @@ async fn test_quic(core: &Arc<Core>, link: &Link, control: &ControlPath, has_pat
     if let Some(burst) = burst {
         tested.rtt_ms = Some(burst.rtt_ms);
         tested.loss = Some(burst.measurement.loss);
+        if !burst.measurement.is_bad() {
+            link.with_paths(|paths| paths.abandoned_udp = None);
+        }
     }
     tested
 }
@@ -287,3 +288,6 @@ fn mark_bulk(link: &Link, tested: &mut [PathTestView]) {
         link.with_paths(|paths| paths.received_bytes_per_second = path.receive_bytes_per_second);
     }
 }
+
+#[cfg(test)]
+golden::calls!(PATHS);

@@ -189,3 +189,6 @@ pub(crate) async fn receive(trial: Trial, mut stream: BulkStream) -> io::Result<
     timeout(TIMEOUT, tokio::io::copy(&mut stream.take(trial.bytes_max()), &mut tokio::io::sink())).await??;
     Ok(())
 }
+
+#[cfg(test)]
+golden::calls!(TRIAL, BURST);

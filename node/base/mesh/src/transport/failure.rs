@@ -11,6 +11,7 @@ use std::time::Duration;
 
 pub(crate) const NO_UDP_RESPONSE: &str = "no response (a firewall may drop UDP, or the node is down)";
 const OTHER_NODE: &str = "another node responds there";
+const OTHER_SITE: &str = "a private address, which at this site belongs to another node";
 pub(crate) const UNRESOLVED: &str = "its name does not resolve";
 
 /// Completes a handshake with `peer` at `address`, or returns the cause of the failure.
@@ -57,7 +58,9 @@ fn causes(error: &DialError) -> Vec<(Multiaddr, String)> {
             failures.iter().map(|(address, error)| (address.clone(), cause(error))).collect()
         }
         DialError::WrongPeerId { address, .. } | DialError::LocalPeerId { address } => {
-            vec![(address.clone(), OTHER_NODE.to_owned())]
+            let is_private = addresses::socket_address(address).is_some_and(|it| addresses::is_private(it.ip()));
+            let cause = if is_private && !addresses::is_loopback(address) { OTHER_SITE } else { OTHER_NODE };
+            vec![(address.clone(), cause.to_owned())]
         }
         _ => Vec::new(),
     }

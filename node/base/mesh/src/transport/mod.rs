@@ -11,7 +11,9 @@ mod tcp;
 
 pub(crate) use cutoff::Cutoff;
 pub(crate) use failure::{NO_UDP_RESPONSE, UNRESOLVED, describe, probe};
-pub(crate) use sockets::{Sockets, TcpStatistics, congestion_control_of, limit_unacknowledged, limit_unsent};
+pub(crate) use sockets::{
+    Sockets, TcpStatistics, congestion_control_of, limit_rate, limit_unacknowledged, limit_unsent,
+};
 
 use crate::StartMeshError;
 use either::Either;

@@ -4,11 +4,12 @@ use crate::addresses;
 use adapter_dial::{Connection, DialError, Dialler};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
-use nix::{getsockopt_impl, libc, sockopt_impl};
+use nix::{getsockopt_impl, libc, setsockopt_impl, sockopt_impl};
 use socket2::{SockRef, TcpKeepalive};
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
@@ -146,6 +147,11 @@ pub(crate) fn limit_unacknowledged(socket: &TcpStream) {
     let _ = SockRef::from(socket).set_tcp_user_timeout(Some(SILENCE_MAX));
 }
 
+/// Caps the rate at which the kernel sends, in bytes per second.
+pub(crate) fn limit_rate(socket: &impl AsFd, cap: Option<f64>) {
+    let _ = nix::sys::socket::setsockopt(socket, MaxPacingRate, &cap.map_or(u32::MAX, |cap| cap as u32));
+}
+
 /// The algorithm with which `socket` sends.
 pub(crate) fn congestion_control_of(socket: &TcpStream) -> Option<String> {
     let name = SockRef::from(socket).tcp_congestion().ok()?;
@@ -160,22 +166,44 @@ pub struct TcpStatistics {
     _state_to_ato: [u32; 4],
     /// `tcpi_snd_mss`.
     pub segment_bytes: u32,
-    _rcv_mss_to_rcv_space: [u32; 20],
+    _rcv_mss: u32,
+    unacked: u32,
+    sacked: u32,
+    _lost_to_fackets: [u32; 3],
+    last_data_sent_ms: u32,
+    _last_ack_sent_to_rcv_ssthresh: [u32; 5],
+    rtt_us: u32,
+    _rttvar_to_rcv_space: [u32; 7],
     /// `tcpi_total_retrans`.
     pub retransmitted_segments: u32,
 }
 
 sockopt_impl!(TcpInfo, GetOnly, libc::IPPROTO_TCP, libc::TCP_INFO, TcpStatistics);
+sockopt_impl!(MaxPacingRate, SetOnly, libc::SOL_SOCKET, libc::SO_MAX_PACING_RATE, u32);
 
 impl TcpStatistics {
-    pub fn of(socket: &TcpStream) -> Option<Self> {
+    pub fn of(socket: &impl AsFd) -> Option<Self> {
         nix::sys::socket::getsockopt(socket, TcpInfo).ok()
+    }
+
+    /// The smoothed round trip.
+    pub fn rtt(&self) -> Duration {
+        Duration::from_micros(self.rtt_us.into())
+    }
+
+    pub fn since_last_send(&self) -> Duration {
+        Duration::from_millis(self.last_data_sent_ms.into())
+    }
+
+    pub fn segments_in_flight(&self) -> u32 {
+        self.unacked.saturating_sub(self.sacked)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::mem::offset_of;
 
     #[tokio::test]
     async fn names_become_addresses() {
@@ -191,9 +219,9 @@ mod tests {
 
         let statistics = TcpStatistics::of(&socket).unwrap();
         assert_eq!(statistics.segment_bytes, SockRef::from(&socket).tcp_mss().unwrap());
-        assert_eq!(
-            std::mem::offset_of!(TcpStatistics, retransmitted_segments),
-            std::mem::offset_of!(libc::tcp_info, tcpi_total_retrans)
-        );
+        assert_eq!(offset_of!(TcpStatistics, sacked), offset_of!(libc::tcp_info, tcpi_sacked));
+        assert_eq!(offset_of!(TcpStatistics, last_data_sent_ms), offset_of!(libc::tcp_info, tcpi_last_data_sent));
+        assert_eq!(offset_of!(TcpStatistics, rtt_us), offset_of!(libc::tcp_info, tcpi_rtt));
+        assert_eq!(offset_of!(TcpStatistics, retransmitted_segments), offset_of!(libc::tcp_info, tcpi_total_retrans));
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn describe(view: &ReachabilityView) -> String {
     let result = match (view.udp, view.tcp) {
         (true, true) => "can be dialled over UDP and TCP",
         (true, false) => "can be dialled over UDP, but not over TCP",
-        (false, true) => "can be dialled over TCP, but not over UDP",
+        (false, true) => "can be dialled over TCP, but no member got through over UDP",
         (false, false) => "cannot be dialled, and only dials out",
     };
     let mut text = format!("this region {result} (checked by {}", view.checked_by.join(", "));
