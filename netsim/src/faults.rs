@@ -114,6 +114,7 @@ impl World {
                 if up && self.disconnected.remove(&(a, b)) {
                     let rtt_ms = Some(self.wan.rtt_us(a, b).div_ceil(1000) as u32);
                     self.handle(a, Input::Rtt { member, rtt_ms });
+                    self.update(a, |machine, now| machine.handle_connection(now, member));
                 } else if !up && self.disconnected.insert((a, b)) {
                     self.handle(a, Input::Rtt { member, rtt_ms: None });
                 }

@@ -108,7 +108,11 @@ mod tests {
     #[test]
     fn queued_tasks_get_accurate_start_estimates() {
         let ask = Ask { data: None, regions: 3, tasks: 600, load: 1.2, seeds: 1 };
-        let (report, world) = experiment(&ask, drawn(ask.tasks, 1), 1).live();
+        let mut experiment = experiment(&ask, drawn(ask.tasks, 1), 1);
+        // Every message draws from the seed, and the share varies by several points between seeds. Renewals have no
+        // part in the estimates, so their default must not choose another history.
+        experiment.policy.renew_every_ms = 10_000;
+        let (report, world) = experiment.live();
         assert_eq!((report.tasks.submitted, report.tasks.completed), (600, 600));
         let estimates = &report.told_starts;
         assert!(estimates.count > 10 * estimates.untold && estimates.inside >= 0.8, "{estimates:?}");

@@ -69,8 +69,12 @@ fn pass(world: &mut World, minutes: u64) {
 
 /// Whether exactly one run makes progress throughout.
 fn runs_through(world: &mut World, id: TaskId, minutes: u64) -> bool {
-    let until = world.now_ms + minutes * MINUTE_MS;
-    let is_interrupted = world.run_while(minutes * MINUTE_MS, |world| world.active_runs(id) != 1);
+    runs_for(world, id, minutes * MINUTE_MS)
+}
+
+fn runs_for(world: &mut World, id: TaskId, ms: u64) -> bool {
+    let until = world.now_ms + ms;
+    let is_interrupted = world.run_while(ms, |world| world.active_runs(id) != 1);
     world.run_until(until);
     !is_interrupted && world.active_runs(id) == 1
 }
@@ -95,6 +99,40 @@ fn a_run_is_never_frozen_in_a_planned_stop_of_its_provider_or_origin() {
             assert!(runs_through(&mut world, id, 3), "{case:?} after {stopped}");
             assert!(runs(&world, id) == 1 && world.knows(0, id), "{case:?} after {stopped}");
             assert!((0..regions).all(|at| world.machine(at).absent_members().is_empty()));
+        }
+    }
+}
+
+#[test]
+fn a_cut_of_23_s_freezes_no_run_at_any_phase_of_its_lease() {
+    for (regions, isolated) in [(2, 1), (3, 1), (3, 0)] {
+        for phase_ms in (0..10_000).step_by(250) {
+            let (mut world, id) = Case { regions, ..CASE }.start();
+            world.run_until(MINUTE_MS + phase_ms);
+
+            isolate(&mut world, isolated);
+            let context = format!("region {isolated} of {regions}, cut at {phase_ms} ms");
+            assert!(runs_for(&mut world, id, 23_000), "{context}");
+
+            world.heal();
+            assert!(runs_through(&mut world, id, 2), "{context}");
+            assert_eq!(runs(&world, id), 1, "{context}");
+        }
+    }
+}
+
+#[test]
+fn a_lost_renewal_is_repeated_before_the_next_one_is_due() {
+    for phase_ms in (0..5_000).step_by(250) {
+        let (mut world, id) = Case { regions: 2, ..CASE }.start();
+        world.run_until(MINUTE_MS + phase_ms);
+
+        // The link drops messages for one second in every five, and may so hit every periodic renewal.
+        for _ in 0..20 {
+            world.wan.partition(&[0], &[1]);
+            assert!(runs_for(&mut world, id, 1_000), "{phase_ms}");
+            world.wan.heal();
+            assert!(runs_for(&mut world, id, 4_000), "{phase_ms}");
         }
     }
 }
@@ -225,5 +263,34 @@ fn under_random_outages_a_task_succeeds_and_must_stop_never_runs_twice_at_once()
         assert!(world.run_while(30 * MINUTE_MS, |world| world.end(0, id) == Some(None)), "{case:?}");
         pass(&mut world, 1);
         assert!(case.has_alternative || runs(&world, id) == 1, "{case:?} began again");
+    }
+}
+
+#[test]
+fn a_cancellation_around_the_end_of_an_outage_ends_the_run() {
+    for regions in [2, 3, 5] {
+        for cut_s in [20, 24, 28, 32, 45] {
+            for cancel_ms in [-6_000, -1_000, 500, 1_020, 1_500, 4_000] {
+                let (mut world, id) = Case { regions, has_alternative: false, ..CASE }.start();
+                world.run_until(MINUTE_MS + 4_900);
+                let heal_at = world.now_ms + cut_s * 1_000;
+                let cancel_at = heal_at.saturating_add_signed(cancel_ms);
+                isolate(&mut world, 0);
+
+                for at in [heal_at.min(cancel_at), heal_at.max(cancel_at)] {
+                    world.run_until(at);
+                    if at == heal_at {
+                        world.heal();
+                    } else {
+                        world.feed(0, Input::Cancel { task: id, principal: "tester".to_owned() });
+                    }
+                }
+
+                pass(&mut world, 1);
+                let context = format!("{regions} regions, a cut of {cut_s} s, cancelled at {cancel_ms} ms");
+                assert_eq!(world.end_anywhere(0, id), Some(Some(ReasonCode::Cancelled)), "{context}");
+                assert!(world.is_quiet(), "{context}");
+            }
+        }
     }
 }
