@@ -44,7 +44,9 @@ fn describe(view: &ReachabilityView) -> String {
     match (view.udp, view.tcp) {
         (true, true) => format!("other regions can dial this machine{at}, over UDP and TCP"),
         (true, false) => format!("other regions can dial this machine{at} over UDP only; open the port for TCP too"),
-        (false, true) => format!("other regions can dial this machine{at} over TCP; none got through over UDP, so check that port"),
+        (false, true) => {
+            format!("other regions can dial this machine{at} over TCP; none got through over UDP, so check that port")
+        }
         (false, false) => "other regions cannot dial this machine, so the node dials them, and uses a relay for those \
                            that it cannot dial; `causeway member test` shows the paths"
             .to_owned(),
