@@ -359,7 +359,9 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
             if away.is_empty() { "" } else { "; away: " },
             away.join(", ")
         );
-        findings.add("peers", ok, facts, "check their addresses, firewalls (udp and tcp), and `mesh.dial_map`");
+        let advice = "run `causeway member test`; check their addresses, firewalls (udp and tcp), `mesh.dial_map`, and \
+                      the node's HTTPS_PROXY if this site needs a proxy";
+        findings.add("peers", ok, facts, advice);
     }
     if let Some(node) = node
         && !node.is_alive()

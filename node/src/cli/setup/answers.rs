@@ -207,8 +207,9 @@ impl Answers {
             format!("\nforward port {} to port {} of this machine, for UDP and TCP", self.announced_port, self.port)
         };
         let offered = self.offered();
-        let tickets =
-            self.ticket_port.map(|port| format!("\ntheir users can reach their tasks here on TCP port {port}"));
+        let tickets = self
+            .ticket_port
+            .map(|port| format!("\ntheir users follow their tasks here on TCP port {port}, if it is open"));
         let chips = self.chips.as_ref().map(|(name, count)| format!("{count} x {name}, ")).unwrap_or_default();
         let network = match &self.network {
             Ok(Network::Host) => "runs share this machine's network".to_owned(),

@@ -128,7 +128,7 @@ async fn send(mut from_run: ReadHalf<RunStream>, to_client: &mut SplitSink<WebSo
             Some(Err(_)) => {
                 return (
                     close_code::ERROR,
-                    "the run has ended, a node has stopped, or the provider has closed the stream; connect again to see which",
+                    "the run has ended, a node has stopped, the link was lost, or the provider has closed it; connect again to see which",
                 );
             }
             None => Message::Ping(Bytes::new()),
