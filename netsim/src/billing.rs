@@ -93,7 +93,7 @@ impl World {
             interim_every_ms: 15_000,
             tolerance_ms: SKEW_MS,
             answer_within_ms: 86_400_000,
-            lease_margin_ms: self.config.lease_ttl_ms.saturating_sub(self.config.renew_every_ms),
+            lease_margin_ms: Config::lease_margin_ms(self.config.lease_ttl_ms, self.config.renew_every_ms),
             default_project: PROJECT.into(),
             settlement: SettlementConfig { grace_ms: 10_000, ..SettlementConfig::default() },
         };

@@ -41,6 +41,11 @@ pub(crate) fn check(purchase: &Purchase, receipt: &Receipt, now: Timestamp, tole
     let limit = span_ms(purchase, now, tolerance_ms);
     let is_priced_right = match purchase.amount_max(receipt, limit) {
         Some(most) => most.is_ok_and(|most| most.checked_sub(&receipt.amount).is_ok()),
+        // A region may miss the terms of a run that another custodian placed with it. It need not object to its own
+        // discount.
+        None if receipt.provider == receipt.buyer => {
+            award.terms.rate(&receipt.usage).is_ok_and(|most| most.checked_sub(&receipt.amount).is_ok())
+        }
         None => award.terms.rate(&receipt.usage).as_ref() == Ok(&receipt.amount),
     };
     let is_chargeable = match purchase.chargeable(limit, tolerance_ms) {

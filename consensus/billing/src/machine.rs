@@ -41,6 +41,17 @@ pub struct Config {
     pub settlement: SettlementConfig,
 }
 
+impl Config {
+    /// The margin of a lease of `ttl_ms` that is renewed every `renew_ms`.
+    ///
+    /// The last renewals before a crash may have had no reply, so more frequent ones do not raise the margin above two
+    /// thirds of the lease. A margin of up to 20 s is not reduced.
+    #[doc(hidden)]
+    pub fn lease_margin_ms(ttl_ms: u64, renew_ms: u64) -> u64 {
+        ttl_ms.saturating_sub(renew_ms).min((ttl_ms / 3 * 2).max(20_000))
+    }
+}
+
 /// This node's member id, federation and signing key.
 pub struct Identity {
     /// This member.

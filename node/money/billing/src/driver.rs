@@ -104,7 +104,7 @@ pub(crate) fn start_driver(
         interim_every_ms: section.interim_every_s * 1000,
         tolerance_ms: section.tolerance_ms,
         answer_within_ms: section.answer_within_s * 1000,
-        lease_margin_ms: negotiation.lease_ttl_ms.saturating_sub(negotiation.lease_renew_ms),
+        lease_margin_ms: Config::lease_margin_ms(negotiation.lease_ttl_ms, negotiation.lease_renew_ms),
         default_project: DEFAULT_PROJECT.into(),
         settlement: settlement_config(config),
     };
