@@ -171,7 +171,7 @@ impl Dialler {
         timeout_at(deadline, proxy.tunnel(stream, target)).await.map_err(|_| proxy.unreachable(silent()))?
     }
 
-    /// Resolves `target` anew, and returns the first of its addresses that connects.
+    /// Resolves `target` again, and returns the first of its addresses that connects.
     async fn connect_directly(&self, target: &str, within: Duration) -> io::Result<TcpStream> {
         let attempts = async {
             let addresses = tokio::net::lookup_host(target).await?.take(ADDRESSES_MAX);
