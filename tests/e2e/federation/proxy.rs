@@ -29,7 +29,8 @@ async fn start_squid(network: &Network) {
     std::fs::create_dir(&folder).unwrap();
     std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o777)).unwrap();
     std::fs::write(folder.join("users"), format!("site:{PASSWORD_HASH}\n")).unwrap();
-    let (dir, address) = (folder.display(), Network::address(GATE));
+    let dir = folder.display();
+    let address = Network::address(GATE);
     let config = format!(
         "http_port {address}:3128
         auth_param basic program {dir}/basic_ncsa_auth {dir}/users

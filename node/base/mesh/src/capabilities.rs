@@ -33,7 +33,8 @@ async fn receive(stream: &mut Stream) -> io::Result<Capabilities> {
 
 /// Opens the call stream and records the member's capabilities. Returns `None` if its release has no such stream.
 pub(super) async fn open(core: &Core, member: MemberId, peer: PeerId) -> Result<Option<Stream>, MeshError> {
-    let (mut control, unreachable) = (core.control_for(Channel::Calls), MeshError::Unreachable { member });
+    let mut control = core.control_for(Channel::Calls);
+    let unreachable = MeshError::Unreachable { member };
     let (stream, capabilities) = match control.open_stream(peer, Channel::Calls.protocol()).await {
         Ok(stream) => {
             let mut stream = send_hello(core, member, Channel::Calls.class(), stream, &[]).await?;

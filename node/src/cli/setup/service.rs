@@ -69,7 +69,8 @@ impl Service {
             let found = name.parse().map_or_else(|_| User::from_name(name), |uid: u32| User::from_uid(uid.into()));
             found.ok().flatten().ok_or_else(|| CliError::usage(format!("there is no user {name:?}")))
         };
-        let (chosen, of_unit) = (user.map(lookup).transpose()?, unit_user.map(lookup).transpose()?);
+        let chosen = user.map(lookup).transpose()?;
+        let of_unit = unit_user.map(lookup).transpose()?;
         if let (Some(chosen), Some(of_unit)) = (&chosen, &of_unit)
             && chosen.uid != of_unit.uid
         {

@@ -195,7 +195,8 @@ pub(super) fn filter_calls(filter: &mut [libc::sock_filter]) -> io::Result<()> {
 /// Keeps executed programs from inheriting `CAP_NET_BIND_SERVICE`, which a node without root needs for port 443.
 pub(super) fn withhold_privileged_ports() {
     const CAP_NET_BIND_SERVICE: libc::c_ulong = 10;
-    let (lower, unused) = (libc::PR_CAP_AMBIENT_LOWER as libc::c_ulong, libc::c_ulong::MIN);
+    let lower = libc::PR_CAP_AMBIENT_LOWER as libc::c_ulong;
+    let unused: libc::c_ulong = 0;
     // SAFETY: the call takes only integers. It fails only on a kernel without ambient capabilities.
     unsafe { libc::prctl(libc::PR_CAP_AMBIENT, lower, CAP_NET_BIND_SERVICE, unused, unused) };
 }

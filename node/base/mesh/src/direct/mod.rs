@@ -177,7 +177,8 @@ pub(super) fn open<'a>(
             let ways = match link.with_paths(|paths| paths.choose(Instant::now(), credentials.has_paths)) {
                 Choice::Try(ways) => ways,
                 Choice::Retry(ways) => {
-                    let (mesh, link) = (Arc::clone(core), Arc::clone(link));
+                    let mesh = Arc::clone(core);
+                    let link = Arc::clone(link);
                     core.spawn(async move { drop(race(&mesh, &link, &credentials, &ways, options).await) });
                     return None;
                 }

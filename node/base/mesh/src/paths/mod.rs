@@ -220,7 +220,8 @@ mod tests {
         let now = Instant::now();
         let choice = |transport, direction, has_paths| connected(transport, direction).choose(now, has_paths);
 
-        let (outbound, inbound) = (PathDirection::Outbound, PathDirection::Inbound);
+        let outbound = PathDirection::Outbound;
+        let inbound = PathDirection::Inbound;
         assert_eq!(choice(PathTransport::Quic, outbound, true), Choice::Try(vec![Way::Dial, Way::Callback]));
         assert_eq!(choice(PathTransport::Quic, inbound, true), Choice::Try(vec![Way::Callback, Way::Dial]));
         assert_eq!(choice(PathTransport::Relay, inbound, true), Choice::Try(vec![Way::Forward]));

@@ -209,7 +209,8 @@ mod tests {
         let mut selector = Selector::new(start);
         selector.connected(start, Some(Transport::Quic));
 
-        let (mut moves, mut measurements) = (Vec::new(), 0);
+        let mut moves = Vec::new();
+        let mut measurements = 0;
         for second in 0..seconds {
             let now = start + Duration::from_secs(second);
             if second % 2 == 0 {
