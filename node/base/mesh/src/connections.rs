@@ -4,7 +4,7 @@
 //! node dials them again. Protocols with per-peer state, above all gossip, must then see a disconnect and a reconnect,
 //! and must not send on the dead connection. Therefore only one connection per peer is active at a time.
 //!
-//! A direct connection always wins over a relayed one.
+//! A direct connection wins over a relayed one, unless the relayed one shows that the peer has lost the direct one.
 
 use libp2p::PeerId;
 use libp2p::core::ConnectedPoint;
@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 /// Two opposite connections within this time are a simultaneous dial. Both ends must keep the same one, though they may
 /// see them in different order. After this time, a new connection means that the peer lost the old one.
 const SIMULTANEOUS: Duration = Duration::from_millis(1_500);
+/// A peer dials through a relay only while it has no connection, and no dial takes this long. So if its relayed
+/// connection meets an older direct one, the direct one is dead, as after a one-way cut that only the peer has noticed.
+const RELAYED_DIAL_MAX: Duration = Duration::from_secs(12);
 
 /// A peer's active connection.
 pub(super) struct ActiveConnection {
@@ -75,7 +78,7 @@ impl Connections {
             let keep_old = match old.endpoint.is_relayed() == endpoint.is_relayed() {
                 // Of a simultaneous pair, keep the connection dialled by the smaller peer id.
                 true => simultaneous && dialled != (self.me < peer),
-                false => endpoint.is_relayed(),
+                false => endpoint.is_relayed() && (dialled || old.since.elapsed() < RELAYED_DIAL_MAX),
             };
             if keep_old {
                 return ConnectionDecision::Surplus;
@@ -135,6 +138,26 @@ mod tests {
                 assert_eq!(at_a, at_b);
             }
         }
+    }
+
+    #[test]
+    fn a_relayed_connection_replaces_only_a_direct_one_that_its_dialler_has_lost() {
+        let peer = PeerId::random();
+        let circuit = Multiaddr::empty().with(libp2p::multiaddr::Protocol::P2pCircuit);
+        let inbound = ConnectedPoint::Listener { local_addr: circuit.clone(), send_back_addr: circuit.clone() };
+        let outbound =
+            ConnectedPoint::Dialer { address: circuit, role_override: Endpoint::Dialer, port_use: PortUse::New };
+
+        let replaces = |relayed: &ConnectedPoint, age: Duration| {
+            let mut connections = Connections::new(PeerId::random());
+            connections.settle(peer, ConnectionId::new_unchecked(1), endpoint(true));
+            connections.active.get_mut(&peer).unwrap().since -= age;
+            connections.settle(peer, ConnectionId::new_unchecked(2), relayed.clone());
+            !connections.is_direct(&peer)
+        };
+        assert!(replaces(&inbound, RELAYED_DIAL_MAX));
+        assert!(!replaces(&inbound, Duration::ZERO), "the two dials raced");
+        assert!(!replaces(&outbound, RELAYED_DIAL_MAX));
     }
 
     #[test]

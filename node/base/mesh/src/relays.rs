@@ -109,6 +109,9 @@ impl Relays {
             self.neighbours.insert(peer, Neighbour { address, reservation: Reservation::Due(Instant::now()) });
             return None;
         }
+
+        // The connection may replace a direct one.
+        self.neighbours.remove(&peer);
         let (ConnectedPoint::Dialer { address, .. } | ConnectedPoint::Listener { local_addr: address, .. }) = endpoint;
         let relay: Multiaddr = address.iter().take_while(|part| *part != Protocol::P2pCircuit).collect();
         match relay.iter().last() {
