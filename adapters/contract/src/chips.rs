@@ -4,21 +4,21 @@
 //! becomes the generic model of its kind, so that its server stays in the inventory and is never taken for a CPU server.
 
 mod devices;
+mod models;
 
 pub use devices::{OPEN_SCRIPT, OpenReport, devices_per_chip, is_shareable, name_from_driver};
+pub use models::model_code;
+#[doc(hidden)]
+pub use models::{added_with_platform_name, check_model, suspect_model};
 
-use crate::sync::lock;
-use cpi::dictionary::{Chip, ChipName, Dictionary, generic_model};
+use crate::dictionary::{self, NameCache};
+use cpi::dictionary::{Chip, ChipName, generic_model};
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Mutex;
+use std::collections::BTreeMap;
 
 /// The key of [`ChipNames`] that applies to every pool.
 pub const ALL_POOLS: &str = "*";
-
-/// The cache of dictionary look-ups is emptied at this size.
-const CACHED_NAMES_MAX: usize = 4096;
 
 /// Overrides: by pool, the platform's name for an accelerator, and the model that it means.
 pub type ChipNames = BTreeMap<String, BTreeMap<String, String>>;
@@ -46,13 +46,13 @@ pub struct Recognised {
     pub note: Option<String>,
 }
 
-/// Recognises accelerators with the built-in dictionary and a plugin's overrides.
+/// Recognises accelerators with the federation's dictionary and a plugin's overrides.
 #[derive(Debug, Default)]
 pub struct ChipCatalog {
     overrides: BTreeMap<String, Vec<(ChipName, String)>>,
     /// The models that the pools' declared classes name.
     declared: BTreeMap<String, Vec<ChipModel>>,
-    matches: Mutex<HashMap<String, Vec<Chip>>>,
+    matches: NameCache<Vec<Chip>>,
 }
 
 impl ChipCatalog {
@@ -89,7 +89,7 @@ impl ChipCatalog {
             return known(chip);
         }
         let declared = self.declared.get(pool).map_or(&[][..], Vec::as_slice);
-        // A model that the federation published itself is known here only by its code.
+        // A declared model counts by its code even if the dictionary lacks it.
         if let Some(chip) = declared.iter().find(|chip| names().any(|name| name.eq_ignore_ascii_case(&chip.model))) {
             return known(chip.clone());
         }
@@ -137,35 +137,19 @@ impl ChipCatalog {
         let name = ChipName::new(name);
         let mut lines = [pool, ALL_POOLS].into_iter().filter_map(|pool| self.overrides.get(pool)).flatten();
         let (_, code) = lines.find(|(known, _)| *known == name)?;
-        let kind = Dictionary::latest().chips.get(code).map_or(kind, |chip| chip.kind);
+        let kind = dictionary::active().chips.get(code).map_or(kind, |chip| chip.kind);
         Some(ChipModel { model: code.clone(), kind })
     }
 
     /// The accelerators in the dictionary that `name` can mean.
     fn matches(&self, name: &str) -> Vec<Chip> {
-        let mut cache = lock(&self.matches);
-        if cache.len() >= CACHED_NAMES_MAX {
-            cache.clear();
-        }
-        let look_up = || Dictionary::latest().recognise_reported(name).into_iter().cloned().collect();
-        cache.entry(name.to_owned()).or_insert_with(look_up).clone()
-    }
-}
-
-/// The dictionary code that an override's value means. Text in the form of a code is accepted as it is unless it is a
-/// typing error away from a built-in one, because a federation can publish models of its own.
-pub fn model_code(text: &str) -> Result<String, String> {
-    let dictionary = Dictionary::latest();
-    let is_code = text.len() >= 4 && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit());
-    match (&dictionary.recognise_chip(text)[..], dictionary.similar_chips(text)) {
-        ([chip], _) if chip.kind == ChipKind::Cpu => Err(format!("{text:?} is a processor, not an accelerator")),
-        ([chip], _) => Ok(chip.code.code.clone()),
-        ([], similar) if similar.is_empty() && is_code => Ok(text.to_owned()),
-        ([], similar) if similar.is_empty() => {
-            Err(format!("{text:?} is not in the dictionary; `causeway dict get chips` lists the models"))
-        }
-        ([], similar) => Err(format!("{text:?} is not in the dictionary; did you mean {}?", codes(similar))),
-        (several, _) => Err(format!("{text:?} can be {}; name one", codes(several.iter().copied()))),
+        self.matches.get(name, |dictionary| {
+            let mut chips = dictionary.recognise_reported(name);
+            if chips.is_empty() {
+                chips = added_with_platform_name(dictionary, name);
+            }
+            chips.into_iter().cloned().collect()
+        })
     }
 }
 
@@ -191,7 +175,7 @@ fn has_memory(chip: &Chip, reported: Option<u64>) -> bool {
 /// Kubernetes resource.
 fn can_be(accelerator: &Accelerator<'_>, declared: &ChipModel) -> bool {
     let domain = |resource: &str| resource.split_once('/').map(|(domain, _)| domain.to_owned());
-    let dictionary = Dictionary::latest();
+    let dictionary = dictionary::active();
     let serves = |chip: &Chip| chip.platforms.kubernetes.iter().any(|own| domain(own) == domain(accelerator.resource));
     let agrees = |chip: &Chip| {
         let is_of_another_vendor =

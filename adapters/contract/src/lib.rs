@@ -7,6 +7,8 @@ pub mod chips;
 #[doc(hidden)]
 pub mod chunks;
 pub mod contract;
+#[doc(hidden)]
+pub mod dictionary;
 mod ending;
 mod fabric;
 pub mod gang;

@@ -5,6 +5,7 @@ use adapter_protocol::wire::MESSAGE_BYTES_MAX;
 use adapter_protocol::wire::proto::adapter_client::AdapterClient;
 use adapter_protocol::wire::proto::checks_client::ChecksClient;
 use adapter_protocol::wire::proto::chunks_client::ChunksClient;
+use adapter_protocol::wire::proto::dictionaries_client::DictionariesClient;
 use adapter_protocol::wire::proto::exports_client::ExportsClient;
 use adapter_protocol::wire::proto::failover_client::FailoverClient;
 use adapter_protocol::wire::proto::folders_client::FoldersClient;
@@ -29,6 +30,7 @@ pub(super) struct Client {
     pub(super) usage: LiveUsageClient<Channel>,
     pub(super) host: HostClient<Channel>,
     pub(super) checks: ChecksClient<Channel>,
+    pub(super) dictionaries: DictionariesClient<Channel>,
     pub(super) exports: ExportsClient<Channel>,
     pub(super) chunks: ChunksClient<Channel>,
     pub(super) images: ImagesClient<Channel>,
@@ -49,6 +51,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
         usage: LiveUsageClient::new(channel.clone()),
         host: HostClient::new(channel.clone()),
         checks: ChecksClient::new(channel.clone()),
+        dictionaries: DictionariesClient::new(channel.clone()),
         exports: ExportsClient::new(channel.clone()),
         chunks: ChunksClient::new(channel.clone()).max_decoding_message_size(STORE_MESSAGE_BYTES_MAX),
         images: ImagesClient::new(channel.clone()),

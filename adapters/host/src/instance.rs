@@ -2,6 +2,7 @@
 
 use crate::client::{Client, breaks_protocol, status_text};
 use crate::config::Launch;
+use crate::dictionary::DictionarySender;
 use crate::group::Confined;
 use crate::jobs::JobSupport;
 use crate::life::{Lifecycle, StartFailed};
@@ -81,6 +82,7 @@ pub(super) struct Instance {
     /// Tracks in-flight calls.
     pub(super) calls: TaskTracker,
     client: Client,
+    dictionary: DictionarySender,
     setting: Setting,
     about: OnceLock<(AdapterDescription, Capabilities)>,
     jobs: OnceLock<Option<JobSupport>>,
@@ -165,6 +167,7 @@ impl Instance {
             hello,
             started: Instant::now(),
             calls: TaskTracker::new(),
+            dictionary: DictionarySender::new(client.clone()),
             client,
             setting: setting.clone(),
             about: OnceLock::new(),
@@ -254,6 +257,10 @@ impl Instance {
         }
         let config = crate::privileged::checked_config(&self.setting.spec.config, &self.hello.config_schema)
             .map_err(StartFailed::permanent)?;
+
+        // The configuration may name chips that only the federation has. `follow_dictionary` repeats a failed call.
+        self.dictionary.send_active(&self.setting.spec.name).await;
+
         let mut client = self.client();
         let pools = adapter_contract::sync::lock(&self.setting.pools).clone();
         let request = proto::ConfigureRequest {
@@ -387,6 +394,14 @@ impl Instance {
             limits.cpu_milli = 0;
         }
         process::over_limits(pid, limits, used)
+    }
+
+    /// Sends each new dictionary release until the process exits.
+    pub(super) async fn follow_dictionary(&self) {
+        tokio::select! {
+            () = self.dictionary.follow(&self.setting.spec.name) => {}
+            () = self.gone() => {}
+        }
     }
 
     /// Sends heartbeats and checks limits until the process exits.

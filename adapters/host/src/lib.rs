@@ -31,6 +31,7 @@ mod config;
 pub mod conformance;
 mod container;
 mod credentials;
+mod dictionary;
 mod engine;
 pub mod enrolment;
 mod gateway_runs;

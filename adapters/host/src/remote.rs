@@ -9,6 +9,7 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus, on_one_server,
 };
+use adapter_contract::dictionary;
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::host::{HostReport, HostRequest, RECHECK_TIMEOUT};
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions, image_features};
@@ -21,7 +22,7 @@ use adapter_protocol::wire::{
     LOG_CHUNK_BYTES_MAX, PROTOCOL_MACHINES, proto, reason_from_wire, resource_of, write_mounts,
 };
 use async_trait::async_trait;
-use cpi::dictionary::{Dictionary, generic_model};
+use cpi::dictionary::generic_model;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{ChipModel, Firmness, PoolSpec, Quantity, VolumePlace};
@@ -64,7 +65,7 @@ impl PluginAdapter {
                 if let Some(model) = make_known(chip, self.knows_chip.as_ref()) {
                     notes.push(format!(
                         "pool {}: class {} has chip {model}, which is not in the dictionary, and is offered as {}: \
-                         publish a release with it, or name its model in the pool's `chip_names`",
+                         add it with `causeway dict add chip`, or name its model in the pool's `chip_names`",
                         pool.name, class.name, chip.model
                     ));
                 }
@@ -76,11 +77,11 @@ impl PluginAdapter {
     }
 }
 
-/// Replaces an unknown model with the generic one of its kind, and returns it. The built-in dictionary counts too,
-/// because plugins recognise chips with it while the federation may still be on an older release.
+/// Replaces an unknown model with the generic one of its kind, and returns it. The active dictionary counts too,
+/// because it has the built-in chips that the federation's release may lack.
 fn make_known(chip: &mut ChipModel, knows_chip: &(dyn Fn(&ChipModel) -> bool + Send + Sync)) -> Option<String> {
     let generic = generic_model(chip.kind);
-    let is_known = chip.model == generic || knows_chip(chip) || Dictionary::latest().chips.get(&chip.model).is_some();
+    let is_known = chip.model == generic || knows_chip(chip) || dictionary::active().chips.get(&chip.model).is_some();
     (!is_known).then(|| std::mem::replace(&mut chip.model, generic))
 }
 

@@ -123,7 +123,12 @@ async fn serve(
         let caring = tokio::spawn({
             let (unit, instance) = (Arc::clone(unit), Arc::clone(&instance));
             async move {
-                tokio::join!(instance.monitor(), watch(&unit, &instance), probation(&unit, &instance));
+                tokio::join!(
+                    instance.monitor(),
+                    watch(&unit, &instance),
+                    probation(&unit, &instance),
+                    instance.follow_dictionary()
+                );
             }
         });
         let next = tokio::select! {

@@ -2,9 +2,11 @@
 
 use crate::dra;
 use crate::facts::{Amounts, NodeFacts};
-use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames, devices_per_chip, name_from_driver};
+use adapter_contract::chips::{
+    Accelerator, ChipCatalog, ChipNames, added_with_platform_name, devices_per_chip, name_from_driver,
+};
+use adapter_contract::dictionary;
 use adapter_rules::{Direction, Rules};
-use cpi::dictionary::Dictionary;
 use cpi::resource::{ChipKind, ChipModel};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -112,7 +114,7 @@ impl Devices {
 
 /// The extended resource of a model's usual device plugin, for a class that has no nodes to look at.
 pub(super) fn usual_resource(chip: &ChipModel) -> Option<&'static str> {
-    let dictionary = Dictionary::latest();
+    let dictionary = dictionary::active();
     let vendor = dictionary.chips.get(chip.model.as_str())?.vendor.clone();
     match (vendor.as_str(), chip.kind) {
         ("NVIDIA", ChipKind::Gpu) => Some("nvidia.com/gpu"),
@@ -138,7 +140,8 @@ pub(super) fn kind_of(resource: &str) -> Option<ChipKind> {
         return None;
     }
     let has = |start: &str| words.iter().any(|word| word.trim_start_matches('v').starts_with(start));
-    KINDS.iter().find(|(start, _)| has(start)).map(|(_, kind)| *kind)
+    let by_name = KINDS.iter().find(|(start, _)| has(start)).map(|(_, kind)| *kind);
+    by_name.or_else(|| added_with_platform_name(&dictionary::active(), resource).first().map(|chip| chip.kind))
 }
 
 /// Whether a node has accelerators, even if none is allocatable.

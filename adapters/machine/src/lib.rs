@@ -17,8 +17,8 @@ mod warning;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::accelerators::{
-        AcceleratorOptions, Accelerators, ChipReader, ChipReading, DeviceOptions, Grant, cdi_device_names, cgroup,
-        tool, visibility,
+        AcceleratorOptions, Accelerators, ChipReader, ChipReading, ChipsFile, DeviceOptions, Grant, cdi_device_names,
+        cgroup, tool, visibility,
     };
     pub use crate::config::{LocalConfig, LocalOptions, PluginMounts, UidRange};
     pub use crate::discover::{FoundPlugin, discover};

@@ -19,6 +19,20 @@ impl ChipRequest {
         let is_count = |part: &str| Decimal::parse(part.trim()).is_some();
         let kind_of = |name: &str| ChipKind::from_code(&name.trim().to_ascii_uppercase());
         let is_model = |name: &str| !Dictionary::latest().recognise_chip(name).is_empty();
+
+        // A federation's own models are not known here, so they are told from counts by their form.
+        let is_code = |name: &str| {
+            let is_plain = name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit());
+            is_plain && name.len() >= 4 && name.starts_with(|c: char| c.is_ascii_uppercase())
+        };
+        let is_hex = |part: &str| part.len() == 4 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_pci_id = |vendor: &str, device: &str| {
+            is_hex(vendor)
+                && is_hex(device)
+                && vendor.starts_with(['1', '8'])
+                && (device.starts_with('0') || !is_count(device))
+        };
+
         let (name, count) = match (text.rsplit_once(':'), text.split_once(['x', '×', '*'])) {
             (None, _) if is_count(text) && text.len() == 4 && !text.contains('.') && is_model(text) => {
                 return Err(format!("{shown} could be a count or a model: write {shown}:1 for one chip of that model"));
@@ -26,11 +40,14 @@ impl ChipRequest {
             (None, _) if is_count(text) => ("GPU", text),
             // The device part of a PCI id, such as 10de:2330, is not a count.
             (Some((vendor, device)), _) if vendor.len() == 4 && device.len() == 4 && is_model(text) => (text, "1"),
+            (Some((vendor, device)), _) if is_pci_id(vendor, device) => (text, "1"),
             (Some((name, count)), _) if is_count(count) => (name, count),
             (Some((kind, _)), _) if kind_of(kind).is_some() => (text, "1"),
             (Some(_), _) => return Err(invalid()),
             (None, Some((count, name))) if is_count(count) => (name, count),
-            (None, Some((name, count))) if is_count(count) && is_model(name) && !is_model(text) => (name, count),
+            (None, Some((name, count))) if is_count(count) && (is_model(name) || is_code(name)) && !is_model(text) => {
+                (name, count)
+            }
             (None, _) => (text, "1"),
         };
         let prefixed = name.split_once(':').and_then(|(kind, model)| Some((kind_of(kind)?, model)));

@@ -191,6 +191,10 @@ impl Placement {
         mut settings: Vec<Input>,
     ) -> Result<Self, StartPlacementError> {
         let PlacementParts { me, mesh, stop, .. } = &parts;
+
+        // Backends resolve the models in their configuration when they open.
+        adapter_contract::dictionary::activate((parts.dictionary)());
+
         let backends = Backends::new(parts.config.pools.clone());
         backends.offer(Models::features(&config.models));
         backends.add_folder_source(Arc::new(node_volumes::Mounts::new(parts.records.clone())));
@@ -535,8 +539,8 @@ fn snapshot(me: MemberId, records: &[MemberRecord]) -> BTreeMap<MemberId, KnownM
     known.collect()
 }
 
-/// Sends each new dictionary to the negotiator, which started with one at least as new as when `release` was
-/// subscribed.
+/// Sends each new dictionary to the backends and the negotiator, which started with one at least as new as when
+/// `release` was subscribed.
 async fn follow_dictionary(
     dictionary: Arc<dyn Fn() -> Arc<Dictionary> + Send + Sync>,
     mut release: watch::Receiver<u32>,
@@ -544,6 +548,7 @@ async fn follow_dictionary(
     stop: CancellationToken,
 ) {
     while let Some(Ok(())) = stop.run_until_cancelled(release.changed()).await {
+        adapter_contract::dictionary::activate(dictionary());
         if negotiation.feed(Input::Dictionary(dictionary())).await.is_err() {
             return;
         }

@@ -20,6 +20,7 @@ mod lasting_volumes;
 mod logs;
 pub(crate) mod machines;
 mod models;
+mod new_chip;
 mod object_storage;
 mod places;
 mod python;

@@ -1,6 +1,6 @@
 //! The `local` backend as a plugin, and its configuration. The plugin's executable is also the run supervisor.
 
-use super::{ImageOptions, LocalAdapter, LocalConfig, LocalOptions, Network, UidRange};
+use super::{ChipsFile, ImageOptions, LocalAdapter, LocalConfig, LocalOptions, Network, UidRange};
 use adapter_contract::contract::{Adapter, AdapterError};
 use adapter_machine::internal::PluginMounts;
 use adapter_protocol::plugin::Backend;
@@ -112,6 +112,18 @@ impl Backend for LocalBackend {
     }
 
     async fn open(&self, config: serde_json::Value, pools: Vec<PoolSpec>) -> Result<Arc<dyn Adapter>, AdapterError> {
+        Self::open_with_file(config, pools, None).await
+    }
+}
+
+impl LocalBackend {
+    /// Like [`Backend::open`]. The described chips then follow `chips_file`.
+    #[doc(hidden)]
+    pub async fn open_with_file(
+        config: serde_json::Value,
+        pools: Vec<PoolSpec>,
+        chips_file: Option<ChipsFile>,
+    ) -> Result<Arc<dyn Adapter>, AdapterError> {
         let wrong = |why: String| AdapterError::fatal(ReasonCode::InvalidTask, format!("config: {why}"));
         let config: Config = serde_json::from_value(config).map_err(|error| wrong(error.to_string()))?;
         let own = std::env::current_exe().map_err(|error| wrong(format!("this program's path: {error}")))?;
@@ -139,6 +151,7 @@ impl Backend for LocalBackend {
             )));
         }
         options.accelerators.devices = config.devices;
+        options.accelerators.chips_file = chips_file;
         options.images.engine = config.image_engine.unwrap_or_else(|| "auto".to_owned());
         ImageOptions::check_engine(&options.images.engine).map_err(|why| wrong(format!("image_engine: {why}")))?;
         options.images.root_pools =

@@ -44,6 +44,8 @@ mod uids;
 mod volumes;
 
 pub use adapter::{LocalAdapter, OpenLocalError};
+#[doc(hidden)]
+pub use adapter_machine::internal::ChipsFile;
 #[doc(hidden)] // for the fuzz targets
 pub use adapter_machine::internal::cdi_device_names;
 pub use adapter_machine::internal::{

@@ -1,6 +1,6 @@
 //! How the vendors' drivers present chips, where that differs from the dictionary, and a check that a run can open them.
 
-use cpi::dictionary::Dictionary;
+use crate::dictionary;
 
 /// A shell script that opens the chips of the run that executes it. Each line of its output is a key, a space and a
 /// value. It then sleeps for as many seconds as its argument says.
@@ -13,7 +13,7 @@ pub fn devices_per_chip(model: &str) -> u32 {
 
 /// Whether runs can share a chip of this model. By default, Ascend's driver refuses a second mount namespace.
 pub fn is_shareable(model: &str) -> bool {
-    Dictionary::latest().chips.get(model).is_none_or(|chip| chip.vendor != "Huawei")
+    dictionary::active().chips.get(model).is_none_or(|chip| chip.vendor != "Huawei")
 }
 
 /// The usual name of the chip that Ascend's driver calls `name`. Other names are returned unchanged.

@@ -7,8 +7,8 @@ use super::vendor::{Tool, Vendor, nodes_in};
 use super::{AcceleratorOptions, ascend_ports, described, tool};
 use crate::warning::Warning;
 use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames, devices_per_chip, name_from_driver};
+use adapter_contract::dictionary;
 use adapter_contract::host::{Problem, Severity};
-use cpi::dictionary::Dictionary;
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use nix::unistd::{AccessFlags, access, geteuid};
 use std::collections::BTreeMap;
@@ -226,9 +226,12 @@ fn recognise(
     let found =
         catalog.recognise("", &Accelerator { names: &[product], resource: "", kind, memory_bytes: *memory_bytes });
     let warning = found.note.map(|_| {
-        let dictionary = Dictionary::latest();
+        let dictionary = dictionary::active();
         let similar = dictionary.similar_chips(name).into_iter().map(|chip| format!("; similar: {}", chip.code.code));
-        let fix = format!("add `chip_models = [\"{name}=CODE\"]` to [adapters.local]{}", similar.collect::<String>());
+        let similar: String = similar.collect();
+        let fix = format!(
+            "run `causeway dict add chip`, or add `chip_models = [\"{name}=CODE\"]` to [adapters.local]{similar}"
+        );
         let generic = &found.chip.model;
         Warning::new(
             format!("the chip \"{name}\" matches no single model of the dictionary and counts as {generic}"),

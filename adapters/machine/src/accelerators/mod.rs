@@ -7,6 +7,7 @@
 mod ascend_ports;
 mod cdi;
 pub mod cgroup;
+mod checks;
 mod cuda;
 mod described;
 mod detect;
@@ -16,6 +17,7 @@ mod health;
 mod listing;
 mod options;
 mod readings;
+mod reload;
 pub mod tool;
 mod vendor;
 pub mod visibility;
@@ -24,34 +26,32 @@ pub use cdi::cdi_device_names;
 pub use grant::Grant;
 pub use options::{AcceleratorOptions, DeviceOptions};
 pub use readings::{ChipReader, ChipReading};
+pub use reload::ChipsFile;
 
 use crate::network::Network;
-use crate::schedule::Schedule;
 use crate::warning::Warning;
 use adapter_contract::contract::{AdapterError, RunRequest, chips};
+use adapter_contract::dictionary;
 use adapter_contract::gang::RANKS_VARIABLE;
 use adapter_contract::host::{ChipReport, HostReport};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::sync::lock;
 use adapter_contract::usage::ChipSample;
-use cpi::dictionary::{Dictionary, generic_model};
+use checks::Checks;
+use cpi::dictionary::generic_model;
 use cpi::reason::ReasonCode;
 use cpi::resource::{ChipModel, PoolSpec, ServerClass};
 use detect::{Detected, Device};
-use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use vendor::{Tool, Vendor};
 use visibility::ROCR;
 
 /// How long opening the backend waits for the tools. Slower ones finish in the background.
 const START_WAIT: Duration = Duration::from_secs(5);
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval while a device has a problem, or a tool has not worked yet. In the second case it doubles.
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// The parts of `/sys` that drivers' libraries read. Before 2.23, NCCL finds GPUDirect RDMA only by the last.
 const SYSFS: [&str; 6] =
@@ -83,7 +83,7 @@ impl Source {
     fn may_have(&self, model: &str) -> bool {
         match self {
             Self::Described(own) => own == model,
-            Self::Vendor(vendor) => Dictionary::latest()
+            Self::Vendor(vendor) => dictionary::active()
                 .chips
                 .get(model)
                 .is_none_or(|chip| chip.vendor == vendor.name() || model == generic_model(chip.kind)),
@@ -91,47 +91,15 @@ impl Source {
     }
 }
 
-type Sources = Arc<Mutex<BTreeMap<Source, Result<Detected, Warning>>>>;
-
 /// The detected devices, with the results of their latest checks.
 #[derive(Debug, Default)]
 pub struct Accelerators {
+    /// The settings at the start. `checks` has the current described chips.
     options: AcceleratorOptions,
-    /// The findings for each described model, and each vendor whose tool is installed.
-    sources: Sources,
-    schedules: Vec<Schedule>,
+    checks: Arc<Checks>,
     /// The devices that the node has taken out of service.
     excluded: Mutex<BTreeSet<String>>,
     reader: ChipReader,
-}
-
-/// Checks one source's devices for ever.
-async fn watch(source: Source, tools: Vec<Tool>, options: AcceleratorOptions, sources: Sources, schedule: Schedule) {
-    let mut failures = 0_u32;
-    loop {
-        let began = Instant::now();
-        let mut found = source.detect(&tools, &options).await;
-        if let Ok(found) = &mut found {
-            fabric::check(found, &options).await;
-        }
-        let is_healthy = lock(&sources).get_mut(&source).and_then(|known| {
-            health::update(known, found);
-            Some(known.as_ref().ok()?.devices.iter().all(|device| device.problem.is_none()))
-        });
-        let (has_hung, backoff) = (began.elapsed() >= tool::TIMEOUT, RETRY_PAUSE * 2_u32.pow(failures.min(7)));
-        failures = if has_hung || is_healthy.is_none() { failures + 1 } else { 0 };
-        let pause = match is_healthy {
-            // A hung driver can leave unkillable processes.
-            _ if has_hung => {
-                schedule.suspend(tokio::time::sleep(backoff)).await;
-                Duration::ZERO
-            }
-            Some(true) => CHECK_INTERVAL,
-            Some(false) => RETRY_PAUSE,
-            None => backoff,
-        };
-        schedule.rest(pause).await;
-    }
 }
 
 impl AcceleratorOptions {
@@ -140,7 +108,7 @@ impl AcceleratorOptions {
         let stop = CancellationToken::new();
         let _stop_checks = stop.clone().drop_guard();
         let all = Accelerators::detect(self, &stop).await;
-        let _ = tokio::time::timeout(tool::TIMEOUT, join_all(all.schedules.iter().map(Schedule::first))).await;
+        let _ = tokio::time::timeout(tool::TIMEOUT, all.checks.first_results()).await;
         all.models().into_iter().next().map(|(_, name, count)| (name, count))
     }
 }
@@ -149,38 +117,21 @@ impl Accelerators {
     /// Detects the devices, and checks them until `stop` is cancelled.
     pub async fn detect(options: &AcceleratorOptions, stop: &CancellationToken) -> Self {
         let reader = ChipReader::with_tools_in(&options.tools_dir);
-        let mut all = Self { options: options.clone(), reader, ..Self::default() };
-        let mut sources = Vec::new();
-        for vendor in Vendor::ALL.into_iter().filter(|_| options.detect) {
-            let tools = vendor.tools(options);
-            let Some(first) = tools.first() else { continue };
-            let pending = detect::tool_warning(&first.path, "has not responded yet");
-            sources.push((Source::Vendor(vendor), tools, pending));
-        }
-        for (chip, _) in options.devices.sets().filter(|_| options.detect) {
-            let pending = Warning::new(format!("the devices of {} are not checked yet", chip.model), "wait a moment");
-            sources.push((Source::Described(chip.model), Vec::new(), pending));
-        }
-        for (source, tools, pending) in sources {
-            let schedule = Schedule::default();
-            lock(&all.sources).insert(source.clone(), Err(pending));
-            all.schedules.push(schedule.clone());
-            let watching = watch(source, tools, options.clone(), Arc::clone(&all.sources), schedule);
-            tokio::spawn(stop.clone().run_until_cancelled_owned(watching));
-        }
-        let _ = tokio::time::timeout(START_WAIT, join_all(all.schedules.iter().map(Schedule::first))).await;
-        all
+        let checks = Checks::start(options, stop).await;
+        let _ = tokio::time::timeout(START_WAIT, checks.first_results()).await;
+
+        Self { options: options.clone(), checks, excluded: Mutex::default(), reader }
     }
 
     /// Checks all devices now.
     pub async fn recheck(&self) {
-        join_all(self.schedules.iter().map(Schedule::refresh)).await;
+        self.checks.refresh().await;
     }
 
     /// The usage of the devices of which a run has these `shares`. A part of a device gets that part of its power.
     pub async fn usage(&self, shares: &BTreeMap<String, u64>) -> Vec<ChipSample> {
         let mut dies = Vec::new();
-        for device in lock(&self.sources).values().flatten().flat_map(|found| &found.devices) {
+        for device in lock(&self.checks.sources).values().flatten().flat_map(|found| &found.devices) {
             if let Some(milli) = shares.get(&device.id) {
                 dies.extend(device.runtime_ids.iter().map(|id| (id.clone(), *milli)));
             }
@@ -202,7 +153,7 @@ impl Accelerators {
     /// The results of the latest checks, without the devices' runs.
     pub fn report(&self) -> HostReport {
         let mut report = HostReport::default();
-        for found in lock(&self.sources).values() {
+        for found in lock(&self.checks.sources).values() {
             match found {
                 Ok(found) => report.chips.extend(found.devices.iter().map(|device| {
                     let mut chip = ChipReport::default();
@@ -220,7 +171,7 @@ impl Accelerators {
     /// names are listed separately.
     fn models(&self) -> Vec<(ChipModel, String, u64)> {
         let mut models = BTreeMap::new();
-        for device in lock(&self.sources).values().flatten().flat_map(|found| &found.devices) {
+        for device in lock(&self.checks.sources).values().flatten().flat_map(|found| &found.devices) {
             let key = (device.chip.clone(), product_of(device).to_owned());
             models.entry(key).or_insert_with(|| (device.name.clone(), 0)).1 += 1;
         }
@@ -231,7 +182,7 @@ impl Accelerators {
 
     /// Whether the machine certainly has no device of this model. While a source fails, that is not known.
     fn lacks(&self, model: &str) -> bool {
-        lock(&self.sources).iter().all(|(source, found)| match found {
+        lock(&self.checks.sources).iter().all(|(source, found)| match found {
             Ok(found) => found.devices.iter().all(|device| device.chip.model != model),
             Err(_) => !source.may_have(model),
         })
@@ -278,8 +229,9 @@ impl Accelerators {
     /// Health notes: the devices, and where the declared `pools` differ from them.
     pub fn notes(&self, pools: Vec<PoolSpec>) -> Vec<String> {
         let pools = self.with_detected(pools);
-        let mut notes = Vec::new();
-        for found in lock(&self.sources).values() {
+        let unapplied = self.checks.warnings();
+        let mut notes: Vec<String> = unapplied.iter().map(|warning| note(&warning.problem, &warning.fix)).collect();
+        for found in lock(&self.checks.sources).values() {
             let warnings = found.as_ref().map_or_else(std::slice::from_ref, |found| found.warnings.as_slice());
             notes.extend(warnings.iter().map(|warning| note(&warning.problem, &warning.fix)));
         }
@@ -327,7 +279,7 @@ impl Accelerators {
         } else {
             Grant::default()
         };
-        let sources = lock(&self.sources);
+        let sources = lock(&self.checks.sources);
         let mut in_pool = pools.iter().filter(|pool| pool.name == request.pool).flat_map(|pool| &pool.classes);
         let chip = in_pool.find(|class| class.name == request.class).and_then(|class| class.chip.as_ref());
         // Unset the other vendors' variables instead of emptying them: HIP also obeys CUDA's.

@@ -1,8 +1,9 @@
 //! Settings of accelerator detection.
 
-use adapter_contract::chips::model_code;
+use super::reload::ChipsFile;
+use adapter_contract::chips::{check_model, model_code};
+use adapter_contract::dictionary;
 use adapter_contract::internal::Fabric;
-use cpi::dictionary::Dictionary;
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,10 @@ pub struct AcceleratorOptions {
     #[serde(skip)]
     #[doc(hidden)]
     pub pools: Vec<PoolSpec>,
+    /// The file from which `devices.chips` is read again when it changes.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub chips_file: Option<ChipsFile>,
 }
 
 impl AcceleratorOptions {
@@ -47,7 +52,7 @@ pub struct DeviceOptions {
     /// The folders of CDI specifications. A later one takes precedence.
     cdi_dirs: Vec<PathBuf>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    chips: Vec<ChipSet>,
+    pub(super) chips: Vec<ChipSet>,
     /// The operator's own check of the machine: a program and its arguments. Default none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub check_command: Vec<String>,
@@ -76,7 +81,7 @@ impl Default for DeviceOptions {
 #[serde(deny_unknown_fields)]
 pub(super) struct ChipSet {
     pub model: String,
-    /// Needed for a model that the built-in dictionary lacks.
+    /// Needed for a model that the dictionary lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<ChipKind>,
     /// CDI devices as `VENDOR/CLASS=NAME`, or all of a kind as `VENDOR/CLASS`.
@@ -109,12 +114,26 @@ impl DeviceOptions {
 
         let mut models = BTreeSet::new();
         for set in &self.chips {
-            let chip = set.check().map_err(|why| format!("chips {:?}: {why}", set.model))?;
-            if !models.insert(chip.model) {
+            set.check().map_err(|why| format!("chips {:?}: {why}", set.model))?;
+
+            let model = model_code(&set.model).unwrap_or_else(|_| set.model.clone());
+            if !models.insert(model) {
                 return Err(format!("chips {:?}: the model is listed twice; join the entries", set.model));
             }
         }
         Ok(())
+    }
+
+    /// The model of each entry of `chips`, as it is written.
+    #[doc(hidden)]
+    pub fn models(&self) -> impl Iterator<Item = &str> {
+        self.chips.iter().map(|set| set.model.as_str())
+    }
+
+    /// The models in `chips` whose entries are not used, each with the reason. The dictionary may gain them later.
+    #[doc(hidden)]
+    pub fn unresolved(&self) -> impl Iterator<Item = (&str, String)> {
+        self.chips.iter().filter_map(|set| Some((set.model.as_str(), set.resolve().err()?)))
     }
 
     pub(super) fn cdi_dirs(&self) -> &[PathBuf] {
@@ -123,7 +142,7 @@ impl DeviceOptions {
 
     /// The valid entries of `chips`, with their models.
     pub(super) fn sets(&self) -> impl Iterator<Item = (ChipModel, &ChipSet)> {
-        self.chips.iter().filter_map(|set| Some((set.check().ok()?, set)))
+        self.chips.iter().filter(|set| set.check().is_ok()).filter_map(|set| Some((set.resolve().ok()?, set)))
     }
 }
 
@@ -134,10 +153,17 @@ impl ChipSet {
         pairs.map(|(source, target)| (Path::new(source), Path::new(target)))
     }
 
-    fn check(&self) -> Result<ChipModel, String> {
+    /// Looks up the model in the active dictionary.
+    fn resolve(&self) -> Result<ChipModel, String> {
         let model = model_code(&self.model)?;
-        let kind = Dictionary::latest().chips.get(&model).map(|chip| chip.kind).or(self.kind);
-        let kind = kind.ok_or("the built-in dictionary lacks this model, so set `kind`, as in kind = \"NPU\"")?;
+        let kind = dictionary::active().chips.get(&model).map(|chip| chip.kind).or(self.kind);
+        let kind = kind.ok_or("the dictionary lacks this model; add it, or set `kind`, as in kind = \"NPU\"")?;
+        Ok(ChipModel { model, kind })
+    }
+
+    /// Checks what does not depend on the federation's dictionary.
+    fn check(&self) -> Result<(), String> {
+        check_model(&self.model)?;
         if self.cdi.is_empty() == self.nodes.is_empty() {
             return Err("expected exactly one of `nodes` and `cdi`".to_owned());
         }
@@ -156,7 +182,7 @@ impl ChipSet {
         if let Some(name) = self.env.keys().find(|name| name.is_empty() || name.contains(['=', '\0'])) {
             return Err(format!("env: {name:?} is not the name of a variable"));
         }
-        Ok(ChipModel { model, kind })
+        Ok(())
     }
 }
 
@@ -182,6 +208,18 @@ mod tests {
     }
 
     #[test]
+    fn a_model_that_the_dictionary_lacks_is_valid_and_unused_without_its_kind() {
+        let chips = json!([{ "model": "MTS5000", "cdi": ["a/b"] }, { "model": "Acme Q7000", "cdi": ["a/c"] }]);
+        let options: DeviceOptions = serde_json::from_value(json!({ "chips": chips })).unwrap();
+
+        assert_eq!(options.check(), Ok(()));
+        assert_eq!(options.sets().count(), 0);
+
+        let reasons: Vec<String> = options.unresolved().map(|(_, why)| why).collect();
+        assert!(reasons[0].contains("set `kind`") && reasons[1].contains("not in the dictionary"), "{reasons:?}");
+    }
+
+    #[test]
     fn invalid_chips_are_refused_with_the_cause() {
         let check = |chips: Value| serde_json::from_value::<DeviceOptions>(json!({ "chips": chips })).unwrap().check();
         let valid = json!({ "model": "MLU370", "cdi": ["cambricon.com/mlu"] });
@@ -189,7 +227,6 @@ mod tests {
         for (chips, cause) in [
             (json!([valid, valid]), "listed twice"),
             (json!([{ "model": "A100", "cdi": ["a/b"] }]), "name one"),
-            (json!([{ "model": "ACMECHIP1", "cdi": ["a/b"] }]), "set `kind`"),
             (json!([{ "model": "T4" }]), "exactly one of"),
             (json!([{ "model": "T4", "cdi": ["gpu0"] }]), "VENDOR/CLASS"),
             (json!([{ "model": "T4", "nodes": { "0": ["/dev/a"], "1": ["/dev/a"] } }]), "no node of its own"),

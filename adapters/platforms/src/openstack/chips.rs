@@ -5,16 +5,13 @@
 
 use super::parts::Device;
 use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames};
-use adapter_contract::sync::lock;
-use cpi::dictionary::{ChipName, Dictionary, generic_model};
+use adapter_contract::dictionary::NameCache;
+use cpi::dictionary::{ChipName, generic_model};
 use cpi::resource::{ChipKind, ChipModel, PoolSpec};
-use std::collections::{BTreeSet, HashMap};
-use std::sync::Mutex;
+use std::collections::BTreeSet;
 
 /// The resource class of virtual GPUs.
 const VGPU: &str = "VGPU";
-/// The cache of dictionary look-ups is emptied at this size.
-const CACHED_NAMES_MAX: usize = 65_536;
 
 /// Words and PCI vendor ids that mark a resource class or an alias as an accelerator.
 #[rustfmt::skip]
@@ -89,13 +86,13 @@ pub(super) struct Chips {
     catalog: ChipCatalog,
     /// The names that `chip_names` has for any pool.
     overridden: Vec<ChipName>,
-    meanings: Mutex<HashMap<String, Vec<ChipModel>>>,
+    meanings: NameCache<Vec<ChipModel>>,
 }
 
 impl Chips {
     pub(super) fn new(names: &ChipNames, pools: &[PoolSpec]) -> Result<Self, String> {
         let overridden = names.values().flat_map(|names| names.keys()).map(|name| ChipName::new(name)).collect();
-        Ok(Self { catalog: ChipCatalog::new(names, pools)?, overridden, meanings: Mutex::default() })
+        Ok(Self { catalog: ChipCatalog::new(names, pools)?, overridden, meanings: NameCache::default() })
     }
 
     /// The accelerators among `devices`, summed by resource and model. The first is the one to offer: a known model
@@ -158,16 +155,10 @@ impl Chips {
     }
 
     fn meanings(&self, name: &str) -> Vec<ChipModel> {
-        let mut cache = lock(&self.meanings);
-        if cache.len() >= CACHED_NAMES_MAX {
-            cache.clear();
-        }
-        let look_up = || {
-            let dictionary = Dictionary::latest();
+        self.meanings.get(name, |dictionary| {
             let chips = dictionary.recognise_reported(name);
             chips.into_iter().map(|chip| ChipModel { model: chip.code.code.clone(), kind: chip.kind }).collect()
-        };
-        cache.entry(name.to_owned()).or_insert_with(look_up).clone()
+        })
     }
 }
 

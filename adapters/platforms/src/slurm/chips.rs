@@ -1,25 +1,21 @@
 //! Recognises the chip behind a GRES, from its type, the node's features and the configured `chip_names`.
 
 use super::gres::Gres;
-use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames, Recognised};
+use adapter_contract::chips::{Accelerator, ChipCatalog, ChipNames, Recognised, added_with_platform_name};
 use adapter_contract::contract::AdapterError;
-use adapter_contract::sync::lock;
-use cpi::dictionary::{ChipName, Dictionary};
+use adapter_contract::dictionary::{self, NameCache};
+use cpi::dictionary::ChipName;
 use cpi::reason::ReasonCode;
 use cpi::resource::{ChipKind, PoolSpec};
-use std::collections::HashMap;
-use std::sync::Mutex;
 
 /// GRES that share out GPUs which the node also lists as `gpu`.
 const SHARES: [&str; 2] = ["shard", "mps"];
-/// The cache of dictionary look-ups is emptied at this size.
-const CACHED_MAX: usize = 16_384;
 
 #[derive(Default)]
 pub(super) struct Chips {
     catalog: ChipCatalog,
     overridden: Vec<ChipName>,
-    names_a_chip: Mutex<HashMap<String, bool>>,
+    names_a_chip: NameCache<bool>,
 }
 
 impl Chips {
@@ -27,18 +23,15 @@ impl Chips {
         let catalog = ChipCatalog::new(names, pools)
             .map_err(|why| AdapterError::fatal(ReasonCode::InvalidTask, format!("config: {why}")))?;
         let overridden = names.values().flat_map(|names| names.keys()).map(|name| ChipName::new(name)).collect();
-        Ok(Self { catalog, overridden, names_a_chip: Mutex::default() })
+        Ok(Self { catalog, overridden, names_a_chip: NameCache::default() })
     }
 
     /// Whether `text` is in `chip_names` or can mean an accelerator in the dictionary.
     fn names_a_chip(&self, text: &str) -> bool {
-        let mut cache = lock(&self.names_a_chip);
-        if cache.len() >= CACHED_MAX {
-            cache.clear();
-        }
-        *cache.entry(text.to_owned()).or_insert_with(|| {
+        self.names_a_chip.get(text, |dictionary| {
             self.overridden.contains(&ChipName::new(text))
-                || Dictionary::latest().recognise_chip(text).iter().any(|chip| chip.kind != ChipKind::Cpu)
+                || dictionary.recognise_chip(text).iter().any(|chip| chip.kind != ChipKind::Cpu)
+                || !added_with_platform_name(dictionary, text).is_empty()
         })
     }
 
@@ -54,7 +47,7 @@ impl Chips {
         // A class's name, such as `nva100s80-8`, starts with its model.
         let of_class = |feature: &&str| {
             let code = feature.split_once('-')?.0.to_uppercase();
-            Dictionary::latest().chips.get(&code).is_some().then_some(code)
+            dictionary::active().chips.get(&code).is_some().then_some(code)
         };
         let features = || features.iter().filter(|feature| !feature.is_empty() && **feature != gres.name);
         let hints = features().map(|feature| (*feature).to_owned()).chain(features().filter_map(of_class));

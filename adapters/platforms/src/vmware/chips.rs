@@ -6,8 +6,8 @@ use super::vim::{DEVICES, Object};
 use super::xml::{Element, escaped, printable};
 use adapter_contract::chips::Accelerator;
 use adapter_contract::contract::AdapterError;
+use adapter_contract::dictionary;
 use adapter_contract::sync::lock;
-use cpi::dictionary::Dictionary;
 use cpi::reason::ReasonCode;
 use cpi::resource::{ChipKind, ChipModel};
 use std::collections::BTreeMap;
@@ -205,7 +205,7 @@ impl VmwareAdapter {
             let accelerator = Accelerator { names: &names, resource, kind: ChipKind::Gpu, memory_bytes: None };
             self.catalog.recognise(&class.pool, &accelerator)
         };
-        let dictionary = Dictionary::latest();
+        let dictionary = dictionary::active();
         let share = class.vgpu.as_deref().and_then(|profile| dictionary.vgpu_share(profile));
         if let Some((declared, model)) = declared.and_then(|declared| Some((declared, declared.chip.as_ref()?))) {
             chips.model = Some(model.clone());

@@ -6,6 +6,7 @@
 mod chunks;
 mod credentials;
 mod dial;
+mod dictionary;
 mod files;
 mod folders;
 mod host;

@@ -77,6 +77,7 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
     let images = crate::wire::proto::images_server::ImagesServer::from_arc(Arc::clone(&service));
     let volumes = VolumesServer::from_arc(Arc::clone(&service));
     let tunnel = TunnelServer::from_arc(Arc::clone(&service));
+    let dictionaries = super::dictionary::server(Arc::clone(&service));
     builder
         .add_service(bounded(service))
         .add_service(folders)
@@ -90,6 +91,7 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
         .add_service(checks)
         .add_service(images)
         .add_service(exports)
+        .add_service(dictionaries)
 }
 
 pub(super) fn builder() -> Server {

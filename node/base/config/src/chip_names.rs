@@ -3,7 +3,7 @@
 use crate::PluginSection;
 use crate::config::Config;
 use crate::validate::Check;
-use adapter_contract::chips::{ChipNames, model_code};
+use adapter_contract::chips::{ChipNames, check_model, model_code};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ impl Check {
 
     fn models(&mut self, key: &str, pool: &str, names: &BTreeMap<String, String>) {
         for (name, model) in names {
-            if let Err(why) = model_code(model) {
+            if let Err(why) = check_model(model) {
                 self.refuse(key, format!("the model for {name:?} in pool {pool}: {why}"), None);
             }
         }
@@ -50,6 +50,27 @@ impl Config {
             }
         }
         Value::Object(config)
+    }
+
+    /// Every model that `chip_names` and the described devices name, with the key of its table.
+    pub(crate) fn named_models(&self) -> Vec<(String, String)> {
+        let mut models = Vec::new();
+
+        for (index, pool) in self.pools.iter().enumerate() {
+            let key = format!("pools.{index}.{KEY}");
+            models.extend(pool.chip_names.values().map(|model| (key.clone(), model.clone())));
+        }
+
+        for (index, plugin) in self.adapters.plugin.iter().enumerate() {
+            let key = format!("adapters.plugin.{index}.config.{KEY}");
+            let names = plugin.config.get(KEY).cloned().unwrap_or_default();
+            let names: ChipNames = serde_json::from_value(names).unwrap_or_default();
+            models.extend(names.into_values().flat_map(BTreeMap::into_values).map(|model| (key.clone(), model)));
+        }
+
+        let described = self.adapters.local.devices.models();
+        models.extend(described.map(|model| ("adapters.local.devices".to_owned(), model.to_owned())));
+        models
     }
 
     /// The `chip_names` of the `local` pools and `adapters.local.chip_models`, each as `NAME=CODE`.

@@ -6,6 +6,7 @@
 use crate::config::Config;
 use crate::load::Loaded;
 use crate::{ConfigProblem, RegionConfig};
+use adapter_contract::chips::suspect_model;
 use cpi::dictionary::{Dictionary, generic_model};
 use cpi::resource::ChipKind;
 
@@ -58,6 +59,30 @@ impl Loaded {
         })
     }
 
+    /// Returns a problem for each model in `chip_names` or the described devices that the active dictionary lacks, if it
+    /// looks mistyped or cannot be used.
+    #[doc(hidden)]
+    pub fn name_problems(&self) -> Vec<ConfigProblem> {
+        let mut problems = Vec::new();
+        let mut report = |key: String, message: String| {
+            let hint = Some("if the chip is new, add it with `causeway dict add chip`".to_owned());
+            problems.push(ConfigProblem { place: self.place_of(&key), key, message, hint });
+        };
+
+        for (key, model) in self.config.named_models() {
+            if let Some(message) = suspect_model(&model) {
+                report(key, message);
+            }
+        }
+
+        for (model, why) in self.config.adapters.local.devices.unresolved() {
+            if suspect_model(model).is_none() {
+                report("adapters.local.devices".to_owned(), format!("chips {model:?}: {why}"));
+            }
+        }
+        problems
+    }
+
     /// Returns a problem for each model of the pools that `dictionary` lacks or lists as another kind of chip.
     pub fn model_problems(&self, dictionary: &Dictionary) -> Vec<ConfigProblem> {
         let problem = |(key, model, kind): (String, &str, ChipKind)| {
@@ -101,6 +126,19 @@ mod tests {
         let loaded = load("[region]\ncity = \"UDEFRA\"\ncountry = \"CN\"", &[], &[]).expect("a node still starts");
         let problem = loaded.country_problem().expect("a mismatch");
         assert!(problem.place.ends_with(":3") && problem.message.contains("UDEFRA is in DE"), "{problem}");
+    }
+
+    #[test]
+    fn a_node_starts_with_chips_that_only_its_federation_has() {
+        let text = "[[adapters.local.devices.chips]]\nmodel = 'MTS5000'\nnodes = { 0 = ['/dev/null'] }\n\
+            [[pools]]\nname = 'p'\nbackend = 'local'\nclass = 'GC'\nfirmness = 'held'\n\
+            chip_names = { card = 'Acme Q7000' }\n[[pools.classes]]\nname = 'c'\ncpu_model = 'GENCPU'\nservers = 1\n\
+            per_server = { cpu_milli = 1, memory_bytes = 1, storage_bytes = 1, chip_milli = 0 }";
+        let problems = load(text, &[], &[]).expect("a node starts").name_problems();
+
+        let keys: Vec<&str> = problems.iter().map(|problem| problem.key.as_str()).collect();
+        assert_eq!(keys, ["pools.0.chip_names", "adapters.local.devices"]);
+        assert!(problems[1].message.contains("did you mean MTS4000?"), "{problems:?}");
     }
 
     #[test]

@@ -73,10 +73,17 @@ pub fn run(command: ConfigCommand, context: &Context) -> Result<Exit, CliError> 
 }
 
 async fn check(loaded: &Loaded, context: &Context) -> Result<Exit, CliError> {
-    let problems = dictionary_problems(loaded, context).await;
-    if !problems.is_empty() {
-        return Err(ConfigError::Refused { problems }.into());
+    let DictionaryProblems { errors, warnings } = dictionary_problems(loaded, context).await;
+    for warning in &warnings {
+        context.output.say(format!("warning: {warning}"));
     }
+    if !warnings.is_empty() {
+        context.output.say("note: the node does not respond, so the models were compared with the built-in dictionary");
+    }
+    if !errors.is_empty() {
+        return Err(ConfigError::Refused { problems: errors }.into());
+    }
+
     let config = &loaded.config;
     crate::tls_files::check(&config.http).map_err(CliError::usage)?;
     let classes = local_classes(&config.released());
@@ -92,13 +99,25 @@ async fn check(loaded: &Loaded, context: &Context) -> Result<Exit, CliError> {
     Ok(Exit::Ok)
 }
 
+/// What a comparison of a configuration with the dictionary found.
+pub(crate) struct DictionaryProblems {
+    pub(crate) errors: Vec<ConfigProblem>,
+    /// Problems with the built-in dictionary, which the federation's may not have.
+    pub(crate) warnings: Vec<ConfigProblem>,
+}
+
 /// Checks the country and the models. Uses the dictionary of the configuration's node if that runs, and otherwise the
 /// newest built-in release.
-pub(crate) async fn dictionary_problems(loaded: &Loaded, context: &Context) -> Vec<ConfigProblem> {
-    let active = match context.on(&loaded.config.data.dir).client() {
-        Ok(client) => crate::dict::active(&client).await.ok(),
-        Err(_) => None,
+pub(crate) async fn dictionary_problems(loaded: &Loaded, context: &Context) -> DictionaryProblems {
+    let published = crate::active_dictionary::load(&context.on(&loaded.config.data.dir)).await;
+    let mut problems = DictionaryProblems { errors: Vec::from_iter(loaded.country_problem()), warnings: Vec::new() };
+
+    let (dictionary, found) = match published {
+        Some(published) => (published, &mut problems.errors),
+        None => (Dictionary::latest(), &mut problems.warnings),
     };
-    let dictionary = active.map_or_else(Dictionary::latest, std::sync::Arc::new);
-    loaded.country_problem().into_iter().chain(loaded.model_problems(&dictionary)).collect()
+    found.extend(loaded.model_problems(&dictionary));
+    found.extend(loaded.name_problems());
+
+    problems
 }

@@ -70,7 +70,10 @@ pub(crate) async fn catalogue(context: &Context) -> Result<(Vec<PricedPool>, Arc
     let client = context.client()?;
     let pools = client.list_as::<PricedPool>("/v1/pools", vec![("limit", Some("1000".to_owned()))], true);
     let (pools, dictionary) = tokio::try_join!(pools, dict::active(&client))?;
-    Ok((pools.items.clone(), Arc::new(dictionary)))
+
+    let dictionary = Arc::new(dictionary);
+    adapter_contract::dictionary::activate(Arc::clone(&dictionary));
+    Ok((pools.items.clone(), dictionary))
 }
 
 fn rows(pools: &[PricedPool], dictionary: &Dictionary, request: Option<&ChipRequest>) -> Result<Vec<Value>, CliError> {

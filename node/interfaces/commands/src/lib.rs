@@ -9,6 +9,7 @@
 #![allow(missing_docs, reason = "clap takes the help of a flattened field from its type, so those fields have none")]
 
 pub mod access;
+mod active_dictionary;
 #[cfg(target_os = "linux")]
 mod adapter;
 pub mod alert;

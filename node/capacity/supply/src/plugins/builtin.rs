@@ -1,7 +1,7 @@
 //! The built-in backends. `local` starts with its first pool, because it claims user ids and starts a launcher.
 
 use adapter_builtin::fake::{FakeAdapter, FakeScript};
-use adapter_builtin::local::{DeviceOptions, LocalAdapter, OpenLocalError};
+use adapter_builtin::local::{ChipsFile, DeviceOptions, LocalAdapter, OpenLocalError};
 use adapter_contract::contract::Adapter as _;
 use adapter_contract::limits::PoolLimits;
 use cpi::resource::PoolSpec;
@@ -45,6 +45,8 @@ impl Builtin {
             let settings = config.local_backend(&self.supervisor_exe);
             let mut options = config.local_options();
             options.accelerators.devices = self.devices.clone();
+            options.accelerators.chips_file =
+                config.source_file.clone().map(|path| ChipsFile { path, table: "adapters.local.devices" });
             options.images.root_pools.clone_from(&self.root_pools);
             let local = Arc::new(LocalAdapter::with_options(settings, options).await?);
             backends.insert("local", local.clone());

@@ -86,6 +86,7 @@ pub async fn register(
     Json(mut body): Json<Value>,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     super::chip_names::move_to_config(&mut body)?;
+    super::chip_names::refuse_mistyped(&body)?;
     let Json(request) = Json::<RegisterPlugin>::from_value(&body)?;
     let (adapters, body) = (state.services().adapters()?, json!(request));
     let register = || adapters.register(request);

@@ -1,7 +1,7 @@
 //! A worker's folder and process: the `local` plugin, with this machine's own settings, dialling its node.
 
 use crate::exit::{CliError, Exit};
-use adapter_builtin::local::LocalBackend;
+use adapter_builtin::local::{ChipsFile, LocalBackend};
 use adapter_contract::contract::{Adapter, AdapterError};
 use adapter_host::WORKER_POOL;
 use adapter_protocol::plugin::Backend;
@@ -137,6 +137,9 @@ impl Backend for WorkerBackend {
             servers: 1,
         };
         let pool = PoolDefinition::new(self.kind(), vec![class]).to_spec(WORKER_POOL);
-        LocalBackend.open(local, vec![pool]).await.inspect_err(|error| eprintln!("cannot start runs: {error}"))
+
+        let chips_file = ChipsFile { path: self.folder.join(CONFIG), table: "local.devices" };
+        let opened = LocalBackend::open_with_file(local, vec![pool], Some(chips_file)).await;
+        opened.inspect_err(|error| eprintln!("cannot start runs: {error}"))
     }
 }

@@ -1,10 +1,10 @@
 //! Shows a receipt's measure, and compares its figures with the built-in dictionary.
 
 use crate::{Format, Output};
+use adapter_contract::dictionary;
 use consensus_billing::measure::Unit;
 use consensus_billing::money::decimal;
 use consensus_billing::receipt::SignedReceipt;
-use cpi::dictionary::Dictionary;
 use node_api::billing::{FiguresView, MeasureView};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -45,12 +45,13 @@ fn figures(of: &FiguresView) -> String {
     format!("{}: {}", of.model, if stated.is_empty() { "no figures".to_owned() } else { stated.join(", ") })
 }
 
-/// Warns if the latest receipt states other figures than this program's dictionary.
+/// Warns if the latest receipt states other figures than the active dictionary.
 pub(super) fn check_figures(output: &Output, signed: &[SignedReceipt]) {
     let basis = signed.last().and_then(|signed| signed.receipt.basis.as_ref());
-    if let Some(basis) = basis.filter(|basis| !basis.agrees_with(&Dictionary::latest())) {
+    if let Some(basis) = basis.filter(|basis| !basis.agrees_with(&dictionary::active())) {
+        let source = if dictionary::published().is_some() { "active" } else { "built-in" };
         output.say(format!(
-            "warning: the measure uses figures that the built-in dictionary does not have; compare them with release {} of \
+            "warning: the measure uses figures that the {source} dictionary does not have; compare them with release {} of \
              the federation's",
             basis.release
         ));

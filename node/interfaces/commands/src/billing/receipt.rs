@@ -154,7 +154,10 @@ pub async fn run(command: ReceiptCommand, context: &Context) -> Result<Exit, Cli
             print_readable_page(output, page, COLUMNS, "id")?;
         }
         ReceiptCommand::Show { id } => show(output, &find(&context.client()?, &id).await?)?,
-        ReceiptCommand::Verify { file, provider_key, buyer_key } => verify(output, &file, [&provider_key, &buyer_key])?,
+        ReceiptCommand::Verify { file, provider_key, buyer_key } => {
+            crate::active_dictionary::load(context).await;
+            verify(output, &file, [&provider_key, &buyer_key])?;
+        }
         ReceiptCommand::Correct { id, amount, note } => {
             let body = |currency| json!(Correction { amount_micro: amount, currency, note });
             let receipt = decide(&context.client()?, &id, "correct", body).await?;

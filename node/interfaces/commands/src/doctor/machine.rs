@@ -20,7 +20,8 @@ pub(super) fn check_set_up(findings: &mut Findings, data_dir: &Path) -> bool {
 
 /// Warns of what `config check` refuses although a node starts with it.
 pub(super) async fn check_codes(findings: &mut Findings, loaded: &Loaded, context: &Context) {
-    for problem in crate::config::dictionary_problems(loaded, context).await {
+    let problems = crate::config::dictionary_problems(loaded, context).await;
+    for problem in problems.errors.into_iter().chain(problems.warnings) {
         let facts = format!("`{}`: {}", problem.key, problem.message);
         findings.add("dictionary", None, facts, problem.hint.as_deref().unwrap_or("correct the configuration"));
     }

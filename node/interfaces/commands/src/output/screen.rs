@@ -1,8 +1,8 @@
 //! Tables for a person at a terminal: they fit its width, and show names instead of dictionary codes.
 
 use super::{Column, Format, Output, cell, table};
+use adapter_contract::dictionary;
 use comfy_table::{ColumnConstraint, ContentArrangement, Table};
-use cpi::dictionary::Dictionary;
 use serde_json::Value;
 
 /// Columns of sentences are wrapped, down to this width. Others stay whole, so that their values can be copied.
@@ -20,13 +20,13 @@ pub(super) fn width() -> Option<u16> {
 
 /// A chip's name in the dictionary, or else its code.
 pub(crate) fn chip_name(code: &str) -> String {
-    Dictionary::latest().chips.get(code).map_or_else(|| code.to_owned(), |chip| chip.code.name.clone())
+    dictionary::active().chips.get(code).map_or_else(|| code.to_owned(), |chip| chip.code.name.clone())
 }
 
 fn familiar(column: &Column, text: String) -> String {
     let name = match (column.title, column.path) {
         ("CHIP", _) | (_, "cpu_model") => Some(chip_name(&text)),
-        ("CITY", _) => Dictionary::latest().cities.get(&text).map(|city| city.code.name.clone()),
+        ("CITY", _) => dictionary::active().cities.get(&text).map(|city| city.code.name.clone()),
         (_, "pool.class" | "pool.access_mode") => match text.as_str() {
             "GC" => Some("general"),
             "IC" => Some("AI"),

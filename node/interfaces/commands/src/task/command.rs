@@ -7,8 +7,8 @@ use super::work::{WorkArgs, parse_fields, remove_empty_fields};
 use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::print;
+use adapter_contract::dictionary;
 use clap::Args;
-use cpi::dictionary::Dictionary;
 use cpi::task::{ChipRequest, RANKS_MAX};
 use node_api::prices::PricedPool;
 use node_api::tasks::table::NAME_SEPARATOR;
@@ -184,7 +184,7 @@ impl CommandArgs {
             Ok(catalogue) => catalogue,
             // `--print` needs no node, and a submitter may lack the permission to list pools.
             Err(error) if self.print || matches!(&error, CliError::Problem(problem) if problem.status == 403) => {
-                (Vec::new(), Dictionary::latest())
+                (Vec::new(), dictionary::active())
             }
             Err(error) => return Err(error),
         };

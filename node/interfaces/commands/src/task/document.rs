@@ -1,9 +1,11 @@
-//! Reads task documents from files and validates them against the newest available dictionary.
+//! Reads task documents from files and validates them against the federation's dictionary.
 
 use super::work::WorkArgs;
 use crate::exit::CliError;
 use crate::output::{self, print};
 use crate::{Context, read_text};
+use adapter_contract::chips::model_code;
+use adapter_contract::dictionary;
 use cpi::dictionary::Dictionary;
 use cpi::task::{
     DOCUMENT_BYTES_MAX, FieldError, Format, ParsedTask, Places, TaskDocument, TaskDocumentError, resolve_chips,
@@ -14,7 +16,6 @@ use node_api::services::parse_service;
 use node_api::tasks::DocumentError;
 use node_api::tasks::regions::{check_regions, known_regions, named_regions};
 use serde_json::json;
-use std::sync::Arc;
 
 /// Reads a document.
 pub(crate) fn parse_task(file: &str) -> Result<TaskDocument, CliError> {
@@ -114,27 +115,63 @@ async fn region_errors(task: &TaskDocument, context: &Context) -> Vec<FieldError
 }
 
 /// Prints the document's warnings, validates it and resolves its chips. Returns the errors and the dictionary release
-/// used. If the first release rejects the document, retries with a newer one.
+/// used. Without a node, a chip code that the built-in dictionary lacks is only a warning.
 async fn field_errors(source: &str, parsed: &mut ParsedTask, context: &Context) -> (Vec<FieldError>, u32) {
     let warnings = cpi::task::path_warnings(&parsed.document);
     parsed.warnings.extend(warnings.iter().map(|warning| located(warning, &parsed.places)));
     for warning in &parsed.warnings {
         context.output.say(format!("warning: {source}: {warning}"));
     }
-    let mut dictionary = Dictionary::first();
-    let mut checked = validate_task(&parsed.document, &dictionary);
-    if checked.is_err()
-        && let Some(newer) = newer_dictionary(context, dictionary.release()).await
-    {
-        checked = validate_task(&parsed.document, &newer);
-        dictionary = newer;
+
+    // Most documents need no more than the first release, which saves fetching the federation's.
+    let mut release = Dictionary::first();
+    let mut checked = validate_task(&parsed.document, &release);
+    if checked.is_err() || depends_on_chip_names(&parsed.document) {
+        match crate::active_dictionary::load(context).await {
+            Some(published) => release = published,
+            None if checked.is_err() => release = Dictionary::latest(),
+            None => {}
+        }
+        checked = validate_task(&parsed.document, &release);
     }
-    let release = dictionary.release();
-    // A name that means one model in the first release may mean several in the node's.
-    let names = if release == Dictionary::first().release() { Dictionary::latest() } else { dictionary };
+
+    let mut errors = checked.err().unwrap_or_default();
+    if dictionary::published().is_none() {
+        let own_codes = unknown_chip_codes(&parsed.document);
+        let may_be_published = |error: &FieldError| {
+            error.field.ends_with(".model") && own_codes.iter().any(|code| error.message.contains(&format!("{code:?}")))
+        };
+
+        for error in errors.iter().filter(|error| may_be_published(error)) {
+            let warning = format!("{} (no node was asked for its dictionary)", located(error, &parsed.places));
+            context.output.say(format!("warning: {source}: {warning}"));
+            parsed.warnings.push(warning);
+        }
+        errors.retain(|error| !may_be_published(error));
+    }
+
     parsed.document.omit_defaults();
-    resolve_chips(&mut parsed.document, &names);
-    (checked.err().unwrap_or_default(), release)
+    resolve_chips(&mut parsed.document, &dictionary::active());
+    (errors, release.release())
+}
+
+/// The chip models that the task and its variants ask for.
+fn chip_models(task: &TaskDocument) -> impl Iterator<Item = &str> {
+    let variants = task.spec.variants.iter().map(|variant| &variant.resources);
+    let all = std::iter::once(&task.spec.resources).chain(variants);
+    all.filter_map(|resources| resources.chips.as_ref()?.model.as_deref())
+}
+
+/// Whether the task asks for a chip by a name, which may mean more models in the federation's dictionary.
+fn depends_on_chip_names(task: &TaskDocument) -> bool {
+    chip_models(task).any(|model| Dictionary::first().chips.get(model).is_none())
+}
+
+/// The task's models that have the form of a code, and that the active dictionary lacks.
+fn unknown_chip_codes(task: &TaskDocument) -> Vec<String> {
+    let active = dictionary::active();
+    let unknown = chip_models(task).filter(|model| active.recognise_chip(model).is_empty());
+    unknown.filter_map(|model| model_code(model).ok()).collect()
 }
 
 /// An error with its line, and with its field as it was written.
@@ -165,13 +202,4 @@ async fn regions_of_members(context: &Context) -> Vec<String> {
     let Ok(client) = context.client() else { return Vec::new() };
     let Ok(page) = client.list_as::<MemberView>("/v1/members", Vec::new(), true).await else { return Vec::new() };
     known_regions(page.items.clone())
-}
-
-/// Returns the node's active dictionary or, without a node, the newest built-in one, if it is later than `known`.
-async fn newer_dictionary(context: &Context, known: u32) -> Option<Arc<Dictionary>> {
-    let dictionary = match context.client() {
-        Ok(client) => Arc::new(crate::dict::active(&client).await.ok()?),
-        Err(_) => Dictionary::latest(),
-    };
-    (dictionary.release() > known).then_some(dictionary)
 }

@@ -309,7 +309,10 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
     let output = &context.output;
     match command {
         TaskCommand::Validate { file } => document::validate(&file, context).await?,
-        TaskCommand::Import(arguments) => return import::import(output, arguments),
+        TaskCommand::Import(arguments) => {
+            crate::active_dictionary::load(context).await;
+            return import::import(output, arguments);
+        }
         TaskCommand::Schema => print(&output.document(&cpi::task::document_schema())?)?,
         TaskCommand::Diff { before, after } => return diff(output, &before, &after),
         TaskCommand::Plan(PlanArgs { file, work }) => return plan(context, &file, &work).await,

@@ -80,7 +80,7 @@ pub async fn run(command: AddCommand, context: &Context) -> Result<Exit, CliErro
     let job_timeout = context.timeout.take().unwrap_or(JOB_TIMEOUT);
     let (client, vault) = (context.client()?, open_vault(&context)?);
     let environment = Environment::of_process();
-    let (kind, options, access) = match command {
+    let (kind, mut options, access) = match command {
         AddCommand::Kubernetes { flags, options } => (PlatformKind::Kubernetes, options, flags.find(&environment)),
         AddCommand::Slurm { flags, options } => (PlatformKind::Slurm, options, flags.find(&environment)),
         AddCommand::Openstack { flags, options } => (PlatformKind::Openstack, options, flags.find(&environment)),
@@ -88,8 +88,14 @@ pub async fn run(command: AddCommand, context: &Context) -> Result<Exit, CliErro
     };
     let (prices, access) = (options.prices()?, access?);
     let name = options.name.clone().unwrap_or_else(|| json!(kind).as_str().unwrap_or_default().to_owned());
-    for note in options.chip.iter().filter_map(|chip| chip.note.as_ref()) {
-        context.output.say(format!("note: {note}"));
+
+    if !options.chip.is_empty() {
+        crate::active_dictionary::load(&context).await;
+    }
+    for chip in &mut options.chip {
+        if let Some(note) = chip.resolve().map_err(CliError::usage)? {
+            context.output.say(format!("note: {note}"));
+        }
     }
 
     context.output.say(format!("connecting to {} {}", access.url, access.description));

@@ -2,9 +2,9 @@
 
 use super::access::absolute;
 use crate::exit::CliError;
-use adapter_contract::chips::{ALL_POOLS, model_code};
+use adapter_contract::chips::{ALL_POOLS, model_code, suspect_model};
+use adapter_contract::dictionary;
 use clap::Args;
-use cpi::dictionary::Dictionary;
 use node_api::additions::PriceChanges;
 use node_import::Models;
 use node_import::values::HourlyPrice;
@@ -70,21 +70,32 @@ fn name(text: &str) -> Result<String, String> {
 pub(super) struct NamedChip {
     /// The platform's name for it.
     name: String,
-    pub(super) code: String,
-    /// What was assumed to choose the model.
-    pub(super) note: Option<String>,
+    /// As it was typed, and a code after [`Self::resolve`].
+    pub(super) model: String,
 }
 
-/// Takes the models that `chip_names` takes, and the looser names of `pool add`.
 pub(super) fn chip(text: &str) -> Result<NamedChip, String> {
     let (name, model) = text.rsplit_once('=').filter(|(name, _)| !name.is_empty()).ok_or("expected NAME=MODEL")?;
-    let name = name.to_owned();
+    Ok(NamedChip { name: name.to_owned(), model: model.to_owned() })
+}
 
-    match model_code(model) {
-        Ok(code) => Ok(NamedChip { name, code, note: None }),
-        Err(why) => {
-            let found = Models::new(&Dictionary::latest()).chip(model).map_err(|_| why)?;
-            Ok(NamedChip { name, code: found.model.model, note: found.note })
+impl NamedChip {
+    /// Replaces the model with its code in the active dictionary, and returns what was assumed to choose it. Takes the
+    /// models that `chip_names` takes, and the looser names of `pool add`.
+    pub(super) fn resolve(&mut self) -> Result<Option<String>, String> {
+        let exact = suspect_model(&self.model).map_or_else(|| model_code(&self.model), Err);
+
+        match exact {
+            Ok(code) => {
+                self.model = code;
+                Ok(None)
+            }
+            Err(why) => {
+                let found = Models::new(&dictionary::active()).chip(&self.model);
+                let found = found.map_err(|_| format!("--chip {}: {why}", self.name))?;
+                self.model = found.model.model;
+                Ok(found.note)
+            }
         }
     }
 }
@@ -140,8 +151,8 @@ impl Options {
         if let Some(file) = &self.cacert {
             config.insert("ca_file".to_owned(), json!(absolute(file)?));
         }
-        for NamedChip { name, code, .. } in &self.chip {
-            set_at(config, &["chip_names", ALL_POOLS, name], json!(code));
+        for NamedChip { name, model } in &self.chip {
+            set_at(config, &["chip_names", ALL_POOLS, name], json!(model));
         }
         for (key, value) in &self.set {
             set_at(config, &key.split('.').collect::<Vec<_>>(), value.clone());

@@ -186,12 +186,17 @@ fn a_password_in_govc_url_goes_only_to_the_vault() {
 
 #[test]
 fn a_chip_is_named_as_in_pool_add() {
-    let assumed = chip("gpu=A100-80G").unwrap();
-    assert_eq!(assumed.code, "NVA100S80");
-    assert!(assumed.note.is_some());
+    let resolved = |text: &str| {
+        let mut named = chip(text).unwrap();
+        named.resolve().map(|note| (named.model, note))
+    };
 
-    assert_eq!(chip("gpu=OWNCHIP").unwrap().code, "OWNCHIP");
-    assert!(chip("gpu=A100").unwrap_err().contains("name one"));
+    let (code, note) = resolved("gpu=A100-80G").unwrap();
+    assert_eq!(code, "NVA100S80");
+    assert!(note.is_some());
+
+    assert_eq!(resolved("gpu=OWNCHIP").unwrap().0, "OWNCHIP");
+    assert!(resolved("gpu=A100").unwrap_err().contains("name one"));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::draft::{self, Draft};
 use super::kubernetes::Object;
-use cpi::dictionary::Dictionary;
+use adapter_contract::dictionary;
 use cpi::resource::ChipKind;
 use cpi::task::is_variable_name;
 use cpi::text::{Entry, Node};
@@ -242,7 +242,7 @@ pub(super) fn convert(
 
 /// A task's request is also its limit, so a container's limit takes precedence.
 fn resources(mut resources: Object<'_>, selector: &mut Object<'_>, draft: &mut Draft) -> Result<(), String> {
-    let dictionary = Dictionary::latest();
+    let dictionary = dictionary::active();
     let kind_of = |key: &str| {
         let known = dictionary.kubernetes_resources().iter().find(|resource| resource.name == key);
         known.map(|resource| resource.kind)

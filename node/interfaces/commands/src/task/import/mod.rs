@@ -15,8 +15,8 @@ mod tests;
 use crate::exit::{CliError, Exit};
 use crate::output::{Output, print};
 use crate::{confirm_overwrite, file_name, read_text};
+use adapter_contract::dictionary;
 use clap::Args;
-use cpi::dictionary::Dictionary;
 use cpi::task::{Format, TaskDocument, parse_task, validate_task};
 use draft::Draft;
 use std::path::{Path, PathBuf};
@@ -147,7 +147,7 @@ pub fn check(yaml: &str) -> Result<TaskDocument, String> {
         false => parse_task(yaml.as_bytes(), Format::Yaml),
     };
     let task = task.map_err(|error| error.to_string())?;
-    validate_task(&task, &Dictionary::latest())
+    validate_task(&task, &dictionary::active())
         .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
     Ok(task)
 }

@@ -3,7 +3,7 @@
 use super::directives::{self, Directive};
 use super::draft::Draft;
 use super::script::{self, Allocation, Warning};
-use cpi::dictionary::Dictionary;
+use adapter_contract::dictionary;
 use cpi::resource::ChipKind;
 use cpi::task::job::TaskArray;
 use cpi::task::{ChipRequest, GRACE_PERIOD_MS_MAX, is_variable_name};
@@ -184,7 +184,7 @@ impl Converter {
 
     /// Sets the chips, and returns their number on each server.
     fn chips(&mut self, nodes: u64, tasks_per_node: u64) -> Result<u64, String> {
-        let dictionary = Dictionary::latest();
+        let dictionary = dictionary::active();
         let mut total = 0;
         for name in ["gres", "gpus-per-node", "gpus", "gpus-per-task"] {
             let Some(directive) = self.take(name) else { continue };

@@ -2,7 +2,7 @@
 
 use crate::task::import::draft::{Draft, scalar};
 use crate::task::import::kubernetes::Object;
-use cpi::dictionary::Dictionary;
+use adapter_contract::dictionary;
 use cpi::task::{ChipRequest, VARIANTS_MAX};
 use cpi::text::Node;
 use cpi::units::{ByteSize, CpuAmount};
@@ -57,7 +57,7 @@ pub(super) fn size(object: &mut Object<'_>, key: &str) -> Result<Option<ByteSize
 /// The codes of the models that a request such as `A100:8` or `40GB:1` allows.
 pub(super) fn models(request: &str) -> Vec<String> {
     let Ok(chips) = ChipRequest::parse(request) else { return Vec::new() };
-    let dictionary = Dictionary::latest();
+    let dictionary = dictionary::active();
     chips.models(&dictionary).into_iter().map(str::to_owned).collect()
 }
 
