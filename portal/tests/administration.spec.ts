@@ -105,3 +105,44 @@ test('an operator is led to an elastic pool that gets no machines, and changes i
   await fillDialog(page, 'Save', { 'Most machines': '8' });
   expect((await sent).postDataJSON()).toEqual({ ...limits, max: 8 });
 });
+
+test("an administrator votes against one of another region's proposals, and for another", async ({ page }) => {
+  const approvalsAt = async (region) => (await call('GET', '/v1/policy', undefined, region)).admission_approvals;
+  const proposeOneApproval = (region) => call('PATCH', '/v1/policy', { admission_approvals: 1 }, region);
+
+  // In the demo ring one vote decides. Require two, so that dalian's proposals stay open.
+  expect(await approvalsAt('beijing')).toBe(1);
+  await expect.poll(async () => (await call('GET', '/v1/governance', undefined, 'dalian')).is_enforced).toBe(true);
+  await call('PATCH', '/v1/policy', { admission_approvals: 2 });
+
+  try {
+    await expect.poll(() => approvalsAt('dalian')).toBe(2);
+    const rules = { notice_period_s: 86_400, reason: MARKUP };
+    const { proposal } = await call('PATCH', '/v1/governance/rules', rules, 'dalian');
+
+    await openAs(page, 'admin', '/admin/members?tab=votes');
+    const row = page.getByRole('row').filter({ hasText: "Change the federation's policy" });
+    await expect(row).toContainText(MARKUP);
+    await expect(row).toContainText(/1 \/ 2.*For: dalian/);
+    await expectAccessible(page);
+
+    await row.getByRole('button', { name: 'Vote against it' }).click();
+    await expect(row).toContainText('Against: beijing');
+
+    // A vote against by its only supporter withdraws a proposal.
+    await call('POST', `/v1/proposals/${proposal.id}/vote`, { vote: 'against' }, 'dalian');
+    await expect(row).toHaveCount(0);
+
+    await proposeOneApproval('dalian');
+    await row.getByRole('button', { name: 'Vote for it' }).click();
+
+    await fillDialog(page, 'Vote for it');
+    await expect(page.getByText('Nothing waits for a vote')).toBeVisible();
+    await expect.poll(() => approvalsAt('beijing')).toBe(1);
+  } finally {
+    if ((await approvalsAt('beijing')) !== 1) {
+      await proposeOneApproval('dalian');
+      await proposeOneApproval('beijing');
+    }
+  }
+});

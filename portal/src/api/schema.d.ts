@@ -622,6 +622,14 @@ export interface paths {
 		};
 		get: operations["dictionary_document"];
 	};
+	"/v1/dictionary/releases/{release}/changes": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["dictionary_changes"];
+	};
 	"/v1/elastic-pools": {
 		parameters: {
 			query?: never;
@@ -629,6 +637,22 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["pools_list_elastic"];
+	};
+	"/v1/governance": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["governance_get"];
+	};
+	"/v1/governance/rules": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		patch: operations["governance_set_rules"];
 	};
 	"/v1/grants": {
 		parameters: {
@@ -1640,6 +1664,30 @@ export interface paths {
 		get: operations["projects_get_policy"];
 		put: operations["projects_set_policy"];
 		delete: operations["projects_remove_policy"];
+	};
+	"/v1/proposals": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["proposals_list"];
+	};
+	"/v1/proposals/{id}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["proposals_get"];
+	};
+	"/v1/proposals/{id}/vote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["proposals_vote"];
 	};
 	"/v1/quotas": {
 		parameters: {
@@ -3191,6 +3239,12 @@ export interface components {
 			min_runtime_ms?: number | null;
 			notice_ms?: number | null;
 		};
+		ChangeView: {
+			after?: string | null;
+			before?: string | null;
+			field: string;
+			subject: string;
+		};
 		ChangedDecision: {
 			after?: string | null;
 			at: string;
@@ -3706,6 +3760,14 @@ export interface components {
 			waiting_tasks: number;
 			worker_size?: components["schemas"]["QuantityView"] | null;
 		};
+		ElectorView: {
+			away_s?: number | null;
+			changes_at?: string | null;
+			id: string;
+			is_outbound_only: boolean;
+			region: string;
+			voting: components["schemas"]["VotingState"];
+		};
 		Encoded: {
 			cpi: string;
 			key: string;
@@ -3802,6 +3864,25 @@ export interface components {
 			key: string;
 			value: string;
 		};
+		FederationProposal: {
+			against: string[];
+			can_vote: boolean;
+			changes: components["schemas"]["ChangeView"][];
+			expires_at?: string | null;
+			have: number;
+			holders: components["schemas"]["CodeHoldersView"][];
+			id: string;
+			in_favour: string[];
+			kind: components["schemas"]["ProposalKind"];
+			need: number;
+			opened_at: string;
+			own_vote?: null | components["schemas"]["VoteChoice"];
+			proposer: string;
+			reason: string;
+			region?: string | null;
+			state: components["schemas"]["ProposalState"];
+			summary: string;
+		};
 		Fence: {
 			attempt: number;
 			epoch: components["schemas"]["Epoch"];
@@ -3835,6 +3916,19 @@ export interface components {
 		GatewayAddress: {
 			listen: string;
 			url: string;
+		};
+		GovernanceView: {
+			admission_need: number;
+			counted: number;
+			is_enforced: boolean;
+			margin: components["schemas"]["MarginState"];
+			members: components["schemas"]["ElectorView"][];
+			need: number;
+			next_step: string;
+			reachable: number;
+			rules: components["schemas"]["RulesView"];
+			summary: string;
+			waits_for: string[];
 		};
 		GrantView: {
 			created_at: string;
@@ -4228,6 +4322,7 @@ export interface components {
 			relay: string;
 			reply: string;
 		};
+		MarginState: "sufficient" | "shrinking" | "lost";
 		MeasureView: {
 			chip?: components["schemas"]["FiguresView"] | null;
 			compute_class: string;
@@ -4848,6 +4943,16 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_ChangeView: {
+			items: {
+				after?: string | null;
+				before?: string | null;
+				field: string;
+				subject: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_ChargeView: {
 			items: components["schemas"]["ChargeView"][];
 			next_page_token?: string | null;
@@ -5043,6 +5148,29 @@ export interface components {
 				seq: number;
 				state: string;
 				task: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_FederationProposal: {
+			items: {
+				against: string[];
+				can_vote: boolean;
+				changes: components["schemas"]["ChangeView"][];
+				expires_at?: string | null;
+				have: number;
+				holders: components["schemas"]["CodeHoldersView"][];
+				id: string;
+				in_favour: string[];
+				kind: components["schemas"]["ProposalKind"];
+				need: number;
+				opened_at: string;
+				own_vote?: null | components["schemas"]["VoteChoice"];
+				proposer: string;
+				reason: string;
+				region?: string | null;
+				state: components["schemas"]["ProposalState"];
+				summary: string;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -5542,11 +5670,18 @@ export interface components {
 		};
 		Page_ReleaseView: {
 			items: {
+				added?: number;
+				approvers?: string[];
+				changed?: number;
+				changes?: components["schemas"]["ChangeView"][];
 				index?: number | null;
 				issued: string;
+				proposal?: string | null;
+				publisher?: string | null;
 				release: number;
 				sha256?: string | null;
 				state: string;
+				warnings?: string[];
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -6475,6 +6610,8 @@ export interface components {
 		PromoteStandby: {
 			force?: boolean;
 		};
+		ProposalKind: "admission" | "probation" | "suspension" | "resumption" | "expulsion" | "enterprises" | "location" | "policy" | "recovery" | "dictionary";
+		ProposalState: "open" | "rejected" | "decided" | "passed" | "withdrawn";
 		ProposalView: {
 			region: string;
 			round: number;
@@ -6694,11 +6831,18 @@ export interface components {
 			voters: string[];
 		};
 		ReleaseView: {
+			added?: number;
+			approvers?: string[];
+			changed?: number;
+			changes?: components["schemas"]["ChangeView"][];
 			index?: number | null;
 			issued: string;
+			proposal?: string | null;
+			publisher?: string | null;
 			release: number;
 			sha256?: string | null;
 			state: string;
+			warnings?: string[];
 		};
 		RepeatedOrValid: components["schemas"]["TaskView"] | {
 			valid: boolean;
@@ -6840,6 +6984,23 @@ export interface components {
 		RotateKeysRequest: {
 			force?: boolean;
 			signing_key: string;
+		};
+		RulesChange: {
+			admission_cap?: number | null;
+			excluded_voters?: string[] | null;
+			named_voters?: string[] | null;
+			notice_period_s?: number | null;
+			reason?: string | null;
+		};
+		RulesOutcome: {
+			proposal?: null | components["schemas"]["FederationProposal"];
+			rules: components["schemas"]["RulesView"];
+		};
+		RulesView: {
+			admission_cap?: number | null;
+			excluded_voters: string[];
+			named_voters: string[];
+			notice_period_s?: number | null;
 		};
 		RunApp: "jupyterlab" | "tensorboard";
 		RunFileView: {
@@ -7740,6 +7901,11 @@ export interface components {
 			pool: string;
 			size_bytes: number;
 		};
+		VoteChoice: "for" | "against";
+		VoteRequest: {
+			vote: components["schemas"]["VoteChoice"];
+		};
+		VotingState: "counted" | "probation" | "dormant" | "suspended";
 		VoucherView: {
 			amount_micro: number;
 			currency: string;
@@ -21312,6 +21478,186 @@ export interface operations {
 				};
 			};
 			500: components["responses"]["E500"];
+		};
+	};
+	dictionary_changes: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path: {
+				release: number;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ChangeView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	governance_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["GovernanceView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	governance_set_rules: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["RulesChange"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RulesOutcome"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	proposals_list: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_FederationProposal"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	proposals_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["FederationProposal"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	proposals_vote: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["VoteRequest"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["FederationProposal"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 }

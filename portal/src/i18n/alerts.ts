@@ -65,6 +65,9 @@ export const ALERT_KINDS: Record<string, Pair> = {
   task_not_saving: ["A task's work is not being saved", '任务进度未被保存'],
   volume_lost: ['A volume is lost', '存储卷已丢失'],
   volume_unreachable: ['A volume cannot be reached', '存储卷无法访问'],
+  vote_needed: ["A proposal needs this region's vote", '有提案等待本区域投票'],
+  voting_margin_lost: ['No vote can pass', '任何表决都无法通过'],
+  voting_margin_shrinking: ['The voting margin is shrinking', '表决余量正在减少'],
   webhook_dropped: ['A webhook message was dropped', 'Webhook 消息已被丢弃'],
   worker_lost: ['A worker is offline', '工作机离线'],
 };
@@ -139,6 +142,9 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   task_not_saving: '请用 causeway task status 查看原因。',
   volume_lost: '请向所在区域确认能否找回；否则请将已保存的副本恢复到新的存储卷。',
   volume_unreachable: '请所在区域检查其工作机和网络。',
+  vote_needed: '请在“联邦成员”页面的“表决”页签查看该提案，并投赞成票或反对票。',
+  voting_margin_lost: '请联系失联成员的运维人员恢复其节点，并运行 causeway doctor 查看其他办法。',
+  voting_margin_shrinking: '请联系失联成员的运维人员；趁表决仍能通过，将不再返回的成员除名，或设置通知期使其转为休眠。',
   webhook_dropped: '请检查 Webhook 的地址和签名密钥，并用 causeway webhook test 验证。',
   worker_lost: '请检查该机器的网络和 causeway-worker 服务。',
 };

@@ -71,6 +71,8 @@ const PAGES: [word: string, path: string, needs: Permission][] = [
   ['credit', '/supply/credit', 'inspect'],
   ['region', '/admin/members', 'inspect'],
   ['quorum', '/admin/members', 'inspect'],
+  ['vote', '/admin/members?tab=votes', 'catalog'],
+  ['voting', '/admin/members', 'catalog'],
   ['partner', '/supply/partners', 'partners'],
 ];
 

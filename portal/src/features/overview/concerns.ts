@@ -100,6 +100,18 @@ export const CONCERNS: Concern[] = [
       counted(allPages((page) => http.GET('/v1/statements', { params: { query: { ...page, state: 'disputed' } } }))),
   },
   {
+    label: ["Proposals that need this region's vote", '等待本区域投票的提案'],
+    concerns: ({ can }) => can('members') && can('catalog'),
+    to: () => '/admin/members?tab=votes',
+    count: () =>
+      counted(
+        allPages((query) => http.GET('/v1/proposals', { params: { query } })),
+        // A probation ends by itself, unless a vote against has removed its expiry.
+        ({ kind, state, can_vote, own_vote, expires_at }) =>
+          state === 'open' && can_vote && !own_vote && !(kind === 'probation' && expires_at),
+      ),
+  },
+  {
     label: ['A standby that is not in sync', '未同步的备用节点'],
     concerns: ({ can }) => can('pools') && can('inspect'),
     to: () => '/admin/maintenance',

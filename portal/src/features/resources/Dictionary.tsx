@@ -1,29 +1,25 @@
 /** The tables of the active dictionary release, and all releases. */
 
-import { Form } from 'antd';
 import type { ReactNode } from 'react';
-import { api, idempotencyKey, send } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { DataTable, Rows, type Column } from '@/ui/DataTable';
-import { DialogButton } from '@/ui/Dialog';
-import { FilePicker } from '@/ui/FilePicker';
+import { Rows, type Column } from '@/ui/DataTable';
 import { SearchFilter } from '@/ui/filters';
 import { bytes, flops, MISSING } from '@/ui/format';
-import { required } from '@/ui/forms';
 import { Page, Panel } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { Chip, Status } from '@/ui/Status';
 import { TabLinks } from '@/ui/TabLinks';
 import { useQueryParams } from '@/ui/url';
 import { nameOf, useTable, type Entry, type Table } from './codes';
+import { PublishRelease, Releases } from './Releases';
 
 const t = texts({
   title: ['Dictionary', '数据字典'],
   description: [
-    'The codes that identifiers are made of. A release only ever adds to them.',
-    '算力标识所用的代码。新版本只会增加代码，不会删除。',
+    'The codes that identifiers are made of. Any member can add one, and a change to one needs a vote.',
+    '算力标识所用的代码。任何成员都可以新增代码，修改现有代码则须经表决。',
   ],
   search: ['Code or name', '代码或名称'],
   code: ['Code', '代码'],
@@ -34,17 +30,6 @@ const t = texts({
   country: ['Country or area', '国家或地区'],
   expired: [(day: string) => `Expired ${day}`, (day: string) => `已于 ${day} 失效`],
   none: ['No code matches', '没有符合条件的代码'],
-  release: ['Release', '版本'],
-  issued: ['Issued', '发布日期'],
-  active: ['Active', '当前版本'],
-  superseded: ['Superseded', '已被取代'],
-  builtIn: ['built in', '内置'],
-  publish: ['Publish a release', '发布新版本'],
-  publishHelp: [
-    'Every member will use the release at once, and it cannot be withdrawn. To write one, download the active release, add entries and raise its number.',
-    '发布后所有成员将立即使用该版本，且无法撤回。可下载当前版本，添加条目并递增版本号。',
-  ],
-  document: ['Release document (JSON)', '版本文件（JSON）'],
 });
 
 const TABLES: Table[] = [
@@ -122,58 +107,12 @@ function Entries({ table }: { table: Table }): ReactNode {
   );
 }
 
-function Releases(): ReactNode {
-  return (
-    <DataTable
-      label={tabLabel('releases')}
-      query={api.useQuery('get', '/v1/dictionary/releases', { params: { query: { limit: 1000 } } })}
-      rowKey={(row) => row.release}
-      empty={<Notice title={common.none} />}
-      columns={[
-        { title: t.release, cell: (row) => <strong>{row.release}</strong> },
-        {
-          title: common.state,
-          cell: ({ state }) => (
-            <Status tone={state === 'active' ? 'success' : 'neutral'}>
-              {state === 'active' ? t.active : t.superseded}
-            </Status>
-          ),
-        },
-        { title: t.issued, cell: (row) => row.issued },
-        { title: 'SHA-256', secondary: true, cell: (row) => (row.sha256 ? <code>{row.sha256}</code> : t.builtIn) },
-        {
-          title: common.actions,
-          align: 'right',
-          cell: ({ release }) => (
-            <a href={`/v1/dictionary/releases/${release}`} download={`release-${release}.json`}>
-              {common.download}
-            </a>
-          ),
-        },
-      ]}
-    />
-  );
-}
-
-async function publish({ file }: { file: File }): Promise<void> {
-  const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': idempotencyKey() };
-  // Reading the file as text drops a byte order mark.
-  await send('/v1/dictionary/releases', { method: 'POST', headers, body: await file.text() });
-}
-
 export default function Dictionary(): ReactNode {
   const { can } = useAccess();
   const [{ tab = 'chips' }] = useQueryParams();
   const table = TABLES.find((name) => name === tab);
-  const action = can('dictionary') && (
-    <DialogButton label={t.publish} title={t.publish} description={t.publishHelp} onSubmit={publish}>
-      <Form.Item name="file" label={t.document} rules={required()}>
-        <FilePicker accept=".json" />
-      </Form.Item>
-    </DialogButton>
-  );
   return (
-    <Page title={t.title} description={t.description} actions={action}>
+    <Page title={t.title} description={t.description} actions={can('dictionary') && <PublishRelease />}>
       <TabLinks
         label={t.title}
         current={table ?? 'releases'}

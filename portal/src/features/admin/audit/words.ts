@@ -56,6 +56,7 @@ const word = labels({
   datasets: ['Dataset', '数据集'],
   dictionary: ['Dictionary', '字典'],
   documents: ['Document', '资质文件'],
+  governance: ['Governance', '联邦治理'],
   grants: ['Grant', '授权'],
   groups: ['Group', '用户组'],
   guests: ["Another region's run", '其他区域的运行'],
@@ -89,6 +90,7 @@ const word = labels({
   probes: ['Probe', '探测'],
   'project-invitations': ['Invitation to a project', '项目邀请'],
   projects: ['Project', '项目'],
+  proposals: ['Proposal', '提案'],
   quotas: ['Quota', '配额'],
   receipts: ['Receipt', '计量凭证'],
   region: ['Region', '区域'],
@@ -96,6 +98,7 @@ const word = labels({
   releases: ['Release', '版本'],
   reports: ['Report', '报表'],
   roles: ['Role', '角色'],
+  rules: ['Rules', '规则'],
   'scheduling-policy': ['Scheduling policy', '调度策略'],
   secrets: ['Secret', '项目密钥'],
   snapshots: ['Snapshot', '快照'],
@@ -161,6 +164,7 @@ const verbs = enumeration({
   'top-up': ['Top up', '充值'],
   uncordon: ['Put back in service', '恢复服务'],
   validate: ['Validate', '校验'],
+  vote: ['Vote', '投票'],
   withdraw: ['Withdraw', '撤回'],
 });
 

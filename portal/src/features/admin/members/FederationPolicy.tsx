@@ -7,13 +7,15 @@ import { texts } from '@/i18n';
 import { DialogButton } from '@/ui/Dialog';
 import { Stat } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
-import { useMembers, usePolicy, w } from './roster';
+import { useProposals } from './governance';
+import { numbers, useMembers, usePolicy, w } from './roster';
+import { Rules } from './Rules';
 
 const t = texts({
   approvals: ['Votes per decision', '每项决议所需票数'],
   approvalsHint: [
-    'To admit, suspend, resume or expel a member, or to change this policy.',
-    '适用于接纳、暂停、恢复、除名成员以及修改本策略。',
+    'To suspend, resume or expel a member, or to change this policy or a dictionary entry. An admission may need fewer.',
+    '适用于暂停、恢复、除名成员，以及修改本策略或字典条目。接纳成员所需票数可以更少。',
   ],
   majority: ['Majority', '过半数'],
   voters: ['Registry voters', '注册表投票者'],
@@ -28,13 +30,6 @@ const t = texts({
   vote: ['Vote for it', '投票赞成'],
   pending: ['See the proposed changes', '查看待表决的修改'],
 });
-
-function numbers(from: number, to: number, step = 1): { value: number; label: string }[] {
-  return Array.from({ length: (to - from) / step + 1 }, (_, index) => from + index * step).map((value) => ({
-    value,
-    label: `${value}`,
-  }));
-}
 
 function Propose({ policy }: { policy: Schema['PolicyView'] }): ReactNode {
   const { admission_approvals, majority, voters, learners } = policy;
@@ -66,6 +61,8 @@ function Propose({ policy }: { policy: Schema['PolicyView'] }): ReactNode {
 export function FederationPolicy(): ReactNode {
   const { can } = useAccess();
   const active = useMembers().data?.filter(({ state }) => state === 'active').length ?? 0;
+  const hasProposals = useProposals().data?.some(({ kind }) => kind === 'policy');
+
   return (
     <Loaded query={usePolicy()}>
       {(policy) => (
@@ -82,8 +79,9 @@ export function FederationPolicy(): ReactNode {
           </div>
           <div className="row">
             {can('members') && <Propose policy={policy} />}
-            {Boolean(policy.proposed?.length) && <Link to="?tab=votes">{t.pending}</Link>}
+            {hasProposals && <Link to="?tab=votes">{t.pending}</Link>}
           </div>
+          <Rules />
         </>
       )}
     </Loaded>

@@ -15,9 +15,11 @@ import { Time } from '@/ui/Time';
 import { AffectedTasks } from '../AffectedTasks';
 import { Chips } from '../parts';
 import { CodesField } from './CodesField';
-import { openProposals, Proposals } from './Proposals';
+import { useGovernance, useProposals } from './governance';
+import { Proposals } from './Proposals';
 import { connections, memberStates, registryRole, usePolicy, w, type Member as View } from './roster';
 import { standingVote } from './standing';
+import { VotingStatus } from './Voting';
 
 const t = texts({
   away: [
@@ -137,7 +139,12 @@ function Details({ member }: { member: View }): ReactNode {
   const { state, connection, configured_location: configured, signing_keys = [] } = member;
   const mayVote = can('members') && connection !== 'self' && (state === 'active' || state === 'suspended');
   const isAway = connection === 'away';
-  const proposals = openProposals([member]);
+  const elector = useGovernance().data?.members.find(({ id }) => id === member.id);
+
+  // A new member may have the region name of an expelled one.
+  const allProposals = useProposals().data ?? [];
+  const proposals = state === 'expelled' ? [] : allProposals.filter(({ region }) => region === member.region);
+
   const actions = mayVote && (
     <>
       <Standing member={member} standing={state === 'active' ? 'suspended' : 'active'} />
@@ -163,6 +170,7 @@ function Details({ member }: { member: View }): ReactNode {
           items={[
             [t.id, member.id],
             [w.location, `${member.country} · ${member.city}`],
+            [w.voting, elector && <VotingStatus elector={elector} />],
             [w.role, state !== 'expelled' && registryRole(member.role)],
             [w.connection, member.relay ? w.via(member.relay) : connections.status(connection)],
             [w.roundTrip, !isAway && member.rtt_ms != null && duration(member.rtt_ms)],

@@ -11,11 +11,13 @@ import { Chip } from '@/ui/Status';
 import { UrlTabs } from '@/ui/UrlTabs';
 import { Described } from '../parts';
 import { FederationPolicy } from './FederationPolicy';
+import { useGovernance, useProposals } from './governance';
 import { Invitations, Invite } from './Invitations';
 import { Network } from './Network';
 import { p } from './paths';
-import { openProposals, Proposals } from './Proposals';
-import { connections, memberStates, registryRole, useMembers, usePolicy, w, type Member } from './roster';
+import { Proposals } from './Proposals';
+import { connections, memberStates, registryRole, useMembers, w, type Member } from './roster';
+import { MarginAlert, VotingStatus } from './Voting';
 
 const t = texts({
   about: [
@@ -31,6 +33,8 @@ const t = texts({
 });
 
 function MemberList({ members }: { members: Member[] }): ReactNode {
+  const electors = useGovernance().data?.members;
+
   return (
     <Rows
       label={w.members}
@@ -49,6 +53,10 @@ function MemberList({ members }: { members: Member[] }): ReactNode {
           ),
         },
         { title: common.state, cell: ({ state }) => memberStates.status(state) },
+        {
+          title: w.voting,
+          cell: ({ id }) => <VotingStatus elector={electors?.find((elector) => elector.id === id)} />,
+        },
         {
           title: w.connection,
           cell: ({ state, connection, relay }) =>
@@ -79,8 +87,10 @@ function MemberList({ members }: { members: Member[] }): ReactNode {
 
 export default function Members(): ReactNode {
   const { can } = useAccess();
-  const [members, policy] = [useMembers(), usePolicy()];
-  const proposals = openProposals(members.data ?? [], policy.data);
+  const members = useMembers();
+  const proposals = useProposals();
+  const proposalCount = proposals.data?.length ?? 0;
+
   const list = (
     <Panel flush>
       <Loaded query={members}>
@@ -90,11 +100,12 @@ export default function Members(): ReactNode {
   );
   const votes = (
     <Panel flush>
-      <Loaded query={members}>{() => <Proposals proposals={proposals} />}</Loaded>
+      <Loaded query={proposals}>{(all) => <Proposals proposals={all} />}</Loaded>
     </Panel>
   );
   return (
     <Page title={w.members} description={t.about} actions={can('members') && <Invite />}>
+      <MarginAlert />
       <UrlTabs
         tabs={[
           { key: 'members', label: t.list, children: list },
@@ -103,7 +114,7 @@ export default function Members(): ReactNode {
             key: 'votes',
             label: (
               <>
-                {t.votes} {proposals.length > 0 && <Chip>{proposals.length}</Chip>}
+                {t.votes} {proposalCount > 0 && <Chip>{proposalCount}</Chip>}
               </>
             ),
             children: votes,

@@ -1,158 +1,198 @@
-/** Everything that waits for votes: join requests, changes to members and changes to the policy. */
+/** The open proposals of every kind, and this region's votes on them. */
 
 import { CheckCircleOutlined } from '@ant-design/icons';
+import { Button } from 'antd';
 import type { ReactNode } from 'react';
 import { http, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
+import { useAction } from '@/ui/actions';
+import { ChangeLines } from '@/ui/Changes';
 import { Rows } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
+import { enumeration } from '@/ui/enumeration';
 import { Meter } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
-import { Status } from '@/ui/Status';
-import { Chips, Described } from '../parts';
-import { holdersNeeded, useMembers, w, type Member } from './roster';
-import { standingVote } from './standing';
+import { Time } from '@/ui/Time';
+import { Described, NodeText } from '../parts';
+import { useGovernance, type Proposal } from './governance';
+import { holdersNeeded, w } from './roster';
+import { standingTexts } from './standing';
 
 const t = texts({
   proposal: ['Proposal', '提案'],
+  proposer: ['Proposed by', '提案方'],
   votes: ['Votes', '票数'],
-  voters: ['Voted for it', '已赞成'],
-  vote: ['Vote for it', '赞成'],
-  decided: ['Decided', '已通过'],
-  voted: ['You have voted', '已投票'],
-  final: ['A vote cannot be withdrawn.', '投票后无法撤回。'],
+  inFavour: [(regions: string) => `For: ${regions}`, (regions: string) => `赞成：${regions}`],
+  against: [(regions: string) => `Against: ${regions}`, (regions: string) => `反对：${regions}`],
+  expires: ['Expires', '过期时间'],
+  passesByItself: ['Then it passes by itself', '届时自动通过'],
+  voteFor: ['Vote for it', '赞成'],
+  voteAgainst: ['Vote against it', '反对'],
+  noVote: ['This region has no vote', '本区域无表决权'],
+  final: ['Once the proposal has passed, a vote cannot be changed.', '提案通过后，投票无法更改。'],
   admit: [(region: string) => `Admit ${region}`, (region: string) => `接纳 ${region} 加入`],
-  request: ['Request', '申请摘要'],
+  endProbation: [(region: string) => `End the probation of ${region}`, (region: string) => `结束 ${region} 的考察期`],
+  probationEffect: [
+    'Its votes then count. After one vote against, it needs as many votes as any decision.',
+    '此后该成员的投票将被计入。只要有一票反对，所需票数即与其他决议相同。',
+  ],
   codes: [
     (region: string) => `Change the enterprise codes of ${region}`,
     (region: string) => `修改 ${region} 的企业代码`,
   ],
   relocate: [(region: string) => `Correct the location of ${region}`, (region: string) => `更正 ${region} 的位置`],
   policy: ["Change the federation's policy", '修改联邦策略'],
-  policyValues: [
-    (approvals: string, voters: number, learners: number) =>
-      `Votes per decision: ${approvals}; registry voters: ${voters}; standbys: ${learners}`,
-    (approvals: string, voters: number, learners: number) =>
-      `每项决议所需票数：${approvals}；注册表投票者：${voters}；候补：${learners}`,
+  recover: [
+    (region: string) => `Recover the registry from the copy of ${region}`,
+    (region: string) => `用 ${region} 的副本恢复注册表`,
   ],
-  majority: ['a majority', '过半数'],
+  recoverEffect: ['Changes that this copy lacks are lost.', '该副本中没有的变更将会丢失。'],
+  dictionary: ['Change the dictionary', '修改数据字典'],
   empty: ['Nothing waits for a vote', '没有待表决的事项'],
   emptyHint: ['Join requests and proposals of any member appear here.', '加入申请和各成员发起的提案会显示在这里。'],
 });
 
-export interface Proposal {
+const states = enumeration<Schema['ProposalState']>({
+  open: ['Open', '表决中', 'accent'],
+  rejected: ['Rejected', '已否决', 'danger'],
+  decided: ['Decided', '已通过', 'success'],
+  passed: ['Passed', '已生效', 'success'],
+  withdrawn: ['Withdrawn', '已撤回'],
+});
+
+const ownVotes = enumeration<Schema['VoteChoice']>({
+  for: ['You voted for it', '已赞成', 'success'],
+  against: ['You voted against it', '已反对', 'warning'],
+});
+
+/** An alert names a proposal by this many digits of its id. */
+const SHORT_ID_DIGITS = 12;
+
+interface Wording {
   title: string;
-  details: string[];
-  have: number;
-  need: number;
-  /** Member ids. They are not known for a join request. */
-  by: string[];
-  /** The member concerned, which has no vote. */
-  about?: string;
-  decided?: boolean;
+  effect?: string;
   danger?: boolean;
-  cast: () => Promise<unknown>;
 }
 
-function admission({ region, country, city, enterprise_codes, approvals, request, holders }: Member): Proposal {
-  return {
-    title: t.admit(region),
-    details: [
-      [country, city, ...enterprise_codes].join(' · '),
-      `${t.request} ${request?.slice(0, 16)}`,
-      ...holdersNeeded(holders),
-    ],
-    have: approvals?.have ?? 0,
-    need: approvals?.need ?? 0,
-    by: [],
-    cast: () =>
-      http.POST('/v1/members/{member}/approve', {
-        params: { path: { member: region } },
-        body: { request: request ?? '' },
-      }),
-  };
-}
+function wording(proposal: Proposal): Wording {
+  const region = proposal.region ?? '';
 
-function memberChange(member: Member, motion: Schema['MotionView']): Proposal {
-  const { have, need, by, decided, standing, location, enterprises, reason } = motion;
-  const tally = { have, need, by, decided, about: member.id };
-  const params = { path: { member: member.id } };
-  if (standing) {
-    const { title, effect, danger, cast } = standingVote(member, standing);
-    return {
-      ...tally,
-      title,
-      danger,
-      details: [reason && `“${reason}”`, effect].filter(Boolean),
-      cast: () => cast(reason),
-    };
+  switch (proposal.kind) {
+    case 'admission':
+      return { title: t.admit(region) };
+    case 'probation':
+      return { title: t.endProbation(region), effect: t.probationEffect };
+    case 'suspension':
+      return standingTexts('suspend', region);
+    case 'resumption':
+      return standingTexts('resume', region);
+    case 'expulsion':
+      return standingTexts('expel', region);
+    case 'enterprises':
+      return { title: t.codes(region) };
+    case 'location':
+      return { title: t.relocate(region) };
+    case 'policy':
+      return { title: t.policy };
+    case 'recovery':
+      return { title: t.recover(region), effect: t.recoverEffect, danger: true };
+    case 'dictionary':
+      return { title: t.dictionary };
+    default:
+      return { title: proposal.summary };
   }
-  if (location) {
-    const cast = (): Promise<unknown> => http.POST('/v1/members/{member}/location', { params, body: location });
-    return { ...tally, title: t.relocate(member.region), details: [`${location.country} · ${location.city}`], cast };
-  }
-  return {
-    ...tally,
-    title: t.codes(member.region),
-    details: [enterprises.join(', '), ...holdersNeeded(motion.holders)],
-    cast: () => http.POST('/v1/members/{member}/enterprises', { params, body: { enterprises } }),
-  };
 }
 
-function policyChange({
-  admission_approvals,
-  majority,
-  voters,
-  learners,
-  ...tally
-}: Schema['PolicyMotionView']): Proposal {
-  return {
-    ...tally,
-    title: t.policy,
-    details: [t.policyValues(majority ? t.majority : `${admission_approvals}`, voters, learners)],
-    cast: () =>
-      http.PATCH('/v1/policy', {
-        body: { admission_approvals: majority ? 'majority' : admission_approvals, voters, learners },
-      }),
-  };
+function Details({ proposal }: { proposal: Proposal }): ReactNode {
+  const { id, kind, summary, changes, reason, holders } = proposal;
+  const { effect } = wording(proposal);
+
+  // For the other kinds, the node's summary only repeats the title.
+  const needsSummary = kind === 'dictionary' || kind === 'recovery';
+
+  return (
+    <div className="proposal-details">
+      {needsSummary && <NodeText text={summary} />}
+      <ChangeLines changes={changes} />
+      {reason && <div>“{reason}”</div>}
+      {effect && <div>{effect}</div>}
+      {holdersNeeded(holders).map((line) => (
+        <div key={line}>{line}</div>
+      ))}
+      <div className="mono" title={id}>
+        {id.slice(0, SHORT_ID_DIGITS)}
+      </div>
+    </div>
+  );
 }
 
-export function openProposals(members: Member[], policy?: Schema['PolicyView']): Proposal[] {
-  return [
-    ...members.filter(({ state }) => state === 'waiting').map(admission),
-    ...members.flatMap((member) => member.motions?.map((motion) => memberChange(member, motion)) ?? []),
-    ...(policy?.proposed?.map(policyChange) ?? []),
-  ];
+function Tally({ proposal }: { proposal: Proposal }): ReactNode {
+  const { have, need, in_favour, against } = proposal;
+
+  return (
+    <span className="limit">
+      {have} / {need}
+      <Meter share={have / need} label={t.votes} />
+      {in_favour.length > 0 && <small className="muted">{t.inFavour(in_favour.join(', '))}</small>}
+      {against.length > 0 && <small className="muted">{t.against(against.join(', '))}</small>}
+    </span>
+  );
+}
+
+function Ballot({ proposal }: { proposal: Proposal }): ReactNode {
+  const { id, state, own_vote, can_vote } = proposal;
+  const { title, danger } = wording(proposal);
+
+  const cast = (vote: Schema['VoteChoice']): Promise<unknown> =>
+    http.POST('/v1/proposals/{id}/vote', { params: { path: { id } }, body: { vote } });
+  const voteAgainst = useAction(() => cast('against'), { done: w.voted });
+
+  // Votes against exist only once all members run a release that knows them.
+  const acceptsVotesAgainst = useGovernance().data?.is_enforced;
+
+  if (state === 'decided') return null;
+  if (!can_vote && !own_vote) return <span className="muted">{t.noVote}</span>;
+
+  // A vote for a proposal may be the deciding one, which cannot be undone, so it is confirmed.
+  const description = (
+    <div className="stack">
+      <Details proposal={proposal} />
+      {t.final}
+    </div>
+  );
+
+  return (
+    <>
+      {own_vote !== 'for' && (
+        <DialogButton
+          label={t.voteFor}
+          title={title}
+          description={description}
+          danger={danger}
+          done={w.voted}
+          button={IN_ROW}
+          onSubmit={() => cast('for')}
+        />
+      )}
+      {own_vote !== 'against' && acceptsVotesAgainst && (
+        <Button {...IN_ROW} loading={voteAgainst.pending} onClick={() => voteAgainst.run()}>
+          {t.voteAgainst}
+        </Button>
+      )}
+    </>
+  );
 }
 
 export function Proposals({ proposals }: { proposals: Proposal[] }): ReactNode {
   const { can } = useAccess();
-  const members = useMembers().data ?? [];
-  const self = members.find(({ connection }) => connection === 'self')?.id ?? '';
-  const regionOf = (id: string): string => members.find((member) => member.id === id)?.region ?? id;
-  const lines = (details: string[]): ReactNode => details.map((line) => <div key={line}>{line}</div>);
-  const vote = ({ title, details, by, about, decided, danger, cast }: Proposal): ReactNode => {
-    if (decided || by.includes(self)) return <Status tone="success">{decided ? t.decided : t.voted}</Status>;
-    if (about === self) return null;
-    return (
-      <DialogButton
-        label={t.vote}
-        title={title}
-        description={lines([...details, t.final])}
-        danger={danger}
-        done={w.voted}
-        button={IN_ROW}
-        onSubmit={cast}
-      />
-    );
-  };
+
   return (
     <Rows
       label={t.proposal}
       rows={proposals}
-      rowKey={({ title, details }) => [title, ...details].join('\n')}
+      rowKey={({ id }) => id}
       empty={
         <Notice icon={<CheckCircleOutlined />} title={t.empty}>
           {t.emptyHint}
@@ -161,24 +201,32 @@ export function Proposals({ proposals }: { proposals: Proposal[] }): ReactNode {
       columns={[
         {
           title: t.proposal,
+          width: '40%',
           wrap: true,
-          cell: ({ title, details }) => (
-            <Described note={lines(details)}>
-              <strong>{title}</strong>
+          cell: (proposal) => (
+            <Described note={<Details proposal={proposal} />}>
+              <span className="row">
+                <strong>{wording(proposal).title}</strong>
+                {proposal.state !== 'open' && states.status(proposal.state)}
+                {proposal.own_vote && ownVotes.status(proposal.own_vote)}
+              </span>
             </Described>
           ),
         },
         {
-          title: t.votes,
-          cell: ({ have, need }) => (
-            <span className="limit">
-              {have} / {need}
-              <Meter share={have / need} label={t.votes} />
-            </span>
+          title: t.proposer,
+          cell: ({ proposer, opened_at }) => <Described note={<Time value={opened_at} />}>{proposer}</Described>,
+        },
+        { title: t.votes, wrap: true, cell: (proposal) => <Tally proposal={proposal} /> },
+        {
+          title: t.expires,
+          cell: ({ kind, expires_at }) => (
+            <Described note={kind === 'probation' && expires_at && t.passesByItself}>
+              <Time value={expires_at} />
+            </Described>
           ),
         },
-        { title: t.voters, secondary: true, cell: ({ by }) => <Chips names={by.map(regionOf)} /> },
-        can('members') && actionsColumn(vote),
+        can('members') && actionsColumn((proposal: Proposal) => <Ballot proposal={proposal} />),
       ]}
     />
   );

@@ -28,6 +28,7 @@ export const w = texts({
   role: ['Registry role', '注册表角色'],
   roundTrip: ['Round trip', '往返时延'],
   version: ['Version', '版本'],
+  voting: ['Voting', '表决权'],
   via: [(relay: string) => `Relayed by ${relay}`, (relay: string) => `经 ${relay} 中继`],
   voted: ['Your vote is recorded', '已记录本区域的投票'],
   votesNeeded: [
@@ -46,6 +47,14 @@ export const w = texts({
 
 export function holdersNeeded(holders: Schema['CodeHoldersView'][] = []): string[] {
   return holders.map(({ enterprise, regions }) => w.holderNeeded(enterprise, regions.join(', ')));
+}
+
+/** The options of a `Select` for a range of numbers. */
+export function numbers(from: number, to: number, step = 1): { value: number; label: string }[] {
+  return Array.from({ length: (to - from) / step + 1 }, (_, index) => from + index * step).map((value) => ({
+    value,
+    label: `${value}`,
+  }));
 }
 
 export const memberStates = enumeration({

@@ -21,12 +21,24 @@ const t = texts({
   ],
 });
 
-export interface StandingVote {
+export interface StandingTexts {
   label: string;
   title: string;
   effect: string;
   danger: boolean;
+}
+
+export interface StandingVote extends StandingTexts {
   cast: (reason?: string) => Promise<unknown>;
+}
+
+export function standingTexts(verb: 'suspend' | 'resume' | 'expel', region: string): StandingTexts {
+  return {
+    label: t[verb],
+    title: t[`${verb}Title`](region),
+    effect: t[`${verb}Effect`],
+    danger: verb !== 'resume',
+  };
 }
 
 /** The vote that gives a member the state `standing`. */
@@ -34,10 +46,7 @@ export function standingVote({ id, region }: { id: string; region: string }, sta
   const params = { path: { member: id } };
   const verb = standing === 'active' ? 'resume' : standing === 'expelled' ? 'expel' : 'suspend';
   return {
-    label: t[verb],
-    title: t[`${verb}Title`](region),
-    effect: t[`${verb}Effect`],
-    danger: verb !== 'resume',
+    ...standingTexts(verb, region),
     cast: (reason) =>
       verb === 'resume'
         ? http.POST('/v1/members/{member}/resume', { params, body: {} })
