@@ -1,5 +1,5 @@
 //! The command line: run, sweep, replay, compare, report, scenarios, credit, goodput, spot, shift, policy, convert, bench,
-//! evaluate.
+//! evaluate, governance.
 
 use crate::bench;
 use crate::catalogue;
@@ -85,6 +85,8 @@ enum Verb {
     },
     /// Simulates weeks of long jobs under restarts, crashes and partitions; fails if they lose too much work.
     Goodput(crate::goodput::GoodputArgs),
+    /// Simulates votes under partitions, absences and wrong clocks; exits with 1 if an invariant is violated.
+    Governance(crate::governance::GovernanceArgs),
     /// Fills the idle chips of a job trace with spot runs; fails below 97 % useful allocation or above 3 % waste.
     Spot(crate::market::harvest::HarvestArgs),
     /// Compares `start: best` with the best schedule in hindsight; fails if it is too far from that.
@@ -301,6 +303,7 @@ pub fn run() -> anyhow::Result<bool> {
             Ok(is_good)
         }
         Verb::Goodput(args) => args.run().map(|()| true),
+        Verb::Governance(args) => Ok(args.run()),
         Verb::Spot(args) => args.run(),
         Verb::Shift(args) => args.run(),
         Verb::Policy => {

@@ -26,6 +26,7 @@ pub mod experiment;
 mod faults;
 mod goodput;
 mod gossip;
+mod governance;
 pub mod html;
 pub mod input;
 pub mod invariants;

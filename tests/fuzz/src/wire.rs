@@ -5,6 +5,7 @@ use consensus_core::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::negotiation::{Attempt, Digest, Message, StatementBatch, open_frame, seal_frames};
 use consensus_core::pair::{NodeId, Record, Request};
 use consensus_core::registry::command::JoinRequest;
+use consensus_core::registry::governance::{Action, Attestation, Change, Rules};
 use consensus_core::registry::witness::PairChange;
 use consensus_core::registry::{Command, internal};
 use cpi::ids::{ContentDigest, Epoch, Fence, MemberId, StableKey, TaskId};
@@ -40,7 +41,28 @@ fn encoded() -> Vec<Vec<u8>> {
 
     let change = PairChange::Record(Request::Set(Record::first(NodeId(1), 2, NodeId(3))));
     seeds.push(internal::Command::ChangePair(Box::new(change)).to_bytes());
+    seeds.extend(governance_actions().map(|action| internal::Command::Govern(Box::new(action)).to_bytes()));
     seeds
+}
+
+fn governance_actions() -> [Action; 6] {
+    let rules = Rules {
+        admission_cap: Some(3),
+        notice_ms: Some(60_000),
+        named_voters: [MemberId(1)].into(),
+        excluded_voters: [MemberId(2)].into(),
+    };
+    let attestation =
+        Attestation { absent: [(MemberId(3), 1)].into(), probation_over: [MemberId(4)].into(), is_outbound_only: true };
+
+    [
+        Action::Propose { change: Change::Rules { expected_revision: 1, rules }, reason: "a reason".to_owned() },
+        Action::Propose { change: Change::Dictionary { difference: b"[]".to_vec() }, reason: String::new() },
+        Action::Vote { id: [5; 32], in_favour: false },
+        Action::AddEntries { difference: b"[]".to_vec() },
+        Action::Attest(attestation),
+        Action::Return,
+    ]
 }
 
 /// A decoded value round-trips through its encoding.

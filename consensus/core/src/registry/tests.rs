@@ -10,10 +10,17 @@ use cpi::resource::RegionPlace;
 use ed25519_dalek::{Signer as _, SigningKey};
 use std::sync::Arc;
 
+mod assembly;
+mod attendance;
+mod ballots;
 mod catalog;
+mod differences;
+mod dormancy;
 mod governance;
+mod governance_formats;
 mod members;
 mod pairs;
+mod probation;
 mod releases;
 mod search;
 mod statements;
