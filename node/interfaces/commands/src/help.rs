@@ -34,7 +34,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     ("Set up a region", &["setup", "init", "node", "config", "mail", "webhook", "scheduling", "lab"]),
     ("Operate it", &["doctor", "alert", "report", "region", "standby", "backup", "restore", "debug"]),
-    ("Federation", &["member", "registry", "id", "dict", "credit"]),
+    ("Federation", &["member", "proposal", "registry", "id", "dict", "credit"]),
 ];
 
 /// Groups the help at a terminal. A pipe gets one command a line under `Commands:`, which programs read.

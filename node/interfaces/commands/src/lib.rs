@@ -54,6 +54,8 @@ pub mod portal;
 pub mod prices;
 pub mod program;
 pub mod project_secret;
+#[doc(hidden)]
+pub mod proposal;
 pub mod quota;
 mod rate_limit;
 pub mod region;

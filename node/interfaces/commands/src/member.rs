@@ -3,17 +3,21 @@
 mod invitations;
 mod keys;
 pub(crate) mod paths;
+mod policy;
 pub(crate) mod reachability;
+pub(crate) mod votes;
 
-use crate::client::{EmptyBody, Extra, encode};
+use self::votes::{Subject, missing};
+use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column, print, wide};
 use crate::{Context, ListArgs, confirm};
 use clap::Subcommand;
 use node_api::members::{
     ApprovalRule, ApprovalsView, ApproveRequest, CodeHoldersView, EnterprisesRequest, InvitationView, InviteRequest,
-    LocationRequest, LocationView, MemberView, PolicyChange, PolicyView,
+    LocationRequest, LocationView, MemberView,
 };
+use node_api::proposals::ProposalKind;
 use serde::Serialize;
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -129,7 +133,7 @@ pub enum MemberCommand {
     #[command(after_help = "Example:\n  causeway member policy --admission-approvals majority")]
     Policy {
         /// Votes required to admit, expel, suspend or resume a member or to change the policy: 1 to 64, or `majority`
-        /// of the active members. An invitation counts as the inviter's approval.
+        /// of the counted members. An invitation counts as the inviter's approval.
         #[arg(long, visible_alias = "approvals", value_name = "majority|N", value_parser = approvals)]
         admission_approvals: Option<u32>,
         /// Voters of the registry: 1, 3, 5 or 7.
@@ -185,7 +189,7 @@ pub enum MemberCommand {
 #[derive(Debug, Subcommand)]
 pub enum MemberVerb {
     #[command(flatten)]
-    Other(MemberCommand),
+    Other(policy::WithRules),
     /// Tests the network: whether members can dial this node, and the round trip, loss and rate of each path to them.
     Test(paths::TestArgs),
 }
@@ -194,7 +198,7 @@ impl MemberVerb {
     /// Runs the subcommand.
     pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
         match self {
-            Self::Other(command) => run(command, context).await,
+            Self::Other(command) => command.run(context).await,
             Self::Test(arguments) => paths::run(arguments, context).await,
         }
     }
@@ -212,12 +216,16 @@ pub async fn run(command: MemberCommand, context: &Context) -> Result<Exit, CliE
         MemberCommand::List { pending, list } => {
             let mut query = list.query();
             query.push(("state", pending.then(|| "waiting".to_owned())));
-            let page = client.list("/v1/members", query, list.all).await?;
-            output.list(&page, COLUMNS, "id")?;
+            let mut page = client.list("/v1/members", query, list.all).await?;
+
+            let columns = votes::add_voting(&client, output, &mut page).await;
+            output.list(&page, &columns, "id")?;
         }
         MemberCommand::Get { member } => {
-            let answer = client.get(&format!("/v1/members/{}", encode(&member)), Vec::new()).await?;
-            output.one(&answer, COLUMNS, "id")?;
+            let mut answer = client.get(&format!("/v1/members/{}", encode(&member)), Vec::new()).await?;
+
+            let columns = votes::add_voting(&client, output, &mut answer).await;
+            output.one(&answer, &columns, "id")?;
         }
         MemberCommand::Ring => {
             let answer = client.get("/v1/ring", Vec::new()).await?;
@@ -233,6 +241,7 @@ pub async fn run(command: MemberCommand, context: &Context) -> Result<Exit, CliE
             if request.enterprises.is_empty() {
                 output.say("without --enterprise CODE the region will not be able to register identifiers");
             }
+            votes::say_admission(&client, output).await;
             say_holders(context, &answer.holders, "approve the join");
             reachability::warn_if_unreachable(&client, output).await;
             if !answer.id.is_empty() {
@@ -249,22 +258,8 @@ pub async fn run(command: MemberCommand, context: &Context) -> Result<Exit, CliE
         }
         MemberCommand::Approve { region, request } => approve(context, &client, &region, request.as_deref()).await?,
         MemberCommand::Policy { admission_approvals, voters, learners } => {
-            let admission_approvals = admission_approvals.map(ApprovalRule::decode);
-            let request = PolicyChange { admission_approvals, voters, learners };
-            let answer = if request == PolicyChange::default() {
-                client.get_as::<PolicyView>("/v1/policy", Vec::new()).await?
-            } else {
-                client.call_as(reqwest::Method::PATCH, "/v1/policy", Extra::json(&request)).await?
-            };
-            output.one(&answer.json, POLICY, "revision")?;
-            for proposed in &answer.proposed {
-                output.say(missing(
-                    "another policy",
-                    proposed.have,
-                    proposed.need,
-                    "causeway member policy with the same options",
-                ));
-            }
+            let change = policy::policy_change(admission_approvals, voters, learners);
+            policy::run(context, &client, &change, None).await?;
         }
         MemberCommand::Enterprises { member, enterprises } => {
             act(context, &client, &member, "enterprises", &EnterprisesRequest { enterprises }).await?;
@@ -298,26 +293,29 @@ async fn act(
 ) -> Result<(), CliError> {
     let answer = client.post_as::<MemberView>(&format!("/v1/members/{}/{verb}", encode(member)), body).await?;
     context.output.one(&answer.json, COLUMNS, "id")?;
+
     for proposal in &answer.motions {
-        if let Some(LocationView { city, country }) = &proposal.location {
-            let command = format!("causeway member relocate {member} --city {city} --country {country}");
-            context.output.say(missing(
-                &format!("{member} in {city}, {country}"),
-                proposal.have,
-                proposal.need,
-                &command,
-            ));
-            continue;
-        }
         let codes: String = proposal.enterprises.iter().map(|code| format!(" --enterprise {code}")).collect();
-        let command = match proposal.standing.as_str() {
-            "expelled" => format!("causeway member expel {member}"),
-            "suspended" => format!("causeway member suspend {member}"),
-            _ if !codes.is_empty() => format!("causeway member enterprises {member}{codes}"),
-            _ => format!("causeway member resume {member}"),
+        let (kind, released) = match (&proposal.location, proposal.standing.as_str()) {
+            (Some(LocationView { city, country }), _) => {
+                (ProposalKind::Location, format!("causeway member relocate {member} --city {city} --country {country}"))
+            }
+            (None, "expelled") => (ProposalKind::Expulsion, format!("causeway member expel {member}")),
+            (None, "suspended") => (ProposalKind::Suspension, format!("causeway member suspend {member}")),
+            _ if !codes.is_empty() => {
+                (ProposalKind::Enterprises, format!("causeway member enterprises {member}{codes}"))
+            }
+            _ => (ProposalKind::Resumption, format!("causeway member resume {member}")),
         };
-        let change = if proposal.standing.is_empty() { "with other codes" } else { &proposal.standing };
-        context.output.say(missing(&format!("proposal \"{member} {change}\""), proposal.have, proposal.need, &command));
+        let what = match (&proposal.location, proposal.standing.as_str()) {
+            (Some(LocationView { city, country }), _) => format!("{member} in {city}, {country}"),
+            (None, "") => format!("proposal \"{member} with other codes\""),
+            (None, status) => format!("proposal \"{member} {status}\""),
+        };
+
+        let subject = Subject { kind, region: Some(&answer.region), have: proposal.have };
+        let command = votes::command(client, &subject, &released).await;
+        context.output.say(missing(&what, proposal.have, proposal.need, &command));
         say_holders(context, &proposal.holders, "vote for it");
     }
     Ok(())
@@ -327,21 +325,6 @@ async fn act(
 fn say_holders(context: &Context, codes: &[CodeHoldersView], action: &str) {
     for CodeHoldersView { enterprise, regions } in codes {
         context.output.say(format!("enterprise code {enterprise} is in use: {} must {action}", regions.join(" or ")));
-    }
-}
-
-/// Describes how many votes are missing and the command that casts one.
-fn missing(what: &str, have: u32, need: u32, command: &str) -> String {
-    match need.saturating_sub(have) {
-        0 => format!("{what}: {have} of {need} members agreed; the registry records it once it has a quorum"),
-        1 => {
-            format!(
-                "{what}: {have} of {need} members agreed; 1 is missing; another member must run on its own node: {command}"
-            )
-        }
-        more => format!(
-            "{what}: {have} of {need} members agreed; {more} are missing; other members must each run on their own node: {command}"
-        ),
     }
 }
 
@@ -393,7 +376,10 @@ async fn approve(
     context.output.one(&answer.json, COLUMNS, "id")?;
     if answer.state == "waiting" {
         let ApprovalsView { have, need } = answer.approvals.unwrap_or(ApprovalsView { have: 0, need: 0 });
-        context.output.say(missing(region, have, need, &format!("causeway member approve {region}")));
+        let subject = Subject { kind: ProposalKind::Admission, region: Some(region), have };
+        let command = votes::command(client, &subject, &format!("causeway member approve {region}")).await;
+
+        context.output.say(missing(region, have, need, &command));
         say_holders(context, &answer.holders, "be among those that approve");
     }
     Ok(())

@@ -95,6 +95,11 @@ impl Output {
         Self { now: jiff::Timestamp::now(), ..self.clone() }
     }
 
+    /// Whether the format is a table, which may have cells that the response lacks.
+    pub(crate) fn is_table(&self) -> bool {
+        matches!(self.format, Format::Table | Format::Wide)
+    }
+
     /// Prints a message on standard error, unless quiet.
     pub fn say(&self, text: impl AsRef<str>) {
         if !self.quiet {

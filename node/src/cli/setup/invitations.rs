@@ -89,7 +89,8 @@ pub(super) async fn write(
         output.say(format!(
             "wrote {path}, valid until {}. Copy it to {region} over a channel that you trust, and run there:\n  \
              causeway setup --join {path} --city CITY --start\n\
-             If that waits for approval, other members run `causeway member approve {region}`.",
+             If that waits for approval, other members run `causeway member approve {region}`, or vote on it in \
+             `causeway proposal list`.",
             invitation.expires_at
         ));
         for code in &invitation.holders {

@@ -1,16 +1,121 @@
-//! Checks that no single member governs the federation, and that this node's location is the registered one.
+//! Checks that votes can pass, that no single member governs the federation, that its rules fit its size, and that this
+//! node's location is the registered one.
 
 use super::Findings;
-use crate::Client;
+use crate::member::votes;
+use crate::{Client, proposal};
+use cpi::units::DurationText;
 use node_api::members::{LocationView, MemberView, PolicyView};
+use node_api::proposals::{GovernanceView, MarginState, ProposalState, ProposalView, VotingState};
+
+/// A member that has been away for less than this may only be restarting.
+const BRIEF_ABSENCE_S: u64 = 30;
+/// From this many active members on, a federation should have a notice period and five voters.
+const LARGE_FROM: usize = 5;
+const DAY_S: u64 = 86_400;
+const PROPOSALS_SHOWN: usize = 3;
+const USE_MAJORITY: &str = "causeway member policy --admission-approvals majority";
+const SET_NOTICE_PERIOD: &str = "causeway member policy --notice-period 14d";
 
 pub(super) async fn check(findings: &mut Findings, client: &Client, members: &[MemberView]) {
     if let Ok(policy) = client.get_as::<PolicyView>("/v1/policy", Vec::new()).await {
-        check_approvals(findings, &policy, members);
+        match votes::governance(client).await {
+            Some(governance) => {
+                check_margin(findings, &governance, &policy);
+                check_enforcement(findings, &governance);
+                check_rules(findings, &governance, &policy);
+                check_proposals(findings, &proposal::open(client).await);
+            }
+            None => check_approvals(findings, &policy, members),
+        }
     }
     check_location(findings, members);
 }
 
+fn check_margin(findings: &mut Findings, governance: &GovernanceView, policy: &PolicyView) {
+    let GovernanceView { counted, need, admission_need, margin, summary, next_step, members, .. } = governance;
+
+    let governs_alone = *need <= 1 && members.len() >= 3;
+    if *margin != MarginState::Sufficient {
+        let verdict = if is_lost_for_long(governance) { Some(false) } else { None };
+        findings.add("approvals", verdict, summary, next_step);
+    } else if !governs_alone {
+        let rule = if policy.majority { ", a majority" } else { "" };
+        let admission = if admission_need < need { format!("; {admission_need} to admit") } else { String::new() };
+        findings.add("approvals", Some(true), format!("{need} of {counted} counted members{rule}{admission}"), "");
+    }
+
+    if governs_alone {
+        let facts = format!("one of the {} members can admit, suspend and expel alone", members.len());
+        let advice = if *counted > 1 { USE_MAJORITY } else { "bring back, resume or expel the other members" };
+        findings.add("approvals", None, facts, advice);
+    }
+}
+
+/// Whether no vote could pass even if the members that have only just gone came back.
+fn is_lost_for_long(governance: &GovernanceView) -> bool {
+    let counted = governance.members.iter().filter(|member| member.voting == VotingState::Counted);
+    let gone = counted.filter(|member| member.away_s.is_some_and(|away_s| away_s >= BRIEF_ABSENCE_S)).count();
+
+    governance.margin == MarginState::Lost && gone + governance.need as usize > governance.counted as usize
+}
+
+fn check_enforcement(findings: &mut Findings, governance: &GovernanceView) {
+    if governance.is_enforced || governance.need <= 1 {
+        return;
+    }
+
+    let rule = "one member can still change the dictionary: the rule that this needs a vote waits for ring version 8";
+    if governance.waits_for.is_empty() {
+        return findings.add("ring version", None, rule, "wait: the registry's leader raises it by itself");
+    }
+
+    let facts = format!("{rule}, which waits for {}", governance.waits_for.join(", "));
+    findings.add("ring version", None, facts, "have those members upgrade to 0.5.0 or later and come online");
+}
+
+fn check_rules(findings: &mut Findings, governance: &GovernanceView, policy: &PolicyView) {
+    let active = governance.members.iter().filter(|member| member.voting != VotingState::Suspended).count();
+
+    match governance.rules.notice_period_s {
+        None if active >= LARGE_FROM => {
+            let facts = "none: members that are gone count for ever, and enough of them block every vote";
+            findings.add("notice period", None, facts, SET_NOTICE_PERIOD);
+        }
+        Some(seconds) if seconds < DAY_S => {
+            let period = DurationText { ms: seconds * 1000 };
+            let facts = format!("only {period}: a short outage costs a member its vote, and few can object to a join");
+            findings.add("notice period", None, facts, SET_NOTICE_PERIOD);
+        }
+        _ => {}
+    }
+
+    if active >= LARGE_FROM && policy.voters < 5 {
+        let fatal = policy.voters.div_ceil(2);
+        let facts = format!("{} of {active} members: losing {fatal} at once stops the registry", policy.voters);
+        findings.add("raft voters", None, facts, "causeway member policy --voters 5");
+    }
+}
+
+fn check_proposals(findings: &mut Findings, proposals: &[ProposalView]) {
+    let waits = |open: &&ProposalView| open.state == ProposalState::Open && open.can_vote && open.own_vote.is_none();
+    let waiting: Vec<&ProposalView> = proposals.iter().filter(waits).collect();
+
+    let advice = match waiting.as_slice() {
+        [] => return,
+        [only] => format!("causeway proposal get {}", proposal::short_id(&only.id)),
+        _ => "causeway proposal list".to_owned(),
+    };
+
+    let summaries: Vec<&str> = waiting.iter().take(PROPOSALS_SHOWN).map(|open| open.summary.as_str()).collect();
+    let mut facts = format!("waiting for this region's vote: {}", summaries.join("; "));
+    if waiting.len() > PROPOSALS_SHOWN {
+        facts.push_str(&format!("; and {} more", waiting.len() - PROPOSALS_SHOWN));
+    }
+    findings.add("proposals", None, facts, &advice);
+}
+
+/// The row `approvals` for a node before 0.5.0, which reports only its policy.
 fn check_approvals(findings: &mut Findings, policy: &PolicyView, members: &[MemberView]) {
     let count = |state: &str| members.iter().filter(|member| member.state == state).count();
     let (active, all) = (count("active"), count("active") + count("suspended"));
@@ -19,11 +124,7 @@ fn check_approvals(findings: &mut Findings, policy: &PolicyView, members: &[Memb
         let rule = if policy.majority { ", a majority" } else { "" };
         return findings.add("approvals", Some(true), format!("{needed} of {active} active members{rule}"), "");
     }
-    let advice = if active > 1 {
-        "causeway member policy --admission-approvals majority"
-    } else {
-        "resume or expel the suspended members"
-    };
+    let advice = if active > 1 { USE_MAJORITY } else { "resume or expel the suspended members" };
     findings.add("approvals", None, format!("one of the {all} members can admit, suspend and expel alone"), advice);
 }
 
@@ -48,6 +149,61 @@ mod tests {
     use super::*;
     use crate::tests::complete;
     use serde_json::json;
+
+    /// A federation under a majority, with one counted member for each entry of `away_s`.
+    fn federation(margin: &str, away_s: &[Option<u64>]) -> GovernanceView {
+        let member = |away_s| json!({ "id": "m", "region": "r", "voting": "counted", "away_s": away_s, "is_outbound_only": false });
+        let need = away_s.len() / 2 + 1;
+
+        let view = json!({
+            "is_enforced": true, "waits_for": [], "rules": { "named_voters": [], "excluded_voters": [] },
+            "counted": away_s.len(), "reachable": away_s.iter().filter(|away_s| away_s.is_none()).count(),
+            "need": need, "admission_need": need, "margin": margin, "summary": "", "next_step": "",
+            "members": away_s.iter().map(member).collect::<Vec<_>>(),
+        });
+        serde_json::from_value(view).expect("a view")
+    }
+
+    #[test]
+    fn a_lost_margin_fails_only_once_the_absences_have_lasted() {
+        for (margin, away_s, verdict) in [
+            ("sufficient", [None, None, None, None], "ok"),
+            ("shrinking", [None, None, None, Some(600)], "warn"),
+            ("lost", [None, None, Some(2), Some(600)], "warn"),
+            ("lost", [None, None, Some(45), Some(600)], "WRONG"),
+        ] {
+            let mut findings = Findings(Vec::new());
+            check_margin(&mut findings, &federation(margin, &away_s), &complete(json!({})));
+            assert_eq!(findings.0[0].verdict, verdict, "{margin} {away_s:?}");
+        }
+    }
+
+    #[test]
+    fn five_members_are_advised_to_set_a_notice_period_and_five_voters() {
+        for (members, notice_period_s, voters, expected) in [
+            (4, None, 3, &[][..]),
+            (5, None, 3, &["notice period", "raft voters"]),
+            (5, Some(DAY_S), 5, &[]),
+            (2, Some(60), 3, &["notice period"]),
+        ] {
+            let mut governance = federation("sufficient", &vec![None; members]);
+            governance.rules.notice_period_s = notice_period_s;
+
+            let mut findings = Findings(Vec::new());
+            check_rules(&mut findings, &governance, &complete(json!({ "voters": voters })));
+            assert_eq!(findings.0.iter().map(|finding| finding.check.as_str()).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn a_rule_that_waits_for_the_ring_version_names_the_members() {
+        let waits_for = vec!["lyon".to_owned()];
+        let governance = GovernanceView { is_enforced: false, waits_for, ..federation("sufficient", &[None; 3]) };
+
+        let mut findings = Findings(Vec::new());
+        check_enforcement(&mut findings, &governance);
+        assert!(findings.0[0].facts.contains("dictionary") && findings.0[0].facts.ends_with("lyon"));
+    }
 
     #[test]
     fn one_member_that_can_govern_three_is_a_warning() {
