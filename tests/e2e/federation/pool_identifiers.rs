@@ -51,7 +51,7 @@ async fn identifiers_follow_the_pools_with_one_write_for_each_change() {
     let key = first["key"].as_str().unwrap();
 
     // Any slow command is stored as pending, and its removal becomes durable only with a later write.
-    ring.wait_for(0, "/v1/registry", has("/ring_version", GOVERNANCE_FROM)).await;
+    ring.wait_for(0, "/v1/registry", |status| status["ring_version"].as_u64() >= Some(GOVERNANCE_FROM.into())).await;
     ring.wait_for(0, "/v1/registry", has("/pending", 0)).await;
     ring.client(0).unwrap().post("/v1/users", json!({ "name": "ann" })).await.unwrap();
 

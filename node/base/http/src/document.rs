@@ -44,6 +44,7 @@ pub fn complete(mut generated: OpenApi) -> Value {
         ("ChargeView", Page::<ChargeView>::schema()),
         ("LedgerEntryView", Page::<LedgerEntryView>::schema()),
         ("PartnerStatement", Page::<PartnerStatement>::schema()),
+        ("ReleaseView", Page::<node_api::identifiers::ReleaseView>::schema()),
         ("TariffView", Page::<TariffView>::schema()),
         ("WorkerView", Page::<node_api::workers::WorkerView>::schema()),
     ];

@@ -1,4 +1,27 @@
 //! The active dictionary, reloaded whenever the registry activates another release.
+//!
+//! A request to change it becomes a difference (`edits`, checked by `fields` and `plausibility`), which is divided into
+//! additions and a proposal (`plan`) and submitted to the registry (`editor`). `history` shows what each release changed.
+
+mod editor;
+mod edits;
+mod fields;
+mod history;
+mod plan;
+mod plausibility;
+#[cfg(test)]
+mod tests;
+mod views;
+
+#[doc(hidden)]
+pub use editor::DictionaryEditor;
+#[doc(hidden)]
+pub use history::ReleaseHistory;
+#[doc(hidden)]
+pub use views::change_views;
+
+pub(crate) use editor::ReleaseOutcome;
+pub(crate) use fields::load_release;
 
 use crate::interface::{Outcome, Registry, RegistryError};
 use arc_swap::ArcSwap;
@@ -8,6 +31,7 @@ use consensus_core::registry::{Refusal, RegistryReader, Response};
 use cpi::dictionary::{Dictionary, LoadDictionaryError};
 use cpi::ids::ContentDigest;
 use node_api::identifiers::ReleaseView;
+use node_api::problem::{ApiError, Code};
 use node_api::time::rfc3339;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -124,6 +148,14 @@ impl DictionaryService {
             index: None,
         })
     }
+}
+
+/// Runs `work` on a blocking thread. Parsing or comparing releases takes too long for an async one.
+pub(crate) async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let joined = tokio::task::spawn_blocking(work).await;
+    joined.map_err(|error| ApiError::new(Code::Internal, format!("failed to process the dictionary: {error}")))?
 }
 
 fn committed(outcome: Outcome) -> Result<(), PublishError> {

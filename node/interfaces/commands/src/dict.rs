@@ -1,11 +1,18 @@
 //! `dict`: the data dictionary, which defines the codes in identifiers.
 
+mod add;
+mod change;
+mod values;
+
+#[cfg(test)]
+pub(crate) use change::CHANGES;
+
 use crate::exit::{CliError, Exit};
-use crate::output::{Column, Format, Kind, column, wide};
+use crate::output::{Column, Format, Kind, Output, column, items, wide};
 use crate::{Client, Context, ListArgs, read_text};
 use clap::Subcommand;
 use cpi::dictionary::Dictionary;
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub(super) const RELEASES: &[Column] = &[
     column("RELEASE", "release", Kind::Text),
@@ -13,6 +20,21 @@ pub(super) const RELEASES: &[Column] = &[
     column("ISSUED", "issued", Kind::Text),
     column("SHA256", "sha256", Kind::Text),
 ];
+
+pub(super) const HISTORY: &[Column] = &[
+    column("RELEASE", "release", Kind::Text),
+    column("STATE", "state", Kind::Text),
+    column("ISSUED", "issued", Kind::Text),
+    wide("SHA256", "sha256", Kind::Text),
+    column("PUBLISHER", "publisher", Kind::Text),
+    wide("APPROVERS", "approvers", Kind::Text),
+    column("ADDED", "added", Kind::Text),
+    column("CHANGED", "changed", Kind::Text),
+    column("ENTRIES", "entries", Kind::Text),
+];
+
+/// The most entries that a row of `dict releases` names.
+const NAMED_ENTRIES_MAX: usize = 2;
 
 const ENTRIES: &[Column] = &[
     column("CODE", "code|name", Kind::Text),
@@ -31,19 +53,64 @@ pub enum DictCommand {
         /// A code of the table.
         code: Option<String>,
     },
-    /// Lists all releases.
+    /// Lists all releases, with their publishers and changes.
     #[command(visible_alias = "list")]
     Releases {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Publishes a release from a JSON document.
+    /// Publishes a release from a JSON document. Changes of existing entries become a proposal.
     Publish {
         /// File with the release, or `-`.
         file: String,
     },
     /// Publishes a release that adds this program's built-in chips to the federation's dictionary, if it lacks any.
     Upgrade,
+}
+
+/// The `dict` subcommands, with those that the released [`DictCommand`] cannot gain.
+#[doc(hidden)]
+#[derive(Debug, Subcommand)]
+pub enum DictVerb {
+    #[command(flatten)]
+    Other(DictCommand),
+    /// Lists the values that one release changed.
+    Changes {
+        /// The release's number.
+        release: u32,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Adds an entry for all members at once. One that uses the name or device id of another entry needs a vote.
+    #[command(subcommand)]
+    Add(add::NewEntry),
+    /// Proposes a change of an entry to the members.
+    #[command(after_help = "Example:\n  causeway dict change chips MTS5000 peaks.fp16=1000T --reason 'new data sheet'")]
+    Change(change::ChangeArgs),
+    /// Proposes that new identifiers may no longer use a code. Existing ones still resolve.
+    #[command(after_help = "Example:\n  causeway dict expire chips MTS4000 --on 2028-01-01 --successor MTS5000")]
+    Expire(change::ExpireArgs),
+}
+
+impl DictVerb {
+    /// Runs the subcommand.
+    pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
+        match self {
+            Self::Other(command) => run(command, context).await,
+            Self::Changes { release, list } => {
+                let path = format!("/v1/dictionary/releases/{release}/changes");
+                let page = context.client()?.list(&path, list.query(), list.all).await?;
+                context.output.list(&page, change::CHANGES, "subject")?;
+                Ok(Exit::Ok)
+            }
+            Self::Add(entry) => {
+                let (edit, options) = entry.into_edit();
+                change::submit(edit, options, context).await
+            }
+            Self::Change(arguments) => change::change(arguments, context).await,
+            Self::Expire(arguments) => change::expire(arguments, context).await,
+        }
+    }
 }
 
 /// Fetches the node's active release.
@@ -64,6 +131,30 @@ pub(crate) fn client_or_builtin(context: &Context) -> Result<Option<Client>, Cli
         }
         found => found.map(Some),
     }
+}
+
+/// Names the first entries that a release added or changed, and counts the others.
+fn name_entries(release: &Value) -> String {
+    let mut subjects: Vec<&str> =
+        items(&release["changes"]).iter().filter_map(|view| view["subject"].as_str()).collect();
+    subjects.dedup();
+    subjects.truncate(NAMED_ENTRIES_MAX);
+
+    let total = release["added"].as_u64().unwrap_or(0) + release["changed"].as_u64().unwrap_or(0);
+    match total.saturating_sub(subjects.len() as u64) {
+        0 => subjects.join(", "),
+        others => format!("{} and {others} more", subjects.join(", ")),
+    }
+}
+
+/// Prints the response to a whole release.
+fn report_release(response: &Value, output: &Output) -> Result<(), CliError> {
+    output.one(response, RELEASES, "release")?;
+    if let Some(release) = response["applied_release"].as_u64() {
+        output.say(format!("the additions that need no vote are active as release {release}"));
+    }
+    change::report_notices(response, output);
+    Ok(())
 }
 
 /// Runs a subcommand.
@@ -90,15 +181,21 @@ pub async fn run(command: DictCommand, context: &Context) -> Result<Exit, CliErr
             crate::output::print(&yaml.document(&answer)?)?;
         }
         DictCommand::Releases { list } => {
-            let page = context.client()?.list("/v1/dictionary/releases", list.query(), list.all).await?;
-            output.list(&page, RELEASES, "release")?;
+            let mut page = context.client()?.list("/v1/dictionary/releases", list.query(), list.all).await?;
+            if matches!(output.format, Format::Table | Format::Wide) {
+                for release in page["items"].as_array_mut().into_iter().flatten() {
+                    release["entries"] = json!(name_entries(release));
+                }
+            }
+            output.list(&page, HISTORY, "release")?;
+            output.next("causeway dict changes RELEASE");
         }
         DictCommand::Publish { file } => {
             let text = read_text(&file, 16 << 20)?;
             let body =
                 serde_json::from_str(&text).map_err(|error| CliError::usage(format!("{file}: not JSON: {error}")))?;
             let answer = context.client()?.post("/v1/dictionary/releases", body).await?;
-            output.one(&answer, RELEASES, "release")?;
+            report_release(&answer, output)?;
         }
         DictCommand::Upgrade => {
             let client = context.client()?;
@@ -106,7 +203,7 @@ pub async fn run(command: DictCommand, context: &Context) -> Result<Exit, CliErr
             match active.upgrade() {
                 Some(release) => {
                     let answer = client.post("/v1/dictionary/releases", json!(release)).await?;
-                    output.one(&answer, RELEASES, "release")?;
+                    report_release(&answer, output)?;
                 }
                 None => output.say(format!("release {} already has every built-in chip", active.release())),
             }

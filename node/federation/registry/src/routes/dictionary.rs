@@ -1,17 +1,22 @@
-//! `/v1/dictionary`: the active release and the list of releases.
+//! `/v1/dictionary`: the active release, its changes, and the list of releases.
 
+use crate::dictionary::{DictionaryEditor, ReleaseHistory, ReleaseOutcome, load_release, off_thread};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use cpi::dictionary::Dictionary;
+use node_api::dictionary_changes::{
+    DictionaryChangeOutcome, DictionaryChangeRequest, ProposedRelease, PublishedRelease, ReleaseDetail,
+};
 use node_api::identifiers::ReleaseView;
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
-use node_http::extract::{Json, Path, Query};
-use node_http::idempotency::answer_once;
+use node_api::proposals::ChangeView;
+use node_http::extract::{Json, Path, Query, Service};
+use node_http::idempotency::{Answer, key_of};
 use node_http::state::AppState;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use utoipa::IntoParams;
 
 /// Selects a part of the dictionary.
@@ -32,18 +37,60 @@ pub async fn get(State(state): State<AppState>, Query(query): Query<DictionaryQu
     node_api::dictionary::select(&state.services().current_dictionary(), query.table, query.code).map(Json)
 }
 
-/// All releases, newest first.
+/// All releases, newest first, with their publishers and changes.
 #[utoipa::path(get, path = "/v1/dictionary/releases", tag = "dictionary", params(PageQuery),
-    responses((status = 200, description = "A page", body = Page<ReleaseView>)))]
+    responses((status = 200, description = "A page", body = Page<ReleaseDetail>)))]
 pub async fn releases(
     State(state): State<AppState>,
     Query(query): Query<PageQuery>,
-) -> Result<Json<Page<ReleaseView>>, ApiError> {
+) -> Result<Json<Page<ReleaseDetail>>, ApiError> {
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), "releases")?;
     let port = state.services().dictionary.as_ref();
     let all = port.map_or_else(Vec::new, |port| port.releases());
     // Invert the number so that the newest release sorts first.
-    Ok(Json(page.cut(all, |release| format!("{:010}", u32::MAX - release.release))))
+    let Page { items, next_page_token, total } = page.cut(all, |release| format!("{:010}", u32::MAX - release.release));
+
+    let history = state.extension::<ReleaseHistory>().cloned();
+    let describe = move |view: ReleaseView| match &history {
+        Some(history) => history.describe(view),
+        None => {
+            ReleaseDetail { view, publisher: None, approvers: Vec::new(), added: 0, changed: 0, changes: Vec::new() }
+        }
+    };
+    let items = off_thread(move || Ok(items.into_iter().map(describe).collect())).await?;
+    Ok(Json(Page { items, next_page_token, total }))
+}
+
+/// Lists the values that a release changed, compared with the release before it.
+#[utoipa::path(get, path = "/v1/dictionary/releases/{release}/changes", tag = "dictionary",
+    params(("release" = u32, Path, description = "The release's number"), PageQuery),
+    responses((status = 200, description = "A page", body = Page<ChangeView>)))]
+pub async fn release_changes(
+    Service(history): Service<ReleaseHistory>,
+    Path(release): Path<u32>,
+    Query(query): Query<PageQuery>,
+) -> Result<Json<Page<ChangeView>>, ApiError> {
+    let page = PageRequest::new(query.limit, query.page_token.as_deref(), &format!("changes of release {release}"))?;
+    let all = off_thread(move || Ok(history.changes(release))).await?;
+    let all = all.ok_or_else(|| ApiError::not_found(format!("dictionary release {release} here")))?;
+
+    // A release never changes, so a position is a stable key.
+    let numbered: Vec<(usize, ChangeView)> = all.into_iter().enumerate().collect();
+    let Page { items, next_page_token, total } = page.cut(numbered, |(position, _)| format!("{position:010}"));
+    Ok(Json(Page { items: items.into_iter().map(|(_, view)| view).collect(), next_page_token, total }))
+}
+
+/// Adds entries to the dictionary, or changes some.
+///
+/// An addition takes effect at once. A change of an existing entry, or an addition that uses the name or device id of
+/// one, becomes a proposal. Repeating a request changes nothing more.
+#[utoipa::path(post, path = "/v1/dictionary/changes", tag = "dictionary", request_body = DictionaryChangeRequest,
+    responses((status = 200, description = "What was applied, and what was proposed", body = DictionaryChangeOutcome)))]
+pub async fn change(
+    Service(editor): Service<DictionaryEditor>,
+    Json(request): Json<DictionaryChangeRequest>,
+) -> Result<Json<DictionaryChangeOutcome>, ApiError> {
+    editor.change(request).await.map(Json)
 }
 
 /// Returns a release document exactly as published, in the format that `cpi::dictionary` loads.
@@ -59,20 +106,37 @@ pub async fn document(State(state): State<AppState>, Path(release): Path<u32>) -
 }
 
 /// Publishes a release document.
+///
+/// If it has changes that need the votes of other members, its plain additions take effect at once, and the rest
+/// becomes a proposal.
 #[utoipa::path(post, path = "/v1/dictionary/releases", tag = "dictionary", request_body = Object,
     params(("Idempotency-Key" = Option<String>, Header, description = "A retry with the same key returns the first response")),
-    responses((status = 201, description = "Committed", body = ReleaseView)))]
+    responses((status = 201, description = "Committed", body = PublishedRelease),
+        (status = 202, description = "A part waits for votes", body = ProposedRelease)))]
 pub async fn publish(
     State(state): State<AppState>,
     headers: HeaderMap,
     Json(document): Json<Value>,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     let bytes = document.to_string();
-    Dictionary::load(bytes.as_bytes())
-        .map_err(|error| ApiError::field(node_api::problem::FieldError::new("release", error.to_string())))?;
+    let release = load_release(bytes.as_bytes()).map_err(ApiError::field)?;
     let port = state.services().dictionary.as_ref();
     let port =
         port.ok_or_else(|| ApiError::new(Code::NotJoined, "releases cannot be published until the node has joined"))?;
-    let publish = || port.publish(bytes.as_bytes());
-    answer_once(state.repeats(), &headers, "publish", &document, StatusCode::CREATED, publish).await
+
+    let editor = state.extension::<DictionaryEditor>();
+    let publish = || async move {
+        // A program that embeds the router may provide only the port.
+        let (status, body) = match editor {
+            None => (StatusCode::CREATED, json!(port.publish(bytes.as_bytes()).await?)),
+            Some(editor) => match editor.publish(release, bytes.as_bytes()).await? {
+                ReleaseOutcome::Published(published) => (StatusCode::CREATED, json!(published)),
+                ReleaseOutcome::Proposed(proposed) => (StatusCode::ACCEPTED, json!(proposed)),
+            },
+        };
+        Ok(Answer { status: status.as_u16(), etag: None, body })
+    };
+
+    let response = state.repeats().once(key_of(&headers)?, "publish", &document, publish).await?;
+    Ok((StatusCode::from_u16(response.status).expect("a status of ours"), Json(response.body)))
 }

@@ -26,6 +26,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         dictionary::releases => Region(Catalog),
         dictionary::publish => Region(Dictionary),
         dictionary::document => Region(Catalog),
+        dictionary::release_changes => Region(Catalog),
+        dictionary::change => Region(Dictionary),
         status::status => Region(Catalog),
         status::snapshot => Region(Backup),
         register_many::register_many => Region(Identifiers),

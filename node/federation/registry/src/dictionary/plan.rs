@@ -1,0 +1,92 @@
+//! Decides which part of a difference takes effect at once, and which part the members vote on.
+
+use super::plausibility::warnings_of;
+use super::views::subject_of;
+use consensus_core::registry::governance::{DIFFERENCE_BYTES_MAX, ELECTORATE_FROM};
+use cpi::dictionary::Dictionary;
+use cpi::dictionary::difference::{Difference, DifferenceError, EntryChange, TableName};
+use jiff::civil::Date;
+use node_api::problem::{ApiError, Code, FieldError};
+
+/// A difference in two parts, either of which may be empty.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// The additions that need no vote.
+    pub plain: Difference,
+    /// The changes that need one.
+    pub contested: Difference,
+    /// Why additions are among the contested changes.
+    pub claims: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl Plan {
+    /// Splits `difference`. If this member `decides_alone`, the parts stay together, so that they make one release.
+    pub fn new(difference: Difference, base: &Dictionary, day: Date, decides_alone: bool) -> Self {
+        let warnings = warnings_of(&difference);
+        let (plain, contested) = difference.clone().split(base);
+        if contested.0.is_empty() {
+            return Self { plain, warnings, ..Self::default() };
+        }
+
+        let claims = contested.0.iter().filter_map(|change| describe_claim(change, base)).collect();
+
+        // A plain addition is not valid alone if its successor is a contested one.
+        if decides_alone || plain.apply(base, day).is_err() {
+            return Self { plain: Difference::default(), contested: difference, claims, warnings };
+        }
+        Self { plain, contested, claims, warnings }
+    }
+
+    /// Both parts together.
+    pub fn whole(&self) -> Difference {
+        Difference([self.plain.0.as_slice(), self.contested.0.as_slice()].concat())
+    }
+
+    /// Fails if the contested changes do not fit into one proposal.
+    pub fn check_size(&self) -> Result<(), ApiError> {
+        let bytes = self.contested.to_bytes().len();
+        if bytes <= DIFFERENCE_BYTES_MAX {
+            return Ok(());
+        }
+
+        let detail = format!("the changes that need a vote have {bytes} bytes; the limit is {DIFFERENCE_BYTES_MAX}");
+        Err(ApiError::new(Code::TooLarge, detail).hint("Nothing was changed. Propose the changes in several parts."))
+    }
+
+    /// Fails if the plan needs a vote that a federation before ring version 8 cannot hold. This program's built-in chips
+    /// need none there, so that `dict upgrade` works while the members upgrade.
+    pub fn check_without_ballots(&self) -> Result<(), ApiError> {
+        let Some(first) = self.contested.0.iter().find(|change| !adds_built_in_chip(change)) else { return Ok(()) };
+
+        let detail = format!(
+            "the change of {} needs the members' vote, and that needs ring version {ELECTORATE_FROM}, which the \
+             federation has not reached",
+            subject_of(first)
+        );
+        let hint = "Nothing was changed. All members must be online and run 0.5.0 or later; `causeway member list` \
+                    shows their versions. Plain additions work meanwhile.";
+        Err(ApiError::new(Code::Conflict, detail).hint(hint))
+    }
+}
+
+fn describe_claim(change: &EntryChange, base: &Dictionary) -> Option<String> {
+    if change.before.is_some() {
+        return None;
+    }
+    let claim = base.claim_of(change)?;
+    Some(format!("{} uses {:?}, which identifies {}", subject_of(change), claim.name, claim.code))
+}
+
+fn adds_built_in_chip(change: &EntryChange) -> bool {
+    let built_in = Dictionary::latest().chips.get(change.key()).and_then(|chip| serde_json::to_value(chip).ok());
+    change.table == TableName::Chips && change.before.is_none() && change.after == built_in
+}
+
+/// The release that `difference` makes of `base`.
+pub(super) fn next_release(difference: &Difference, base: &Dictionary, day: Date) -> Result<Dictionary, ApiError> {
+    difference.apply(base, day).map_err(|error| match error {
+        DifferenceError::Outdated { .. } => ApiError::new(Code::Conflict, error.to_string()),
+        other => ApiError::field(FieldError::new("changes", other.to_string())),
+    })
+}
