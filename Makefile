@@ -46,7 +46,7 @@ PYTHON ?= python3.12
 PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-long goodput fuzz chaos soak soak-standby mix mix-leak sdk backends \
+.PHONY: help setup tools build release runner package ring test unit check fix bench bench-checkpoint bench-transfers evaluate sim sim-governance sim-long goodput fuzz chaos soak soak-standby mix mix-leak sdk backends \
 	backends-down bench-gateway trial-gateway trial-serving gateway-tools bench-exec trial-exec upgrade-test schemathesis focus wheel examples example-serve portal test-portal api-check clean \
 	test-build test-docs test-nodes test-rust test-simulator test-mix test-marathon test-browser release-tools profiling e2e quick check-slow check-scripts \
 	check-portal
@@ -230,6 +230,10 @@ trial-slow-link: build ## a region joins a registry of 10,000 identifiers over a
 	@scripts/setup.sh test
 	$(CARGO) test --workspace --test e2e -- --ignored relaying::
 
+.PHONY: trial-thirty
+trial-thirty: build ## 30 regions assemble with at most 90 votes, lose 15, and still decide
+	$(CARGO) test --workspace --test e2e -- --ignored --nocapture proposals::thirty
+
 GATEWAY_TOOLS = $(CARGO_TARGET_DIR)/gateway-tools
 gateway-tools:
 	python3 -m venv $(GATEWAY_TOOLS) && $(GATEWAY_TOOLS)/bin/pip install --quiet openai==3.76.1 sglang-router==0.3.2
@@ -257,6 +261,9 @@ evaluate: release-tools ## compare with the figures of the paper (docs/internals
 
 sim: build ## every fault scenario of the simulator, with 20 seeds
 	$(SWEEP) 20
+
+sim-governance: build ## simulate votes under partitions, absences and wrong clocks, with 200 seeds
+	$(BIN)/netsim governance --seed $(SEED) --count 200
 
 goodput: build ## simulate 30 days of long jobs under restarts, crashes and partitions
 	$(BIN)/netsim goodput

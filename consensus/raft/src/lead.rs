@@ -4,14 +4,15 @@
 use crate::handle::{Inner, Metrics, RegistryHandle, wall};
 use crate::timers::{Drift, Timers, Turn};
 use crate::types::Peer;
+use crate::uptime::Uptimes;
 use crate::voters;
-use crate::voters::{MembershipTarget, Replica, Step};
+use crate::voters::{Class, MembershipTarget, REPLACE_AFTER_MS, Replica, Step};
 use crate::wire::PeerRequest;
 use bytes::Bytes;
 use consensus_core::freshness::beacon::Beacon;
 use consensus_core::freshness::moment::Moment;
 use consensus_core::internal::WeakShared;
-use consensus_core::registry::{Standing, Summary};
+use consensus_core::registry::{RegistryReader, Standing, Summary};
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use openraft::async_runtime::WatchReceiver as _;
@@ -59,11 +60,11 @@ impl LastBeacon {
 
 impl RegistryHandle {
     /// The leader's work per tick: send a beacon if one is due, and make at most one membership change.
-    async fn lead(&self, silent: &mut BTreeMap<u64, Instant>, last_beacon: &mut LastBeacon) {
+    async fn lead(&self, uptimes: &mut Uptimes, last_beacon: &mut LastBeacon) {
         let metrics = self.inner.raft().metrics().borrow_watched().clone();
         self.advance_proof();
         if metrics.state != ServerState::Leader || !self.quorum_confirmed(&metrics) {
-            silent.clear();
+            uptimes.pause();
             return;
         }
         let reader = self.reader();
@@ -71,7 +72,6 @@ impl RegistryHandle {
         if last_beacon.is_old(metrics.current_term, summary.applied, Instant::now()) {
             self.send_beacon(&metrics, &summary, last_beacon);
         }
-        let roster = reader.roster();
         let membership = metrics.membership_config.membership();
         if membership.get_joint_config().len() > 1 {
             // A previous leader died during joint consensus. Finish the change to the newest set.
@@ -80,45 +80,79 @@ impl RegistryHandle {
             }
             return;
         }
-        let last = metrics.last_log_index.unwrap_or(0);
-        let now = Instant::now();
-        let timers = self.inner.timers();
-        let wanted: BTreeMap<u64, Replica> = roster
-            .iter()
-            .filter(|record| record.standing == Standing::Active)
-            .map(|record| {
-                let id = record.raft_id;
-                let rtt = self.inner.transport.rtt_ms(record.member);
-                let me = id == self.inner.raft_id;
-                if rtt.is_some() || me {
-                    silent.remove(&id);
-                }
-                let since = silent.get(&id).copied().or_else(|| (rtt.is_none() && !me).then_some(now));
-                if let Some(since) = since {
-                    silent.insert(id, since);
-                }
-                let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)).copied().flatten();
-                let replica = Replica {
-                    member: record.member.0,
-                    city: record.place.city.clone(),
-                    reachable: me || rtt.is_some(),
-                    // A replica too distant for the current timers would vote, but never respond in time.
-                    caught_up: me
-                        || matched.is_some_and(|id| id.index() + CAUGHT_UP_ENTRIES >= last)
-                            && rtt.is_some_and(|rtt| timers.bear(u64::from(rtt))),
-                    rtt_ms: rtt.unwrap_or(u32::MAX),
-                    silent_ms: since.map_or(0, |since| since.elapsed().as_millis() as u64),
-                };
-                (id, replica)
-            })
-            .collect();
+
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let learners: BTreeSet<u64> = membership.learner_ids().collect();
+        let wanted = self.candidates(&reader, &metrics, &voters, uptimes);
+
+        // Raft lets a leader that has become a learner go on leading.
+        let me = self.inner.raft_id;
+        if !voters.contains(&me) && wanted.contains_key(&me) && self.successor().is_some() {
+            return self.step_down().await;
+        }
+
         let policy = reader.policy();
-        let target = MembershipTarget { voters: policy.voters, learners: policy.learners };
-        if let Some(step) = voters::next_step(self.inner.raft_id, target, &wanted, &voters, &learners) {
+        let replace_after_ms = REPLACE_AFTER_MS.min(reader.rules().notice_ms.unwrap_or(u64::MAX));
+        let target = MembershipTarget { voters: policy.voters, learners: policy.learners, replace_after_ms };
+        if let Some(step) = voters::next_step(me, target, &wanted, &voters, &learners) {
             self.change(step).await;
         }
+    }
+
+    /// The replicas that may be voters or learners, by Raft id.
+    fn candidates(
+        &self,
+        reader: &RegistryReader,
+        metrics: &Metrics,
+        voters: &BTreeSet<u64>,
+        uptimes: &mut Uptimes,
+    ) -> BTreeMap<u64, Replica> {
+        let rules = reader.rules();
+        let last = metrics.last_log_index.unwrap_or(0);
+        let timers = self.inner.timers();
+        let now = Instant::now();
+
+        let mut wanted = BTreeMap::new();
+        let mut excluded = BTreeSet::new();
+        for record in reader.roster().into_iter().filter(|record| record.standing == Standing::Active) {
+            let id = record.raft_id;
+            let is_me = id == self.inner.raft_id;
+            let rtt = self.inner.transport.rtt_ms(record.member);
+            let reachable = is_me || rtt.is_some();
+
+            let presence = uptimes.observe(id, reachable, now);
+            let unchanged_ms = presence.unchanged_for.as_millis() as u64;
+
+            let elector = reader.elector(record.member);
+            if elector.dormant_since.is_some() || rules.excluded_voters.contains(&record.member) {
+                excluded.insert(id);
+            }
+
+            // A replica too distant for the current timers would vote, but never respond in time.
+            let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)).copied().flatten();
+            let keeps_up = matched.is_some_and(|id| id.index() + CAUGHT_UP_ENTRIES >= last)
+                && rtt.is_some_and(|rtt| timers.bear(u64::from(rtt)));
+
+            let replica = Replica {
+                member: record.member.0,
+                city: record.place.city,
+                reachable,
+                caught_up: is_me || keeps_up,
+                rtt_ms: rtt.unwrap_or(u32::MAX),
+                silent_ms: if reachable { 0 } else { unchanged_ms },
+                reachable_ms: if reachable { unchanged_ms } else { 0 },
+                class: Class {
+                    is_unnamed: !rules.named_voters.contains(&record.member),
+                    is_on_probation: elector.probation.is_some(),
+                    is_outbound_only: elector.is_outbound_only,
+                    is_unsteady: presence.is_unsteady,
+                },
+            };
+            wanted.insert(id, replica);
+        }
+
+        voters::exclude(&mut wanted, &excluded, voters);
+        wanted
     }
 
     /// Signs a beacon and sends it to all voters and learners. Followers receive it with the entries that they pull.
@@ -258,7 +292,9 @@ impl RegistryHandle {
 pub(super) async fn beat(inner: WeakShared<Inner>) {
     let mut ticks = tokio::time::interval(BEAT / 2);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut silent, mut last_beacon, mut drift) = (BTreeMap::new(), LastBeacon::default(), Drift::default());
+    let mut uptimes = Uptimes::default();
+    let mut last_beacon = LastBeacon::default();
+    let mut drift = Drift::default();
     let (mut newest, mut warned_at) = ((0, Instant::now()), None);
     loop {
         ticks.tick().await;
@@ -267,7 +303,7 @@ pub(super) async fn beat(inner: WeakShared<Inner>) {
         handle.restart_if_stopped().await;
         handle.adapt_timers(&mut drift).await;
         handle.keep_log_short(&mut newest).await;
-        handle.lead(&mut silent, &mut last_beacon).await;
+        handle.lead(&mut uptimes, &mut last_beacon).await;
         handle.watch_clock(&mut warned_at);
     }
 }

@@ -45,6 +45,7 @@ mod tests;
 mod timers;
 mod transport;
 mod types;
+mod uptime;
 mod voters;
 mod warm;
 mod wire;

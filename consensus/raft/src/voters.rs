@@ -18,6 +18,23 @@ pub struct Replica {
     pub rtt_ms: u32,
     /// How long it has been unreachable, in ms.
     pub silent_ms: u64,
+    /// How long it has been reachable, in ms.
+    pub reachable_ms: u64,
+    /// How well it suits a voter's place.
+    pub class: Class,
+}
+
+/// What speaks against a replica as a voter, the weightiest first. The smallest class is the best.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Class {
+    /// The members have not named it as a voter.
+    pub is_unnamed: bool,
+    /// Its member is on probation.
+    pub is_on_probation: bool,
+    /// Other members cannot dial it, so two such voters would depend on a relay.
+    pub is_outbound_only: bool,
+    /// It keeps failing.
+    pub is_unsteady: bool,
 }
 
 /// One change of Raft's membership.
@@ -36,8 +53,8 @@ pub enum Step {
     Remove(u64),
 }
 
-/// A voter or learner that is unreachable for this long is replaced, if a replacement is available.
-const REPLACE_AFTER_MS: u64 = 10 * 60 * 1000;
+/// The usual [`MembershipTarget::replace_after_ms`].
+pub const REPLACE_AFTER_MS: u64 = 10 * 60 * 1000;
 
 /// The target size of the Raft membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,15 +63,18 @@ pub struct MembershipTarget {
     pub voters: u32,
     /// Number of standby learners. All other members are followers.
     pub learners: u32,
+    /// A voter or learner that is unreachable for this long is replaced, if a replacement is available. A replica of a
+    /// better class must be reachable for as long before it replaces a working voter, unless it is named.
+    pub replace_after_ms: u64,
 }
 
 /// The next membership change, or `None` if none is needed or possible.
 ///
 /// `wanted` holds the replicas of eligible members, by Raft id. `voters` and `learners` are the current Raft
-/// membership, and `target` is the policy's target.
+/// membership, and `policy` is the size that it should have.
 pub fn next_step(
     me: u64,
-    target: MembershipTarget,
+    policy: MembershipTarget,
     wanted: &BTreeMap<u64, Replica>,
     voters: &BTreeSet<u64>,
     learners: &BTreeSet<u64>,
@@ -67,7 +87,7 @@ pub fn next_step(
     if let Some(id) = learners.iter().find(|id| !wanted.contains_key(id)) {
         return Some(Step::Remove(*id));
     }
-    if let Some(step) = adjust_learners(target, wanted, voters, learners) {
+    if let Some(step) = adjust_learners(policy, wanted, voters, learners) {
         return Some(step);
     }
     let fit = |id: &u64| wanted.get(id).is_some_and(|replica| replica.reachable && replica.caught_up);
@@ -78,7 +98,7 @@ pub fn next_step(
     }
     let ready = wanted.keys().filter(|id| voters.contains(id) || fit(id)).count();
     let target =
-        [7, 5, 3, 1].into_iter().find(|count| *count <= target.voters as usize && *count <= ready).unwrap_or(1);
+        [7, 5, 3, 1].into_iter().find(|count| *count <= policy.voters as usize && *count <= ready).unwrap_or(1);
     if voters.len() < target {
         let mut chosen = voters.clone();
         while chosen.len() < target {
@@ -89,49 +109,86 @@ pub fn next_step(
     }
     if voters.len() > target {
         let mut chosen = voters.clone();
-        let last =
-            voters.iter().filter(|id| **id != me).max_by_key(|id| (wanted[id].silent_ms, wanted[id].rtt_ms, **id))?;
+        let last = voters.iter().filter(|id| **id != me).max_by_key(|id| unfitness(wanted, **id))?;
         chosen.remove(last);
         // An even number of voters is only transitional.
         return Some(Step::SetVoters(chosen));
     }
-    let silent = voters.iter().find(|id| **id != me && wanted[id].silent_ms > REPLACE_AFTER_MS)?;
+
+    let silent = voters.iter().find(|id| **id != me && wanted[id].silent_ms > policy.replace_after_ms);
+    let worst = || voters.iter().max_by_key(|id| (wanted[id].class, **id != me, unfitness(wanted, **id)));
+    let leaving = silent.or_else(worst)?;
+
     let mut chosen = voters.clone();
-    chosen.remove(silent);
-    let next = best(wanted, &chosen, |id| learners.contains(id) && fit(id))?;
+    chosen.remove(leaving);
+    let may_replace = |id: &u64| silent.is_some() || outranks(&wanted[id], &wanted[leaving], policy);
+    let next = best(wanted, &chosen, |id| learners.contains(id) && fit(id) && may_replace(id))?;
     chosen.insert(next);
     Some(Step::SetVoters(chosen))
 }
 
+/// Whether `candidate` should replace `voter`, although that works.
+fn outranks(candidate: &Replica, voter: &Replica, target: MembershipTarget) -> bool {
+    let has_stayed_up = !candidate.class.is_unnamed || candidate.reachable_ms >= target.replace_after_ms;
+    candidate.reachable && has_stayed_up && candidate.class < voter.class
+}
+
+/// Orders replicas so that the one to drop first is the largest.
+fn unfitness(wanted: &BTreeMap<u64, Replica>, id: u64) -> (u64, Class, u32, u64) {
+    let replica = &wanted[&id];
+    (replica.silent_ms, replica.class, replica.rtt_ms, id)
+}
+
+/// How many voters could be replaced by better replicas, which must become learners first.
+fn promotions(target: MembershipTarget, wanted: &BTreeMap<u64, Replica>, voters: &BTreeSet<u64>) -> usize {
+    let seated = || voters.iter().filter_map(|id| wanted.get(id));
+    let others = || wanted.iter().filter(|(id, _)| !voters.contains(id)).map(|(_, replica)| replica);
+
+    let outranked = seated().filter(|voter| others().any(|other| outranks(other, voter, target))).count();
+    let outranking = others().filter(|other| seated().any(|voter| outranks(other, voter, target))).count();
+    outranked.min(outranking)
+}
+
+/// Drops the replicas that members have `excluded` from `wanted`. Voters among them stay while the other voters lack a
+/// reachable majority, since the change could not commit.
+pub fn exclude(wanted: &mut BTreeMap<u64, Replica>, excluded: &BTreeSet<u64>, voters: &BTreeSet<u64>) {
+    let rest: Vec<&Replica> = voters.difference(excluded).filter_map(|id| wanted.get(id)).collect();
+    let reachable = rest.iter().filter(|replica| replica.reachable).count();
+    let can_leave = rest.is_empty() || 2 * reachable > rest.len();
+
+    wanted.retain(|id, _| !excluded.contains(id) || (voters.contains(id) && !can_leave));
+}
+
 /// Adds a learner if a slot is free, or removes one that is surplus or has long been unreachable. Each vacant voter
-/// slot adds one learner slot.
+/// slot adds one learner slot, and so does each voter that has a better replacement.
 fn adjust_learners(
     target: MembershipTarget,
     wanted: &BTreeMap<u64, Replica>,
     voters: &BTreeSet<u64>,
     learners: &BTreeSet<u64>,
 ) -> Option<Step> {
-    let places = target.learners as usize + (target.voters as usize).saturating_sub(voters.len());
+    let vacant = (target.voters as usize).saturating_sub(voters.len());
+    let places = target.learners as usize + vacant + promotions(target, wanted, voters);
     let reachable = |id: &u64| wanted.get(id).is_some_and(|replica| replica.reachable);
     let replicas: BTreeSet<u64> = voters | learners;
     let next = best(wanted, &replicas, reachable);
     if learners.len() < places {
         return next.map(|id| Step::AddLearner { id, member: wanted[&id].member });
     }
-    let silent = |id: &&u64| wanted[*id].silent_ms;
-    let longest = learners.iter().max_by_key(silent)?;
-    let replaced = next.is_some() && wanted[longest].silent_ms > REPLACE_AFTER_MS;
+    let longest = learners.iter().max_by_key(|id| unfitness(wanted, **id))?;
+    let replaced = next.is_some() && wanted[longest].silent_ms > target.replace_after_ms;
     let surplus = learners.len() > places && voters.len() >= target.voters as usize;
     (replaced || surplus).then_some(Step::Remove(*longest))
 }
 
-/// The eligible replica in the city with the fewest chosen replicas; ties go to the nearest.
+/// Of the eligible replicas of the best class, the one in the city with the fewest chosen replicas; ties go to the
+/// nearest.
 fn best(wanted: &BTreeMap<u64, Replica>, chosen: &BTreeSet<u64>, fit: impl Fn(&u64) -> bool) -> Option<u64> {
     let neighbours = |city: &str| chosen.iter().filter(|id| wanted.get(id).is_some_and(|r| r.city == city)).count();
     wanted
         .iter()
         .filter(|(id, _)| !chosen.contains(id) && fit(id))
-        .min_by_key(|(id, replica)| (neighbours(&replica.city), replica.rtt_ms, **id))
+        .min_by_key(|(id, replica)| (replica.class, neighbours(&replica.city), replica.rtt_ms, **id))
         .map(|(id, _)| *id)
 }
 
@@ -152,6 +209,8 @@ mod tests {
                     caught_up: true,
                     rtt_ms: 10 * id as u32,
                     silent_ms: 0,
+                    reachable_ms: REPLACE_AFTER_MS,
+                    class: Class { is_unnamed: true, ..Class::default() },
                 };
                 (id, replica)
             })
@@ -160,7 +219,8 @@ mod tests {
 
     /// Applies steps until none is left, and returns the voters.
     fn settle(target: u32, wanted: &BTreeMap<u64, Replica>, voters: &[u64]) -> BTreeSet<u64> {
-        settle_all(MembershipTarget { voters: target, learners: 8 }, wanted, voters).0
+        settle_all(MembershipTarget { voters: target, learners: 8, replace_after_ms: REPLACE_AFTER_MS }, wanted, voters)
+            .0
     }
 
     /// Like `settle`, but also returns the learners.
@@ -189,7 +249,7 @@ mod tests {
 
     #[test]
     fn learners_are_limited_and_the_other_members_follow() {
-        let target = MembershipTarget { voters: 3, learners: 2 };
+        let target = MembershipTarget { voters: 3, learners: 2, replace_after_ms: REPLACE_AFTER_MS };
         let cities = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
         let (voters, learners) = settle_all(target, &ring(&cities), &[1]);
         assert_eq!((voters.len(), learners.len()), (3, 2), "seven of twelve follow");
@@ -213,6 +273,45 @@ mod tests {
         assert_eq!(settle(3, &ring(&["a", "b"]), &[1]).len(), 1);
         assert_eq!(settle(3, &ring(&["a", "a", "b", "c"]), &[1]), BTreeSet::from([1, 3, 4]));
         assert_eq!(settle(5, &ring(&["a", "b", "c", "d", "e", "f"]), &[1]).len(), 5);
+    }
+
+    #[test]
+    fn voters_that_can_be_dialled_and_stay_up_replace_the_others() {
+        let mut wanted = ring(&["a", "b", "c", "d", "e", "f", "g"]);
+        wanted.get_mut(&2).unwrap().class.is_outbound_only = true;
+        wanted.get_mut(&3).unwrap().class.is_unsteady = true;
+        wanted.get_mut(&4).unwrap().class.is_on_probation = true;
+        assert_eq!(settle(3, &wanted, &[1]), BTreeSet::from([1, 5, 6]));
+        assert_eq!(settle(3, &wanted, &[1, 2, 3]), BTreeSet::from([1, 5, 6]));
+
+        wanted.values_mut().for_each(|replica| replica.reachable_ms = 1_000);
+        assert_eq!(settle(3, &wanted, &[1, 2, 3]), BTreeSet::from([1, 2, 3]), "nothing better has stayed up yet");
+    }
+
+    #[test]
+    fn named_replicas_become_voters_at_once_even_without_learner_slots() {
+        let mut wanted = ring(&["a", "b", "c", "d", "e", "f", "g"]);
+        for id in 5..=7 {
+            let replica = wanted.get_mut(&id).unwrap();
+            replica.class.is_unnamed = false;
+            replica.reachable_ms = 0;
+        }
+
+        let target = MembershipTarget { voters: 3, learners: 0, replace_after_ms: REPLACE_AFTER_MS };
+        assert_eq!(settle_all(target, &wanted, &[1, 2, 3]), (BTreeSet::from([5, 6, 7]), BTreeSet::new()));
+    }
+
+    #[test]
+    fn an_excluded_voter_leaves_only_if_the_rest_have_a_quorum() {
+        let voters = BTreeSet::from([1, 2, 3]);
+        let remaining = |is_third_reachable| {
+            let mut wanted = ring(&["a", "b", "c", "d"]);
+            wanted.get_mut(&3).unwrap().reachable = is_third_reachable;
+            exclude(&mut wanted, &BTreeSet::from([2, 4]), &voters);
+            wanted.into_keys().collect::<Vec<_>>()
+        };
+        assert_eq!(remaining(true), [1, 3]);
+        assert_eq!(remaining(false), [1, 2, 3]);
     }
 
     #[test]

@@ -5,6 +5,8 @@
 //! old identifiers always resolve.
 
 mod builtin;
+#[doc(hidden)]
+pub mod difference;
 mod entry;
 mod names;
 mod release;

@@ -4,6 +4,8 @@ use crate::app;
 use crate::app::Ended;
 use anyhow::Context as _;
 use clap::Args;
+use consensus_core::registry::FederationPolicy;
+use consensus_core::registry::governance::Rules;
 use cpi::identifier::{Cpi, check_enterprise};
 use node_api::members::ApprovalRule;
 pub(crate) use node_api::time::now;
@@ -12,6 +14,7 @@ use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
 use node_config::NodeConfig;
 use node_config::internal::{Config, Loaded};
+use node_membership::internal::{InitialRules, request_rules};
 use node_membership::join::{
     Founding, InitError, InvitationError, JoinError, JoinProgress, Joiner, found_with_approvals, join as join_by_token,
 };
@@ -56,9 +59,34 @@ pub struct InitArgs {
     #[arg(long = "enterprise", value_name = "CODE")]
     enterprises: Vec<String>,
     /// How many members must agree to admit, suspend or expel a member, or to change the policy: 1 to 64, or
-    /// `majority` of the active members. With 1, any member decides alone.
+    /// `majority` of the counted members. With 1, any member decides alone.
     #[arg(long, value_name = "majority|N", default_value = "1")]
     approvals: ApprovalRule,
+    /// Admit with at most this many approvals. A member that fewer admitted than --approvals requires is on probation.
+    #[arg(long, value_name = "N", requires = "notice_period")]
+    admission_cap: Option<u32>,
+    /// The length of a probation, and of the absence after which a member leaves the count, as in 14d. Nodes before
+    /// 0.5.0 then cannot join.
+    #[arg(long, value_name = "DURATION", value_parser = node_commands::duration)]
+    notice_period: Option<std::time::Duration>,
+    /// The registry's Raft voters, once there are enough members: 1, 3, 5 or 7. Default: 3.
+    #[arg(long, value_name = "N")]
+    voters: Option<u32>,
+}
+
+impl InitArgs {
+    fn rules(&self) -> Result<InitialRules, CliError> {
+        let notice_ms = self.notice_period.map(|period| u64::try_from(period.as_millis()).unwrap_or(u64::MAX));
+        let rules = Rules { admission_cap: self.admission_cap, notice_ms, ..Rules::default() };
+
+        let policy = self.voters.map(|voters| FederationPolicy { voters, ..FederationPolicy::default() });
+        match rules.problem().or_else(|| policy?.problem()) {
+            Some((field, expected)) => {
+                Err(CliError::usage(format!("--{}: expected {expected}", field.replace('_', "-"))))
+            }
+            None => Ok(InitialRules { voters: self.voters, rules }),
+        }
+    }
 }
 
 /// Arguments of `member join`.
@@ -208,6 +236,7 @@ pub fn init(arguments: &InitArgs, context: &Context) -> Result<Exit, CliError> {
         check_enterprise(code).map_err(|error| CliError::usage(format!("--enterprise {code}: {error}")))?;
     }
     let cannot_register = enterprises.is_empty();
+    let rules = arguments.rules()?;
     let folder = DataFolder::open(&config.data.dir).map_err(folder)?;
     let founding = Founding {
         name: arguments.name.clone(),
@@ -216,7 +245,9 @@ pub fn init(arguments: &InitArgs, context: &Context) -> Result<Exit, CliError> {
         enterprises,
         now: now(),
     };
-    let membership = found_with_approvals(folder.path(), founding, arguments.approvals).map_err(|error| {
+    let founded = request_rules(folder.path(), &rules)
+        .and_then(|()| found_with_approvals(folder.path(), founding, arguments.approvals));
+    let membership = founded.map_err(|error| {
         let exit = if matches!(error, InitError::Exists { .. }) { Exit::Conflict } else { Exit::Failed };
         CliError::failed(exit, &error)
     })?;

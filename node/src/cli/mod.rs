@@ -62,10 +62,13 @@ enum Command {
     Id(id::IdCommand),
     /// The data dictionary and its releases.
     #[command(subcommand)]
-    Dict(dict::DictCommand),
+    Dict(dict::DictVerb),
     /// Members of the federation: invite, approve, list, test, suspend, expel, leave.
     #[command(subcommand)]
     Member(MemberCommand),
+    /// What the members are voting on: list, get, vote.
+    #[command(subcommand)]
+    Proposal(node_cli::proposal::ProposalCommand),
     /// Pools: list, add, change, import, cordon, drain, retire.
     #[command(subcommand)]
     Pool(PoolCommand),
@@ -215,8 +218,9 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Completion(arguments) => completion::run(&arguments),
         Command::Man(arguments) => man::run(&arguments),
         Command::Id(command) => block_on(id::run(command, context)),
-        Command::Dict(command) => block_on(dict::run(command, context)),
+        Command::Dict(command) => block_on(command.run(context)),
         Command::Member(MemberCommand::Remote(command)) => block_on(command.run(context)),
+        Command::Proposal(command) => block_on(node_cli::proposal::run(command, context)),
         Command::Pool(PoolCommand::Other(command)) => block_on(command.run(context)),
         Command::Pool(PoolCommand::Exec(arguments)) => block_on(node_cli::enter::pool::run(arguments, context)),
         Command::Worker(command) => command.run(context),

@@ -1,10 +1,12 @@
 //! Founding and joining a federation, its registry, and placement across it.
 
+mod dictionary;
 pub(crate) mod governance;
 pub(crate) mod joining;
 mod paths;
 mod pending;
 mod pool_identifiers;
+mod proposals;
 mod proxy;
 mod registry;
 mod relaying;

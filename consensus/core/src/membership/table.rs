@@ -2,7 +2,7 @@
 
 use crate::codec::CodecError;
 use crate::envelope::OpenError;
-use crate::registry::motion::{VOTE_LIFETIME_MS, VoteError};
+use crate::registry::motion::{VOTE_LIFETIME_MS, VOTES_MAX, VoteError};
 use crate::registry::{Proposal, RegistryReader, SignedVote, Standing, Tally};
 use crate::time::{Monotonic, Now, Timestamp};
 use cpi::ids::MemberId;
@@ -238,6 +238,17 @@ fn removes_last_active_member(proposal: &Proposal, registry: &RegistryReader) ->
         && registry.member(*member).is_some_and(|record| record.standing == Standing::Active)
 }
 
+/// Whether the votes to remove `member` would be enough even if every active member were counted. A replica that is
+/// cut off does not learn that dormant members have returned, and may by now belong to a minority.
+fn is_beyond_doubt(member: MemberId, tally: &Tally, registry: &RegistryReader) -> bool {
+    let active = registry.summary().map_or(0, |summary| summary.active_members);
+    let is_active = registry.member(member).is_some_and(|record| record.standing == Standing::Active);
+    let need = registry.policy().approvals_needed(active, active - u64::from(is_active));
+
+    let leaves_by_itself = tally.by.contains(&member);
+    tally.is_enough() && (leaves_by_itself || tally.have() >= need)
+}
+
 impl VoteTable {
     /// Adds a verified vote, unless it can no longer have an effect. `since` is the local wall-clock time of first
     /// receipt: a vote received before its expiry counts until the registry has the outcome.
@@ -357,6 +368,15 @@ impl VoteTable {
         self.proposal_digests().into_iter().filter_map(view).collect()
     }
 
+    /// Who has voted for a proposal, and when each vote expires. The oldest vote is first.
+    #[doc(hidden)]
+    pub fn expiries(&self, proposal: &[u8; 32]) -> Vec<(Timestamp, MemberId)> {
+        let votes = self.held.range((*proposal, MemberId(0))..=(*proposal, MemberId(u64::MAX)));
+        let mut expiries: Vec<_> = votes.map(|((_, member), held)| (held.vote.vote.until, *member)).collect();
+        expiries.sort_unstable();
+        expiries
+    }
+
     /// Members suspended or expelled by enough votes, even if the registry has not committed that yet. Resumptions take
     /// effect only through the registry.
     pub fn in_force(&self, registry: &RegistryReader) -> BTreeMap<MemberId, Standing> {
@@ -365,7 +385,7 @@ impl VoteTable {
             let Some((content, tally)) = self.tally(&proposal, registry) else { continue };
             if let Proposal::Standing { member, standing: status, .. } = content
                 && *status != Standing::Active
-                && tally.is_enough()
+                && is_beyond_doubt(*member, &tally, registry)
                 && is_current(content, registry)
                 && !removes_last_active_member(content, registry)
             {
@@ -387,9 +407,15 @@ impl VoteTable {
         let time = registry.summary()?.time;
         let in_time = || self.votes_for(proposal).filter(|held| time < held.vote.vote.until);
         let tally = registry.tally(content, in_time().map(|held| &held.vote.key))?;
-        let votes = || in_time().take(crate::registry::motion::VOTES_MAX);
-        (tally.is_enough() && is_current(content, registry))
-            .then(|| votes().map(|held| held.vote.envelope.clone()).collect())
+        if !tally.is_enough() || !is_current(content, registry) {
+            return None;
+        }
+
+        // Votes that do not count must not displace those that do.
+        let counts = |held: &StoredVote| registry.owner_of_key(&held.vote.key).is_some_and(|by| tally.by.contains(&by));
+        let mut votes: Vec<&StoredVote> = in_time().collect();
+        votes.sort_by_cached_key(|held| !counts(held));
+        Some(votes.into_iter().take(VOTES_MAX).map(|held| held.vote.envelope.clone()).collect())
     }
 
     /// If this node `leads`, submits decided proposals that are due. This is a fallback: the member that collects the

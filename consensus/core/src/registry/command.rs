@@ -24,7 +24,9 @@ pub use super::compat::{Command, Entry, EntryBody, Statement};
 /// - 6: granting an enterprise code needs the vote of a member that holds it; the policy can require a majority;
 ///   invitations can be revoked; members vote on each other's location; keys are added and retired in separate steps.
 /// - 7: the registry is the [witness](super::witness) for regions that have a standby node.
-pub const RING_VERSION_MAX: u32 = 7;
+/// - 8: members can be dormant or on probation, and can vote against a proposal; admission can have its own threshold;
+///   members can name and exclude Raft's voters; a change to an entry of the dictionary needs a vote.
+pub const RING_VERSION_MAX: u32 = 8;
 /// The first ring version in which identifiers of expelled members can be taken over.
 pub(crate) const LEFT_BEHIND_FROM: u32 = 3;
 /// The first ring version that accepts votes for [`super::Proposal::Enterprises`].

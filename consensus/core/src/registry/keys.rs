@@ -48,6 +48,15 @@ pub const RECOVERIES: u8 = b'E';
 /// The active node of each region that has had a standby, by member.
 pub const PAIRS: u8 = b'G';
 
+/// The rules that extend the policy.
+pub(super) const RULES: &[u8] = b"B";
+/// Absences and probations, by member.
+pub(super) const ELECTORS: u8 = b'L';
+/// Open proposals and their votes, by id.
+pub(super) const BALLOTS: u8 = b'U';
+/// The publishers of dictionary releases, by release number.
+pub(super) const PUBLICATIONS: u8 = b'J';
+
 /// The key of a member's pair.
 pub fn pair(member: MemberId) -> Vec<u8> {
     join(PAIRS, &[&member.0.to_be_bytes()])

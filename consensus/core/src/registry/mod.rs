@@ -15,6 +15,8 @@ mod compat;
 pub mod genesis;
 #[cfg(test)]
 mod golden;
+#[doc(hidden)]
+pub mod governance;
 pub mod holders;
 pub mod identifier;
 mod index;

@@ -7,6 +7,8 @@
 //! [`super::Command::Decide`].
 
 use super::command::{ENTERPRISES_FROM, GOVERNANCE_FROM};
+use super::governance::Electorate;
+use super::holders;
 use super::keys;
 use super::kv::KvRead;
 use super::member::{MemberRecord, Standing};
@@ -223,33 +225,48 @@ pub(super) fn active_signer(kv: &dyn KvRead, summary: &Summary, key: &[u8; 32]) 
         .filter(|record| record.standing == Standing::Active && record.signs_with(key, summary.time))
 }
 
-/// Counts the active members among `voters`. The policy sets the required number, capped at the number of eligible
-/// members. A member cannot vote on its own status, except that its vote alone is enough to suspend or expel itself.
+/// The active members that sign with `keys`.
+pub(super) fn active_signers<'a>(
+    kv: &dyn KvRead,
+    summary: &Summary,
+    keys: impl Iterator<Item = &'a [u8; 32]>,
+) -> BTreeSet<MemberId> {
+    keys.filter_map(|key| active_signer(kv, summary, key)).map(|record| record.member).collect()
+}
+
+/// Counts the votes of the electorate among `voters`, less those who have since voted against. The policy sets the
+/// required number, capped at the number of eligible members. A member cannot vote on its own status, except that its
+/// vote alone is enough to suspend or expel itself.
+///
+/// If it `guards_codes`, it also requires the vote of each enterprise code's holder, whether that is counted or not.
 pub(super) fn tally<'a>(
     kv: &dyn KvRead,
     summary: &Summary,
     proposal: &Proposal,
     voters: impl Iterator<Item = &'a [u8; 32]>,
+    guards_codes: bool,
 ) -> Tally {
-    let policy: FederationPolicy = load(kv, keys::POLICY).unwrap_or_default();
-    let mut by: BTreeSet<MemberId> =
-        voters.filter_map(|key| active_signer(kv, summary, key)).map(|record| record.member).collect();
-    let mut electors = summary.active_members;
-    if let Proposal::Standing { member, standing: status, .. } = proposal {
-        if by.contains(member) && *status != Standing::Active {
-            return Tally { by: BTreeSet::from([*member]), need: 1 };
+    let electorate = Electorate::of(kv, summary);
+    let voters = &active_signers(kv, summary, voters) - &electorate.against(&proposal.digest());
+
+    let abstains = match proposal {
+        Proposal::Standing { member, standing: status, .. } => {
+            if voters.contains(member) && *status != Standing::Active {
+                return Tally { by: BTreeSet::from([*member]), need: 1 };
+            }
+            Some(*member)
         }
-        by.remove(member);
-        let about: Option<MemberRecord> = load(kv, &keys::member(*member));
-        electors -= u64::from(about.is_some_and(|record| record.standing == Standing::Active));
-    }
-    if let Proposal::Enterprises { member, .. } | Proposal::Location { member, .. } = proposal
-        && electors > 1
-    {
-        // A member cannot vote on its own enterprise codes or location, unless it is the only active member.
-        by.remove(member);
-        let about: Option<MemberRecord> = load(kv, &keys::member(*member));
-        electors -= u64::from(about.is_some_and(|record| record.standing == Standing::Active));
-    }
-    Tally { by, need: policy.approvals_needed(summary.active_members, electors) }
+        // A member cannot vote on its own enterprise codes or location, unless it is the only counted member.
+        Proposal::Enterprises { member, .. } | Proposal::Location { member, .. } => {
+            Some(*member).filter(|_| electorate.size() > 1)
+        }
+        Proposal::Policy { .. } | Proposal::Recover { .. } => None,
+    };
+
+    let mut by = electorate.counted(&voters);
+    by.retain(|member| Some(*member) != abstains);
+    let eligible = electorate.size() - u64::from(abstains.is_some_and(|member| electorate.counts(member)));
+    let tally = Tally { by, need: electorate.need_among(eligible) };
+
+    if guards_codes { holders::require(tally, &holders::missing_for(kv, proposal, &voters)) } else { tally }
 }

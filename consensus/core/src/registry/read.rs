@@ -103,6 +103,10 @@ impl RegistryReader {
         Self { kv, regions }
     }
 
+    pub(super) fn kv(&self) -> &dyn KvRead {
+        &*self.kv
+    }
+
     /// The registry's summary row; `None` before the genesis.
     pub fn summary(&self) -> Option<Summary> {
         RegistryState::summary(&*self.kv)
@@ -183,9 +187,7 @@ impl RegistryReader {
     /// Like [`Self::admission_tally`], it requires the votes of code holders in every ring version, so that this node
     /// submits no decision without them even while older replicas would accept it.
     pub fn tally<'a>(&self, proposal: &Proposal, voters: impl Iterator<Item = &'a [u8; 32]>) -> Option<Tally> {
-        let tally = motion::tally(&*self.kv, &self.summary()?, proposal, voters);
-        let missing = self.missing_holders(proposal, &tally.by);
-        Some(holders::require(tally, &missing))
+        Some(motion::tally(&*self.kv, &self.summary()?, proposal, voters, true))
     }
 
     /// Counts the approvals of the signing keys `approvers` for an admission with these enterprise codes; `None` before
@@ -195,12 +197,8 @@ impl RegistryReader {
         codes: &[String],
         approvers: impl Iterator<Item = &'a [u8; 32]>,
     ) -> Option<Tally> {
-        let summary = self.summary()?;
-        let by = approvers.filter_map(|key| motion::active_signer(&*self.kv, &summary, key));
-        let by: BTreeSet<MemberId> = by.map(|record| record.member).collect();
-        let missing = self.codes_without_consent(codes, &by);
-        let need = self.policy().approvals_needed(summary.active_members, summary.active_members);
-        Some(holders::require(Tally { by, need }, &missing))
+        // No ballot has this id, so there are no votes against.
+        self.join_tally(&[0; 32], codes, &approvers.copied().collect::<Vec<_>>())
     }
 
     /// The codes that `proposal` would grant, and of whose holders none is among `voters`.

@@ -19,6 +19,8 @@ pub mod collection;
 pub mod credit;
 pub mod datasets;
 pub mod dictionary;
+#[doc(hidden)]
+pub mod dictionary_changes;
 pub mod disputes;
 pub mod elastic;
 pub mod error;
@@ -44,6 +46,8 @@ pub mod prices;
 pub mod problem;
 #[doc(hidden)]
 pub mod products;
+#[doc(hidden)]
+pub mod proposals;
 pub mod quotas;
 pub mod reports;
 pub mod scheduling;

@@ -134,7 +134,10 @@ mod tests {
             [[pools]]\nname = 'p'\nbackend = 'local'\nclass = 'GC'\nfirmness = 'held'\n\
             chip_names = { card = 'Acme Q7000' }\n[[pools.classes]]\nname = 'c'\ncpu_model = 'GENCPU'\nservers = 1\n\
             per_server = { cpu_milli = 1, memory_bytes = 1, storage_bytes = 1, chip_milli = 0 }";
-        let problems = load(text, &[], &[]).expect("a node starts").name_problems();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text).unwrap();
+        let input = crate::ConfigInput { file: Some(file.path().to_owned()), env: Vec::new(), flags: Vec::new() };
+        let problems = crate::load::load_from(&input).expect("a node starts").name_problems();
 
         let keys: Vec<&str> = problems.iter().map(|problem| problem.key.as_str()).collect();
         assert_eq!(keys, ["pools.0.chip_names", "adapters.local.devices"]);

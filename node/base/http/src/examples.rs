@@ -93,6 +93,13 @@ pub fn request(operation: &str) -> Option<Value> {
         "identifiers_register_many" => json!({ "cpis": [CPI] }),
         "identifiers_retire" => json!({}),
         "identifiers_encode" => json!(CpiFields::from(&Cpi::parse(CPI).expect("it is one of the vectors"))),
+        "dictionary_change" => json!({
+            "changes": [{ "table": "chips", "add": {
+                "code": "MTS5000", "name": "MTT S5000", "vendor": "Moore Threads", "kind": "GPU",
+                "memory_bytes": 85_899_345_920_u64, "peaks": { "fp16": 989_000 },
+            }}],
+            "dry_run": true,
+        }),
         "members_invite" => json!({ "region": "dalian", "enterprises": ["C91210231MA00CP027A"], "ttl_s": 86_400 }),
         "members_approve" => json!({ "request": DIGEST.trim_start_matches("sha256:") }),
         "members_leave" => json!({ "region": "jinhua" }),
@@ -102,6 +109,8 @@ pub fn request(operation: &str) -> Option<Value> {
         "members_revoke_token" => json!({ "token": "causeway-join-1-AQcL" }),
         "members_rotate_keys" => json!({ "signing_key": DIGEST.trim_start_matches("sha256:") }),
         "members_set_policy" => json!({ "admission_approvals": 1 }),
+        "members_vote" => json!({ "vote": "for" }),
+        "members_change_rules" => json!({ "admission_cap": 3, "notice_period_s": 1_209_600 }),
         "artifacts_missing" => json!({ "digests": [DIGEST] }),
         "services_put" => json!({
             "name": "qwen",

@@ -160,6 +160,9 @@ tables! {
     VOTES = b'v';
     /// Invitations that this member issued, until they expire.
     INVITATIONS = b'i';
+    /// How long each member has been away or on probation, as this node has measured.
+    #[doc(hidden)]
+    ATTENDANCE = 0x97;
 
     // node-orders
     /// Work orders, their templates and their unsent notifications.

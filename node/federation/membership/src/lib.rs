@@ -4,6 +4,7 @@
 mod dependants;
 pub mod epochs;
 pub mod first_start;
+mod governance;
 pub mod join;
 pub mod known;
 pub mod location;
@@ -20,6 +21,8 @@ pub mod witness;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::epochs::superseded::check_not_superseded;
+    pub use crate::governance::{Governance, GovernanceParts, router as governance_router};
+    pub use crate::join::initial_policy::{InitialRules, apply_initial_rules, request_rules};
     pub use crate::recovery::canvass::{CanvassError, follow_recoveries, recover_with_members};
     pub use crate::recovery::consent::ConsentHandler;
 }

@@ -1,6 +1,7 @@
 //! Implements `MemberPort`: the member list with connection state, invitations, approvals and votes.
 
-use crate::join::{AdmissionRegistry, Approvals, ApproveError, InviteError, PendingJoin};
+use crate::governance::{approval_error, withdraw_objection};
+use crate::join::{AdmissionRegistry, Approvals, InviteError, PendingJoin};
 use crate::location;
 use crate::proposals::{ProposalDriver, ProposalError, ProposalOutcome};
 use async_trait::async_trait;
@@ -29,7 +30,7 @@ use std::time::Duration;
 /// Default lifetime of an invitation, in seconds.
 const INVITATION_TTL_S: u64 = 86_400;
 /// The registry is assumed to have a quorum if a leader was in contact within this time.
-const LEADER_CONTACT_MAX: Duration = Duration::from_secs(10);
+pub(crate) const LEADER_CONTACT_MAX: Duration = Duration::from_secs(10);
 
 #[async_trait]
 impl AdmissionRegistry for RegistryHandle {
@@ -163,15 +164,8 @@ impl MemberService {
 
     /// Casts this member's vote. Waiting for more votes or for a quorum is not an error; the returned view shows it.
     async fn vote(&self, proposal: Proposal, reason: &str) -> Result<(), ApiError> {
-        match self.proposals.vote(proposal, reason).await {
-            Ok(ProposalOutcome::Applied(Response::Refused(refusal))) => Err(refusal.into()),
-            Ok(_) => Ok(()),
-            Err(ProposalError::Sign(error)) => Err(error.into()),
-            Err(error @ (ProposalError::Refused(_) | ProposalError::Needed)) => {
-                Err(ApiError::new(Code::Conflict, error.to_string()))
-            }
-            Err(error) => Err(ApiError::new(Code::Unavailable, error.to_string())),
-        }
+        withdraw_objection(&self.proposals.governor(), &self.registry, self.me, &proposal.digest()).await?;
+        checked_outcome(self.proposals.vote(proposal, reason).await).map(drop)
     }
 
     async fn set_status(&self, id: &str, status: Standing, reason: Option<&str>) -> Result<MemberView, ApiError> {
@@ -187,6 +181,19 @@ impl MemberService {
             self.vote(Proposal::Standing { member, changes, standing: status }, reason).await?;
         }
         Ok(self.view_now(record))
+    }
+}
+
+/// Makes an error of a vote that was not cast, or whose decision the registry refused.
+pub(crate) fn checked_outcome(outcome: Result<ProposalOutcome, ProposalError>) -> Result<ProposalOutcome, ApiError> {
+    match outcome {
+        Ok(ProposalOutcome::Applied(Response::Refused(refusal))) => Err(refusal.into()),
+        Ok(outcome) => Ok(outcome),
+        Err(ProposalError::Sign(error)) => Err(error.into()),
+        Err(error @ (ProposalError::Refused(_) | ProposalError::Needed)) => {
+            Err(ApiError::new(Code::Conflict, error.to_string()))
+        }
+        Err(error) => Err(ApiError::new(Code::Unavailable, error.to_string())),
     }
 }
 
@@ -207,7 +214,7 @@ fn version_of(agent: &str) -> Option<String> {
     version.bytes().all(|octet| octet.is_ascii_alphanumeric() || b".+-_".contains(&octet)).then(|| version.to_owned())
 }
 
-fn holders_view(codes: Vec<CodeHolders>, reader: &RegistryReader) -> Vec<CodeHoldersView> {
+pub(crate) fn holders_view(codes: Vec<CodeHolders>, reader: &RegistryReader) -> Vec<CodeHoldersView> {
     let region =
         |member: MemberId| reader.region_of(member).map_or_else(|| member.to_string(), |name| name.to_string());
     let view = |code: CodeHolders| CodeHoldersView {
@@ -218,8 +225,8 @@ fn holders_view(codes: Vec<CodeHolders>, reader: &RegistryReader) -> Vec<CodeHol
 }
 
 /// The policy's approvals as a number: for a majority, the number that is one now.
-fn shown_approvals(policy: &FederationPolicy, active: u64) -> u32 {
-    if policy.is_majority() { policy.approvals_needed(active, active) } else { policy.admission_approvals }
+fn shown_approvals(policy: &FederationPolicy, counted: u64) -> u32 {
+    if policy.is_majority() { policy.approvals_needed(counted, counted) } else { policy.admission_approvals }
 }
 
 /// Lists only the currently valid signing keys: proofs are verified against this list, and a rotated key may be
@@ -371,12 +378,12 @@ impl MemberPort for MemberService {
 
     fn policy(&self) -> PolicyView {
         let reader = self.registry.reader();
-        let (revision, active) =
-            reader.summary().map_or((0, 0), |summary| (summary.policy_revision, summary.active_members));
+        let revision = reader.summary().map_or(0, |summary| summary.policy_revision);
+        let counted = reader.electorate().map_or(0, |electorate| electorate.size());
         let proposed = self.proposals.open_proposals().into_iter().filter_map(|open| {
             let Proposal::Policy { policy, .. } = open.motion else { return None };
             Some(PolicyMotionView {
-                admission_approvals: shown_approvals(&policy, active),
+                admission_approvals: shown_approvals(&policy, counted),
                 majority: policy.is_majority(),
                 voters: policy.voters,
                 learners: policy.learners,
@@ -387,7 +394,7 @@ impl MemberPort for MemberService {
         });
         let policy = reader.policy();
         PolicyView {
-            admission_approvals: shown_approvals(&policy, active),
+            admission_approvals: shown_approvals(&policy, counted),
             majority: policy.is_majority(),
             voters: policy.voters,
             learners: policy.learners,
@@ -428,14 +435,13 @@ impl MemberPort for MemberService {
         if waits().is_some_and(|join| join.region.as_str() != region) {
             return Err(ApiError::new(Code::Conflict, format!("request {request} does not belong to region {region}")));
         }
-        match self.approvals.approve(&digest).await {
-            Ok(Some(record)) => Ok(self.view(&record, &self.view_context(&self.registry.reader().members()))),
-            Ok(None) => waits()
+
+        withdraw_objection(&self.proposals.governor(), &self.registry, self.me, &digest).await?;
+        match self.approvals.approve(&digest).await.map_err(approval_error)? {
+            Some(record) => Ok(self.view(&record, &self.view_context(&self.registry.reader().members()))),
+            None => waits()
                 .map(|join| waiting_view(join, &self.registry.reader()))
                 .ok_or_else(|| ApiError::new(Code::NotFound, format!("request {request} is no longer pending"))),
-            Err(error @ ApproveError::NotWaiting { .. }) => Err(ApiError::new(Code::NotFound, error.to_string())),
-            Err(ApproveError::Registry(reason)) => Err(ApiError::new(Code::Unavailable, reason)),
-            Err(ApproveError::Sign(error)) => Err(error.into()),
         }
     }
 

@@ -7,12 +7,12 @@ pub mod drain;
 pub mod host;
 pub mod worker;
 
+#[doc(hidden)]
+pub use node_commands::proposal;
 pub use node_commands::{
     CliError, Client, Column, Context, Exit, Extra, Format, Global, Kind, ListArgs, Output, Reply, StreamEvent, Target,
     Wanted, block_on, confirm, duration, encode, read_text, version,
 };
-#[doc(hidden)]
-pub use node_commands::proposal;
 pub use node_commands::{
     access, alert, audit, billing, client, config, credit, data, debug, dict, doctor, enter, exit, find, gpus, help,
     id, installed, machine, mail, member, order, output, partner, pool, pool_collection, pool_definition, pool_elastic,

@@ -46,12 +46,15 @@ enum Command {
     /// Members of the federation: list, get.
     #[command(subcommand)]
     Member(node_commands::member::MemberVerb),
+    /// What the members are voting on: list, get, vote.
+    #[command(subcommand)]
+    Proposal(node_commands::proposal::ProposalCommand),
     /// Alerts about your project's volumes, datasets, services, bookings and tasks: list, show.
     #[command(subcommand)]
     Alert(node_commands::alert::AlertCommand),
     /// The data dictionary and its releases.
     #[command(subcommand)]
-    Dict(node_commands::dict::DictCommand),
+    Dict(node_commands::dict::DictVerb),
     /// Generates shell completions.
     Completion {
         /// The shell to generate completions for.
@@ -98,8 +101,9 @@ fn run() -> ExitCode {
         Command::User(verb) => verb.run(&context),
         Command::Pool(command) => block_on(command.run(&context)),
         Command::Member(command) => block_on(command.run(&context)),
+        Command::Proposal(command) => block_on(node_commands::proposal::run(command, &context)),
         Command::Alert(command) => block_on(node_commands::alert::run(command, &context)),
-        Command::Dict(command) => block_on(node_commands::dict::run(command, &context)),
+        Command::Dict(command) => block_on(command.run(&context)),
         Command::Completion { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "causeway", &mut text);

@@ -6,7 +6,7 @@ use crate::app::parts;
 use anyhow::Context as _;
 use node_identity::KeyFiles;
 use node_membership::epochs::{EpochAnnouncements, announce_epoch, resend};
-use node_membership::internal::ConsentHandler;
+use node_membership::internal::{ConsentHandler, apply_initial_rules};
 use node_membership::join::{AdmissionHandler, Approvals, Invitations, apply_initial_policy};
 use node_membership::location::report_mismatch;
 use node_membership::proposals::{ProposalDriver, ProposalParts, VoteRepair};
@@ -15,10 +15,11 @@ use node_membership::rotation::{KeyRotation, RotationParts};
 use node_membership::service::MemberService;
 use node_membership::witness::WitnessHandler;
 use node_registry::client::LiveRegistry;
-use node_registry::dictionary::DictionaryService;
+use node_registry::dictionary::{DictionaryEditor, DictionaryService, ReleaseHistory};
 use node_registry::interface::Registry;
 use node_registry::pending::{PendingDriver, PendingParts, PendingRepair};
 use node_registry::ports::{Dictionaries, RegistryService};
+use node_registry::ring_version::Governor;
 use node_telemetry::background;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,7 @@ pub(super) async fn members(app: &mut App) -> anyhow::Result<()> {
         metrics: app.metrics.clone(),
     };
     let proposals = app.provide(ProposalDriver::open(parts).context("reading the votes of members")?);
+    app.provide(Governor::new(app.registry.clone(), app.signer.clone()));
     Arc::new(VoteRepair::new(proposals.clone())).serve_peers(&app.mesh);
     background::spawn("proposals", proposals.clone().run(app.stop.clone()));
     if !app.registry.has_applied_admission() {
@@ -58,6 +60,8 @@ pub(super) async fn members(app: &mut App) -> anyhow::Result<()> {
     background::spawn("addresses", stop.clone().run_until_cancelled_owned(announce));
     let applied = apply_initial_policy(&config.data.dir, &app.membership, registry, signer, &proposals).await;
     applied.context("setting the approvals chosen at `causeway init`")?;
+    let applied = apply_initial_rules(&config.data.dir, &app.membership, registry, &proposals).await;
+    applied.context("setting the rules chosen at `causeway init`")?;
     background::spawn("location", report_mismatch(app.me, config.region.place(), members, stop.clone()));
     parts::watch_mesh(&app.metrics, mesh);
     Ok(())
@@ -72,7 +76,8 @@ pub(super) async fn admission(app: &mut App) -> anyhow::Result<()> {
     let admission = Arc::new(admission.with_invitations(invitations));
     let witness = Arc::new(WitnessHandler::new(app.registry.clone(), admission.clone()));
     app.late.join.set(Arc::new(ConsentHandler::new(app.me, app.registry.clone(), app.get()?, witness)));
-    let approvals = Arc::new(Approvals::new(admission, app.mesh.clone()));
+    let approvals = app.provide(Arc::new(Approvals::new(admission, app.mesh.clone())));
+    approvals.clone().serve_details();
     approvals.clone().serve_peers(&app.mesh);
     background::spawn("approvals", approvals.clone().run(app.stop.clone()));
     let service = MemberService::new(app.me, app.registry.clone(), app.mesh.clone(), app.get()?, approvals);
@@ -108,6 +113,10 @@ pub(super) async fn dictionary(app: &mut App) -> anyhow::Result<()> {
     service.follow(&app.registry.reader()).context("reading the active dictionary release")?;
     background::spawn("dictionary", parts::follow_dictionary(service.clone(), app.registry.clone(), app.stop.clone()));
     crate::app::dictionary::publish_requested(&app.config.data.dir, &registry, &service).await;
+
+    let governor = app.get::<Governor>()?;
+    app.provide(DictionaryEditor::new(service.clone(), registry.clone(), governor));
+    app.provide(ReleaseHistory::new(registry.clone()));
     app.services.dictionary = Some(Arc::new(Dictionaries { service, registry }));
     Ok(())
 }

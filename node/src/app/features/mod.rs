@@ -4,6 +4,7 @@
 mod dependencies;
 mod engine;
 mod federation;
+mod governance;
 mod money;
 mod operator;
 mod restore;
@@ -38,6 +39,7 @@ features! {
     federation::epochs,
     federation::key_rotation,
     operator::alerts => node_alerts::routes::router,
+    governance::start => node_membership::internal::governance_router,
     restore::escrow,
     restore::tasks,
     work::placement => node_tasks::routes::router,

@@ -204,7 +204,7 @@ fn admit(
     let mut input = "";
     match admission {
         Admission::Found => {
-            command.args(["init", "--approvals", "majority"]);
+            command.args(["init", "--approvals=majority", "--admission-cap=3", "--notice-period=14d", "--voters=5"]);
             command.args(arguments.federation.iter().map(|name| format!("--name={name}")));
             // Without the flag, `init` takes the codes that the configuration names.
             let has_codes = !config.identifiers.enterprise.is_empty()

@@ -270,6 +270,7 @@ const REPEATABLE: &[&str] = &[
     "/v1/identifiers:decode",
     "/v1/identifiers:encode",
     "/v1/identifiers:resolve",
+    "/v1/dictionary/changes",
     "/v1/registry/snapshots",
     "/v1/checkpoints",
     // A name is created once; a second request gets 409.
@@ -329,6 +330,8 @@ const REPEATABLE: &[&str] = &[
     "/v1/members/invitations:revoke",
     "/v1/keys:rotate",
     "/v1/policy",
+    "/v1/proposals/{id}/vote",
+    "/v1/governance/rules",
     "/v1/pools/{pool}/cordon",
     "/v1/pools/{pool}/uncordon",
     "/v1/pools/{pool}/drain",

@@ -210,7 +210,7 @@ impl internal::Command {
                 Command::AddKeys { expected_revision, transport_key, signing_key }
             }
             Self::RetireKeys { transport_key } => Command::RetireKeys { transport_key },
-            Self::ChangePair(_) => return None,
+            Self::ChangePair(_) | Self::Govern(_) => return None,
         })
     }
 }

@@ -3,6 +3,7 @@
 use crate::registry::command::{
     self, Admission, IdentifierChange, MemberUpdate, NewKey, NewerRegistration, Registration,
 };
+use crate::registry::governance::{Action, ELECTORATE_FROM};
 use crate::registry::witness::{PAIRS_FROM, PairChange};
 use cpi::ids::StableKey;
 
@@ -103,6 +104,8 @@ pub enum Command {
     },
     /// Changes the signer's pair of nodes, as when its standby takes over. Requires ring version [`PAIRS_FROM`].
     ChangePair(Box<PairChange>),
+    /// Proposes, votes or attests. Requires ring version [`ELECTORATE_FROM`].
+    Govern(Box<Action>),
 }
 
 impl Command {
@@ -112,6 +115,7 @@ impl Command {
             Self::RegisterNewer(_) => 2,
             Self::RevokeInvitation { .. } | Self::AddKeys { .. } | Self::RetireKeys { .. } => command::GOVERNANCE_FROM,
             Self::ChangePair(_) => PAIRS_FROM,
+            Self::Govern(_) => ELECTORATE_FROM,
             _ => 1,
         }
     }

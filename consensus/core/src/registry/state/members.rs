@@ -6,7 +6,7 @@ use crate::registry::command::{Admission, JoinRequest, KEYS_BOUND_FROM, MemberUp
 use crate::registry::member::{
     ADDRESSES_MAX, ENTERPRISES_MAX, KEY_OVERLAP_MS, KEYS_MAX, KeySpan, MemberRecord, Standing,
 };
-use crate::registry::motion::{MOTION_ENTERPRISES_MAX, Proposal, SignedVote, Tally, VOTES_MAX};
+use crate::registry::motion::{MOTION_ENTERPRISES_MAX, Proposal, SignedVote, VOTES_MAX};
 use crate::registry::policy::FederationPolicy;
 use crate::registry::response::{Refusal, Response};
 use crate::registry::row::{load, store};
@@ -47,7 +47,9 @@ impl CommandContext<'_, '_> {
         self.taken(&keys::join(keys::TRANSPORTS, &[&admission.transport_key]), "the transport key")?;
         let region = admission.place.region.as_str();
         self.taken(&keys::join(keys::REGIONS, &[region.as_bytes()]), &format!("the region name {region}"))?;
-        self.check_approvals(admission)?;
+        let id = Admission::approval_of(&admission.request, &admission.enterprises);
+        let approvers = self.check_approvals(admission, &id)?;
+        let is_on_probation = !self.electorate().tally(&approvers).is_enough();
         let member = MemberId(self.summary.next_member);
         let record = MemberRecord {
             member,
@@ -71,6 +73,9 @@ impl CommandContext<'_, '_> {
         put_member(self.kv, &record);
         store(self.kv, nonce, &member);
         holders::release(self.kv, &record.enterprises);
+        if is_on_probation {
+            self.begin_probation(member, id, approvers);
+        }
         Ok(Response::Admitted { member, raft_id: record.raft_id })
     }
 
@@ -104,26 +109,29 @@ impl CommandContext<'_, '_> {
         if holds { Ok(()) } else { Err(wrong("a proof that the joiner has the transport key")) }
     }
 
-    fn check_approvals(&self, admission: &Admission) -> Result<(), Refusal> {
-        let policy: FederationPolicy = load(self.kv, keys::POLICY).unwrap_or_default();
-        let need = policy.approvals_needed(self.summary.active_members, self.summary.active_members);
-        let digest = Admission::approval_of(&admission.request, &admission.enterprises);
+    /// Returns the counted members that have approved the join `digest`, if they are enough.
+    fn check_approvals(&self, admission: &Admission, digest: &[u8; 32]) -> Result<BTreeSet<MemberId>, Refusal> {
         let mut approving = BTreeSet::from([self.signer.member]);
         for approval in admission.approvals.iter().take(64) {
             let Ok(envelope) = Envelope::open(approval, StatementKind::Approval, &self.summary.federation) else {
                 continue;
             };
-            if envelope.body != digest {
+            if envelope.body != *digest {
                 continue;
             }
             approving.extend(motion::active_signer(self.kv, self.summary, &envelope.key).map(|by| by.member));
         }
-        let mut tally = Tally { by: approving, need };
+
+        let electorate = self.electorate();
+        let mut tally = electorate.admission_tally(digest, &approving);
         if self.guards_codes() {
-            let missing = holders::without_consent(self.kv, &admission.enterprises, &tally.by);
-            tally = holders::require(tally, &missing);
+            let consenting = &approving - &electorate.against(digest);
+            tally = holders::require(tally, &holders::without_consent(self.kv, &admission.enterprises, &consenting));
         }
-        if tally.is_enough() { Ok(()) } else { Err(Refusal::NeedsApprovals { have: tally.have(), need: tally.need }) }
+        if !tally.is_enough() {
+            return Err(Refusal::NeedsApprovals { have: tally.have(), need: tally.need });
+        }
+        Ok(tally.by)
     }
 
     pub(super) fn update_member(&mut self, update: &MemberUpdate) -> Result<Response, Refusal> {
@@ -181,11 +189,7 @@ impl CommandContext<'_, '_> {
         }
         let now = self.summary.time;
         let in_time = || opened.iter().filter(|one| now < one.vote.until);
-        let mut tally = motion::tally(self.kv, self.summary, &proposal, in_time().map(|one| &one.key));
-        if self.guards_codes() {
-            let missing = holders::missing_for(self.kv, &proposal, &tally.by);
-            tally = holders::require(tally, &missing);
-        }
+        let tally = motion::tally(self.kv, self.summary, &proposal, in_time().map(|one| &one.key), self.guards_codes());
         let decided = match &proposal {
             Proposal::Standing { member, changes, standing: status } => {
                 let record = self.member_at_change(*member, *changes)?;
@@ -224,7 +228,9 @@ impl CommandContext<'_, '_> {
                 })
             }
         };
-        decided.unwrap_or(Err(Refusal::NeedsApprovals { have: tally.have(), need: tally.need }))
+        let response = decided.unwrap_or(Err(Refusal::NeedsApprovals { have: tally.have(), need: tally.need }))?;
+        self.settle();
+        Ok(response)
     }
 
     /// The record that a proposal changes, if it is still at `expected_revision`.

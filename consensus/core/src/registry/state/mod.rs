@@ -2,6 +2,8 @@
 //!
 //! Responses are hashed into the replica hash. Do not reword the strings in refusals, here or in the submodules.
 
+mod ballots;
+mod electors;
 mod identifiers;
 mod members;
 mod pairs;
@@ -308,6 +310,7 @@ impl CommandContext<'_, '_> {
             }
             Command::RetireKeys { transport_key } => self.retire_keys(transport_key),
             Command::ChangePair(change) => self.change_pair(change.as_ref().clone()),
+            Command::Govern(action) => self.govern(action),
             Command::RenewRaftId { lost } => {
                 let mut record = self.signer.clone();
                 if record.raft_id != *lost {

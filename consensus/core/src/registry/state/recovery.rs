@@ -60,7 +60,7 @@ impl Recovery {
                 keys.push(signed.key);
             }
         }
-        let tally = motion::tally(kv, summary, &proposal, keys.iter());
+        let tally = motion::tally(kv, summary, &proposal, keys.iter(), false);
         if tally.is_enough() { Ok(()) } else { Err(Refusal::NeedsApprovals { have: tally.have(), need: tally.need }) }
     }
 }

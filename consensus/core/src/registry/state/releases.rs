@@ -1,12 +1,17 @@
-//! Applies dictionary release commands: stores chunks one by one, then activates the whole release.
+//! Applies dictionary commands. A whole release is stored chunk by chunk, and then activated. From a difference, every
+//! replica generates the next release and stores it in the same way, so readers know only whole releases.
 
 use super::{CommandContext, invalid};
 use crate::registry::command::{RELEASE_CHUNK_BYTES_MAX, RELEASES_READ_FROM};
+use crate::registry::governance::{DIFFERENCE_BYTES_MAX, Publication, publication_key};
 use crate::registry::keys;
 use crate::registry::response::{Refusal, Response};
 use crate::registry::row::{release_bytes, store};
+use cpi::dictionary::difference::{Difference, DifferenceError};
 use cpi::dictionary::{Dictionary, LoadDictionaryError};
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Maximum number of chunks in one dictionary release.
 const CHUNKS_MAX: u32 = 256;
@@ -49,30 +54,109 @@ impl CommandContext<'_, '_> {
             return Err(invalid("sha256", "the digest of all pieces together"));
         }
         if self.summary.ring_version >= RELEASES_READ_FROM {
-            self.read_release(release, &document)?;
+            self.check_release(release, &document)?;
         }
-        self.summary.release = release;
-        store(self.kv, keys::join(keys::RELEASES, &[&release.to_be_bytes()]), &(chunks, *sha256, self.summary.time));
-        Ok(Response::ReleaseActive { release })
+
+        let response = self.make_active(release, chunks, *sha256);
+        if self.has_electorate() {
+            let publication = self.own_publication();
+            store(self.kv, publication_key(release), &publication);
+            self.drop_outdated_changes();
+        }
+        Ok(response)
     }
 
-    /// Checks that `document` is dictionary release `release` and a valid successor of the previous one.
-    fn read_release(&self, release: u32, document: &[u8]) -> Result<(), Refusal> {
+    fn make_active(&mut self, release: u32, chunks: u32, sha256: [u8; 32]) -> Response {
+        self.summary.release = release;
+        store(self.kv, keys::join(keys::RELEASES, &[&release.to_be_bytes()]), &(chunks, sha256, self.summary.time));
+        Response::ReleaseActive { release }
+    }
+
+    /// Checks that `document` is dictionary release `release`, a valid successor of the previous one, and one that the
+    /// signer may publish alone.
+    fn check_release(&self, release: u32, document: &[u8]) -> Result<(), Refusal> {
         let loaded = Dictionary::load(document).map_err(not_a_release)?;
         if loaded.release() != release {
             return Err(invalid("pieces.release", format!("{release}, not {}", loaded.release())));
         }
-        // Skip invalid releases, which ring versions before 4 could activate. No node has loaded those.
-        let before = (2..release)
-            .rev()
-            .filter_map(|number| release_bytes(self.kv, number))
-            .find_map(|bytes| Dictionary::load(&bytes).ok());
-        let followed = match before {
-            Some(before) => loaded.follows(&before),
-            None => loaded.follows(&Dictionary::first()),
-        };
-        followed.map_err(not_a_release)
+
+        let before = self.dictionary();
+        loaded.follows(&before).map_err(not_a_release)?;
+        if self.has_electorate() {
+            self.check_signer_suffices(&Difference::between(&before, &loaded), &before)?;
+        }
+        Ok(())
     }
+
+    /// The newest valid release. Ring versions before 4 could activate invalid ones, which no node has loaded.
+    fn dictionary(&self) -> Arc<Dictionary> {
+        let mut stored = (2..=self.summary.release).rev().filter_map(|number| release_bytes(self.kv, number));
+        stored.find_map(|bytes| Dictionary::load(&bytes).ok()).map_or_else(Dictionary::first, Arc::new)
+    }
+
+    fn check_signer_suffices(&self, difference: &Difference, base: &Dictionary) -> Result<(), Refusal> {
+        let tally = self.electorate().tally(&BTreeSet::from([self.signer.member]));
+        if !tally.is_enough() && difference.needs_vote(base) {
+            return Err(Refusal::NeedsApprovals { have: tally.have(), need: tally.need });
+        }
+        Ok(())
+    }
+
+    fn own_publication(&self) -> Publication {
+        Publication { publisher: self.signer.member, approvers: BTreeSet::new() }
+    }
+
+    pub(super) fn add_entries(&mut self, difference: &[u8]) -> Result<Response, Refusal> {
+        self.check_signer_suffices(&decode(difference)?, &self.dictionary())?;
+
+        let response = self.apply_difference(difference, &self.own_publication())?;
+        self.drop_outdated_changes();
+        Ok(response)
+    }
+
+    /// The document of the release that `difference` makes of the active one.
+    pub(super) fn next_release(&self, difference: &[u8]) -> Result<Vec<u8>, Refusal> {
+        let now = i64::try_from(self.summary.time.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+        let today = jiff::tz::Offset::UTC.to_datetime(now.unwrap_or_default()).date();
+
+        let next = decode(difference)?.apply(&self.dictionary(), today).map_err(|error| match error {
+            DifferenceError::Empty => invalid("difference", "at least one change"),
+            DifferenceError::Outdated { table, key } => {
+                let key: String = key.chars().take(QUOTED_MAX).collect();
+                invalid(table.name(), format!("the entry {key} as it was, but it has been added or changed meanwhile"))
+            }
+            DifferenceError::Invalid(error) => not_a_release(error),
+        })?;
+
+        let mut document = next.to_document();
+        document.release = self.summary.release + 1;
+        let bytes = serde_json::to_vec(&document).expect("a release has only plain fields");
+        if bytes.len() > Dictionary::BYTES_MAX {
+            return Err(not_a_release(LoadDictionaryError::TooLarge { bytes: bytes.len() }));
+        }
+        Ok(bytes)
+    }
+
+    pub(super) fn apply_difference(&mut self, difference: &[u8], by: &Publication) -> Result<Response, Refusal> {
+        let document = self.next_release(difference)?;
+        let release = self.summary.release + 1;
+
+        let mut chunks = 0;
+        for bytes in document.chunks(RELEASE_CHUNK_BYTES_MAX) {
+            self.publish(release, chunks, bytes)?;
+            chunks += 1;
+        }
+
+        store(self.kv, publication_key(release), by);
+        Ok(self.make_active(release, chunks, Sha256::digest(&document).into()))
+    }
+}
+
+fn decode(difference: &[u8]) -> Result<Difference, Refusal> {
+    if difference.len() > DIFFERENCE_BYTES_MAX {
+        return Err(invalid("difference", format!("at most {DIFFERENCE_BYTES_MAX} bytes")));
+    }
+    Difference::from_bytes(difference).map_err(|_| invalid("difference", "the JSON of a dictionary's difference"))
 }
 
 /// The refusal for an invalid release. Its text, and the rules of [`Dictionary::load`], affect the replica hash. Both

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_core::envelope::{Envelope, Federation, StatementKind};
 use consensus_core::registry::command::JoinRequest;
+use consensus_core::registry::governance::ELECTORATE_FROM;
 use consensus_core::registry::internal::Command;
 use consensus_core::registry::{Admission, Genesis, MemberRecord, Refusal, RegistryReader, Response, Standing};
 use consensus_core::time::Timestamp;
@@ -19,7 +20,7 @@ use cpi::resource::RegionPlace;
 use node_identity::Signer;
 use node_mesh::{JoinHandler, JoinPeer};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -77,7 +78,22 @@ pub(super) struct WaitingJoin {
     pub need: u32,
 }
 
+/// What the announcement of a pending join lacks for the list of proposals. JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct JoinDetails {
+    /// The digest that an approval signs.
+    pub request: [u8; 32],
+    pub invitation_nonce: [u8; 16],
+    pub inviter: MemberId,
+    pub approvers: BTreeSet<MemberId>,
+    pub since: Timestamp,
+    pub expires_at: Timestamp,
+}
+
 struct Waiting {
+    since: Timestamp,
+    /// The newest ring version that the joiner supports.
+    ring_version: u32,
     token: Token,
     request: Vec<u8>,
     body: JoinRequest,
@@ -208,6 +224,20 @@ impl AdmissionHandler {
         waiting.values().map(join).collect()
     }
 
+    /// The details of the joins that wait here.
+    pub(super) fn details(&self) -> Vec<JoinDetails> {
+        let reader = self.registry.reader();
+        let details = |(request, waiting): (&[u8; 32], &Waiting)| JoinDetails {
+            request: *request,
+            invitation_nonce: waiting.body.invitation_nonce,
+            inviter: waiting.token.invitation.inviter,
+            approvers: self.approvers(waiting).iter().filter_map(|key| reader.owner_of_key(key)).collect(),
+            since: waiting.since,
+            expires_at: waiting.token.invitation.expires_at,
+        };
+        self.waiting().iter().map(details).collect()
+    }
+
     /// The federation being joined.
     pub(super) fn federation(&self) -> Federation {
         self.signer.federation()
@@ -239,12 +269,18 @@ impl AdmissionHandler {
         }
     }
 
-    /// The approvals that a join has and needs. This member counts implicitly only if it issued the invitation; merely
+    /// The keys that have approved a join. This member counts implicitly only if it issued the invitation; merely
     /// proposing is not approval.
-    fn count(&self, waiting: &Waiting) -> (u32, u32) {
+    fn approvers(&self, waiting: &Waiting) -> Vec<[u8; 32]> {
         let inviting = Some(&waiting.token.signing_key).filter(|key| **key == self.signer.public_key());
-        let approvers = waiting.approvals.keys().chain(inviting);
-        let tally = self.registry.reader().admission_tally(&waiting.token.invitation.enterprises, approvers);
+        waiting.approvals.keys().chain(inviting).copied().collect()
+    }
+
+    /// The approvals that a join has and needs.
+    fn count(&self, waiting: &Waiting) -> (u32, u32) {
+        let codes = &waiting.token.invitation.enterprises;
+        let id = Admission::approval_of(&waiting.request, codes);
+        let tally = self.registry.reader().join_tally(&id, codes, &self.approvers(waiting));
         tally.map_or((0, 1), |tally| (tally.have(), tally.need))
     }
 
@@ -277,7 +313,7 @@ impl AdmissionHandler {
     }
 
     /// Handles one request from a joiner.
-    async fn answer(&self, peer: &JoinPeer, ask: Ask) -> Answer {
+    async fn answer(&self, peer: &JoinPeer, ask: Ask, ring_version: u32) -> Answer {
         let refused = |error: InvitationError| Answer::Refused { reason: error.to_string() };
         let token = match Token::open(ask.invitation) {
             Ok(token) => token,
@@ -297,15 +333,24 @@ impl AdmissionHandler {
         let request = Admission::approval_of(&ask.request, &token.invitation.enterprises);
         {
             let mut waiting = self.waiting();
-            if !waiting.contains_key(&request) {
+            if let Some(known) = waiting.get_mut(&request) {
+                known.ring_version = ring_version;
+            } else {
                 // Keep only each joiner's latest request. Requests of other joiners with the same region name are kept.
-                let now = (self.now)();
-                waiting.retain(|_, other| other.signing_key != signing_key && now < other.token.invitation.expires_at);
+                waiting.retain(|_, other| other.signing_key != signing_key);
                 if waiting.len() >= WAITING_MAX {
                     return Answer::Unavailable { reason: "too many joins are waiting for approval".into() };
                 }
                 // The invitation is the inviter's approval.
-                let fresh = Waiting { token, request: ask.request, body, signing_key, approvals: BTreeMap::new() };
+                let fresh = Waiting {
+                    since: (self.now)(),
+                    ring_version,
+                    token,
+                    request: ask.request,
+                    body,
+                    signing_key,
+                    approvals: BTreeMap::new(),
+                };
                 waiting.insert(request, fresh);
             }
         }
@@ -354,8 +399,13 @@ impl AdmissionHandler {
     /// pending.
     pub(super) async fn try_admit(&self, request: &[u8; 32]) -> Option<Answer> {
         let (admission, keys) = {
-            let waiting = self.waiting();
-            let waiting = waiting.get(request)?;
+            let mut all = self.waiting();
+            if let Some(reason) = self.version_problem(all.get(request)?) {
+                all.remove(request);
+                return Some(Answer::Refused { reason });
+            }
+
+            let waiting = all.get(request)?;
             let (have, need) = self.count(waiting);
             if have < need {
                 return Some(Answer::Waiting { have, need });
@@ -384,10 +434,23 @@ impl AdmissionHandler {
         })
     }
 
-    /// The pending joins, after dropping those whose invitation was revoked.
+    /// Why the joiner's release could not follow the registry.
+    fn version_problem(&self, waiting: &Waiting) -> Option<String> {
+        let active = self.registry.reader().summary()?.ring_version;
+        (waiting.ring_version < active).then(|| {
+            format!(
+                "the federation uses ring version {active}, which this region's release lacks: install Causeway {} or \
+                 later, and join again with the same invitation",
+                env!("CARGO_PKG_VERSION")
+            )
+        })
+    }
+
+    /// The pending joins, after dropping those whose invitation has expired or was revoked.
     fn waiting(&self) -> MutexGuard<'_, BTreeMap<[u8; 32], Waiting>> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.retain(|_, join| !self.is_revoked(&join.token.invitation));
+        let now = (self.now)();
+        waiting.retain(|_, join| now < join.token.invitation.expires_at && !self.is_revoked(&join.token.invitation));
         waiting
     }
 }
@@ -415,8 +478,9 @@ pub(super) fn request_of(approval: &Envelope) -> Option<[u8; 32]> {
 #[async_trait]
 impl JoinHandler for AdmissionHandler {
     async fn on_join(&self, peer: JoinPeer, frame: Bytes) -> Result<Bytes, String> {
-        let ask = Ask::from_bytes(&frame).map_err(|error| error.to_string())?;
-        let response = self.answer(&peer, ask).await;
+        let (ask, ring_version) = Ask::from_bytes(&frame).map_err(|error| error.to_string())?;
+        // Only releases before ring version 8 declare none.
+        let response = self.answer(&peer, ask, ring_version.unwrap_or(ELECTORATE_FROM - 1)).await;
         if let Answer::Refused { reason } = &response {
             let key = node_mesh::peer_name(&peer.transport_key).unwrap_or_default();
             tracing::warn!(peer = %key, reason, "refused join request");

@@ -3,24 +3,26 @@
 //!
 //! ```text
 //! admitter --Waiting{joins}-->            every member, repeatedly while a join is pending
+//! admitter --JoinDetails-->               likewise, since 0.5.0: who has approved, and until when it waits
 //! admitter <--Approvals{signed here}--    response: that member's approvals of those joins
 //! approver --Approve{approval}-->         the admitter, immediately; if it is offline, its next Waiting collects it
 //! ```
 //! An approval contains only a digest, which covers the joiner's request and the enterprise codes that it would be
 //! admitted with. The registry does the final count and verification; this module cannot admit anyone by itself.
 
-use super::admission::{AdmissionHandler, PendingJoin, WaitingJoin, request_of};
+use super::admission::{AdmissionHandler, JoinDetails, PendingJoin, WaitingJoin, request_of};
 use super::joiner::check_proofs;
 use super::{ApproveError, InvitationError};
 use consensus_core::envelope::Envelope;
 use consensus_core::registry::MemberRecord;
 use consensus_core::registry::command::{Admission, JoinRequest};
+use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use node_mesh::{Codec, Endpoint, MeshHandle};
 use node_registry::transport::RegistryTopic;
 use node_telemetry::background::Ticks;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -41,6 +43,7 @@ const ENDPOINT: Endpoint<ApprovalMessage, Reply> = RegistryTopic::Admission
     .endpoint("membership.approvals", Codec::bincode::<VERSION>(), Codec::bincode::<VERSION>())
     .bytes_max(NOTE_BYTES_MAX, NOTE_BYTES_MAX)
     .timeout(Duration::from_secs(10));
+const DETAILS: Endpoint<Vec<JoinDetails>, ()> = Endpoint::new("membership.join_details").bytes_max(64 << 10, 64);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum ApprovalMessage {
@@ -62,6 +65,26 @@ struct RemoteJoin {
     at: Instant,
     /// This member's approval of it.
     approval: Option<Vec<u8>>,
+    /// When this node learned of it.
+    since: Timestamp,
+    details: Option<JoinDetails>,
+}
+
+/// A pending join with its votes, as far as this node knows them.
+pub(crate) struct JoinVotes {
+    pub pending: PendingJoin,
+    pub invitation_nonce: [u8; 16],
+    pub inviter: MemberId,
+    pub approvers: BTreeSet<MemberId>,
+    pub since: Timestamp,
+    pub expires_at: Option<Timestamp>,
+}
+
+impl JoinVotes {
+    fn new(pending: PendingJoin, details: JoinDetails) -> Self {
+        let JoinDetails { invitation_nonce, inviter, approvers, since, expires_at, .. } = details;
+        Self { pending, invitation_nonce, inviter, approvers, since, expires_at: Some(expires_at) }
+    }
 }
 
 /// Exchanges approvals for joins pending at any member.
@@ -114,6 +137,50 @@ impl Approvals {
         all
     }
 
+    /// Like [`Self::pending`], with the votes.
+    pub(crate) fn votes(&self) -> Vec<JoinVotes> {
+        let own = self.admission.details();
+        let with_votes = |pending: PendingJoin| match own.iter().find(|details| details.request == pending.request) {
+            Some(details) => Some(JoinVotes::new(pending, details.clone())),
+            None => self.remote_votes(pending),
+        };
+        self.pending().into_iter().filter_map(with_votes).collect()
+    }
+
+    fn remote_votes(&self, pending: PendingJoin) -> Option<JoinVotes> {
+        let seen = self.seen();
+        let ((admitter, _), remote) = seen.iter().find(|((_, request), _)| *request == pending.request)?;
+
+        let mut votes = match remote.details.clone() {
+            Some(details) => JoinVotes::new(pending, details),
+            // A joiner asks its inviter.
+            None => JoinVotes {
+                pending,
+                invitation_nonce: remote.body.invitation_nonce,
+                inviter: *admitter,
+                approvers: BTreeSet::from([*admitter]),
+                since: remote.since,
+                expires_at: None,
+            },
+        };
+        votes.approvers.extend(remote.approval.as_ref().map(|_| self.mesh.me()));
+        Some(votes)
+    }
+
+    /// Serves the calls that [`Self::serve_peers`] does not, because releases before 0.5.0 lack them.
+    #[doc(hidden)]
+    pub fn serve_details(self: Arc<Self>) {
+        self.mesh.clone().serve(DETAILS, self, |approvals, from, all| async move {
+            let mut seen = approvals.seen();
+            for details in all {
+                if let Some(remote) = seen.get_mut(&(from, details.request)) {
+                    remote.details = Some(details);
+                }
+            }
+            Ok(())
+        });
+    }
+
     /// Approves `request` as this member, wherever it is pending. Returns `Ok(None)` if more approvals are needed, or
     /// if the admitting member is unreachable and will collect the approval later.
     pub async fn approve(&self, request: &[u8; 32]) -> Result<Option<MemberRecord>, ApproveError> {
@@ -155,13 +222,26 @@ impl Approvals {
         reply.inspect_err(|error| tracing::debug!(%error, "no response to admission message")).ok()
     }
 
+    async fn announce(&self, to: MemberId, note: &ApprovalMessage) -> Option<Reply> {
+        let reply = self.send(to, note).await?;
+
+        let mut details = self.admission.details();
+        details.truncate(JOINS_PER_MEMBER_MAX);
+        if !details.is_empty()
+            && let Err(error) = self.mesh.call(DETAILS, to, &details).await
+        {
+            tracing::debug!(member = %to, %error, "failed to send the details of pending joins");
+        }
+        Some(reply)
+    }
+
     /// Announces this member's pending joins and collects approvals until `stop` is cancelled. Run it once per node.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut announced = false;
         let mut ticks = Ticks::delayed(ANNOUNCE_INTERVAL, &stop);
         while ticks.next().await {
-            // Joins that need only one approval are not announced.
-            let waiting = self.admission.waiting_joins().into_iter().filter(|join| join.need > 1);
+            // Joins for which this member's approval is enough are not announced.
+            let waiting = self.admission.waiting_joins().into_iter().filter(|join| join.need > 1 || join.have == 0);
             let joins: Vec<WaitingJoin> = waiting.take(JOINS_PER_MEMBER_MAX).collect();
             // Announce an empty list once, so others drop their entries.
             if joins.is_empty() && !std::mem::take(&mut announced) {
@@ -172,9 +252,9 @@ impl Approvals {
             let mut asked = JoinSet::new();
             for peer in self.mesh.peers().into_iter().filter(|peer| peer.connected) {
                 let (me, note) = (Arc::clone(&self), note.clone());
-                asked.spawn(async move { (peer.member, me.send(peer.member, &note).await) });
+                asked.spawn(async move { (peer.member, me.announce(peer.member, &note).await) });
             }
-            let mut requests = std::collections::BTreeSet::new();
+            let mut requests = BTreeSet::new();
             while let Some(answered) = asked.join_next().await {
                 let Ok((from, Some(Reply::Approvals { approvals }))) = answered else { continue };
                 let taken = approvals.into_iter().take(JOINS_PER_MEMBER_MAX);
@@ -216,8 +296,10 @@ impl Approvals {
             // An approval carries over only for the same digest, not for the same region name.
             let approval = before.and_then(|before| before.approval.clone());
             approvals.extend(approval.clone());
+            let since = before.map_or_else(node_api::time::now, |before| before.since);
+            let details = before.and_then(|before| before.details.clone());
             if before.is_some() || seen.len() < JOINS_MAX {
-                seen.insert(place, RemoteJoin { join, body, at: Instant::now(), approval });
+                seen.insert(place, RemoteJoin { join, body, at: Instant::now(), approval, since, details });
             }
         }
         Ok(Reply::Approvals { approvals })
@@ -244,3 +326,6 @@ fn golden_messages() {
     golden::binary::<ApprovalMessage>("messages/approval-request", VERSION);
     golden::binary::<Reply>("messages/approval-response", VERSION);
 }
+
+#[cfg(test)]
+golden::calls!(DETAILS);

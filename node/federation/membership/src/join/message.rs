@@ -1,13 +1,16 @@
-//! Messages between a joiner and the admitting member. Format version 1.
+//! Messages between a joiner and the admitting member. Format version 1, and version 2 of the request.
 
 use super::RosterSeed;
 use consensus_core::codec;
 use consensus_core::codec::CodecError;
 use consensus_core::registry::Genesis;
+use consensus_core::registry::command::RING_VERSION_MAX;
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 1;
+/// The request is followed by the newest ring version that the joiner supports.
+const DECLARING_VERSION: u8 = 2;
 /// Maximum request size: two envelopes.
 pub(super) const ASK_BYTES_MAX: usize = 32 << 10;
 /// Maximum response size: a full roster.
@@ -40,8 +43,18 @@ impl Ask {
         codec::encode(VERSION, self).expect("a request has only plain fields")
     }
 
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
-        codec::decode(VERSION, bytes, ASK_BYTES_MAX)
+    /// Encodes it with this release's ring version. Members before 0.5.0 cannot decode that.
+    pub fn to_declaring_bytes(&self) -> Vec<u8> {
+        codec::encode(DECLARING_VERSION, &(self, RING_VERSION_MAX)).expect("a request has only plain fields")
+    }
+
+    /// Decodes either form. The second value is the joiner's ring version, if it has declared one.
+    pub fn from_bytes(bytes: &[u8]) -> Result<(Self, Option<u32>), CodecError> {
+        if bytes.first() != Some(&DECLARING_VERSION) {
+            return Ok((codec::decode(VERSION, bytes, ASK_BYTES_MAX)?, None));
+        }
+        let (ask, ring_version) = codec::decode(DECLARING_VERSION, bytes, ASK_BYTES_MAX)?;
+        Ok((ask, Some(ring_version)))
     }
 }
 
@@ -58,5 +71,6 @@ impl Answer {
 #[test]
 fn golden_messages() {
     golden::binary::<Ask>("messages/join-request", VERSION);
+    golden::binary::<(Ask, u32)>("messages/join-request-declaring", DECLARING_VERSION);
     golden::binary::<Answer>("messages/join-response", VERSION);
 }

@@ -15,7 +15,7 @@ mod admission;
 mod approvals;
 mod error;
 mod founding;
-mod initial_policy;
+pub(crate) mod initial_policy;
 mod invitation;
 mod issued;
 mod joiner;
@@ -26,6 +26,7 @@ mod tests;
 
 pub use admission::{AdmissionHandler, AdmissionRegistry, PendingJoin};
 pub use approvals::Approvals;
+pub(crate) use approvals::JoinVotes;
 pub use error::{ApproveError, InitError, InvitationError, InviteError, JoinError, MembershipError};
 pub use founding::{Founding, found};
 pub use initial_policy::{InitialPolicyError, apply_initial_policy, found_with_approvals};

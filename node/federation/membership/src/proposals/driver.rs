@@ -13,6 +13,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::{ContentDigest, MemberId};
 use node_identity::{Signer, SignerError};
 use node_mesh::{GossipVerdict, MeshHandle, PeerEvent, Topic};
+use node_registry::ring_version::Governor;
 use node_storage::{Table, tables};
 use node_telemetry::metrics::{Metrics, RefusedReason};
 use rand::seq::IndexedRandom as _;
@@ -149,6 +150,16 @@ impl ProposalDriver {
     /// Returns the open proposals known to this node.
     pub fn open_proposals(&self) -> Vec<OpenProposal> {
         self.table().views(&self.registry().reader())
+    }
+
+    /// Who has voted for the proposal `id`, and when each vote expires. The oldest vote is first.
+    pub(crate) fn expiries(&self, id: &[u8; 32]) -> Vec<(Timestamp, MemberId)> {
+        self.table().expiries(id)
+    }
+
+    /// Submits commands of ring version 8 as this member.
+    pub(crate) fn governor(&self) -> Governor {
+        Governor::new(self.registry().clone(), self.0.parts.signer.clone())
     }
 
     /// The persisted votes.

@@ -113,6 +113,8 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<node_api::credit::AppealView>(crate::credit::APPEALS, &[]);
     check::<node_api::credit::ProbeView>(crate::credit::PROBES, &[]);
     check::<identifiers::ReleaseView>(dict::RELEASES, &[]);
+    check::<node_api::dictionary_changes::ReleaseDetail>(dict::HISTORY, &["entries"]);
+    check::<node_api::proposals::ChangeView>(dict::CHANGES, &[]);
     check::<identifiers::IdentifierView>(id::COLUMNS, &[]);
     check::<identifiers::RevisionView>(id::HISTORY, &[]);
     check::<identifiers::StatisticsRow>(id::STATISTICS, &["capacity"]);
@@ -121,6 +123,8 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<identifiers::RegistryStatusView>(registry::STATUS, &[]);
     check::<members::MemberView>(member::COLUMNS, &[]);
     check::<members::PolicyView>(member::POLICY, &[]);
+    check::<node_api::proposals::ProposalView>(crate::proposal::COLUMNS, &["votes", "expires_in"]);
+    check::<node_api::proposals::ChangeView>(crate::proposal::CHANGES, &[]);
     check::<PoolRow>(
         pool::COLUMNS,
         &["servers", "price", "core_price", "memory_price", "storage_price", "egress_price", "spot", "condition"],

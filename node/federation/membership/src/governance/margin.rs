@@ -1,0 +1,189 @@
+//! Who is counted, and whether the members that this node reaches are enough to decide.
+
+use super::Governance;
+use super::describe::period;
+use adapter_contract::sync::lock;
+use consensus_core::registry::governance::{Electorate, VotingStatus};
+use consensus_core::registry::{MemberRecord, RegistryReader};
+use consensus_core::time::Timestamp;
+use node_api::proposals::{ElectorView, GovernanceView, MarginState, VotingState};
+use node_api::time::{now, rfc3339};
+
+/// The most regions that a message names.
+const NAMES_MAX: usize = 8;
+/// The first release with ring version 8.
+const FIRST_RELEASE: [u32; 2] = [0, 5];
+
+impl Governance {
+    /// The electorate and its margin; `None` until this node has a copy of the registry.
+    pub fn overview(&self) -> Option<GovernanceView> {
+        let reader = self.parts.registry.reader();
+        let electorate = reader.electorate()?;
+        let roster = reader.roster();
+        let members: Vec<ElectorView> =
+            roster.iter().map(|record| self.elector(record, &reader, &electorate)).collect();
+
+        let counted = members.iter().filter(|member| member.voting == VotingState::Counted);
+        let margin = Margin {
+            counted: electorate.size() as u32,
+            need: electorate.need(),
+            away: counted.filter(|member| member.away_s.is_some()).map(|member| member.region.clone()).collect(),
+            notice_ms: reader.rules().notice_ms,
+            has_quorum: self.has_quorum(),
+        };
+
+        let is_enforced = self.parts.governor.is_enabled();
+        Some(GovernanceView {
+            is_enforced,
+            waits_for: if is_enforced { Vec::new() } else { self.older_or_away() },
+            rules: super::rules::view(&reader),
+            counted: margin.counted,
+            reachable: margin.reachable(),
+            need: margin.need,
+            admission_need: electorate.admission_need(),
+            margin: margin.state(),
+            summary: margin.summary(),
+            next_step: margin.next_step(),
+            members,
+        })
+    }
+
+    fn elector(&self, record: &MemberRecord, reader: &RegistryReader, electorate: &Electorate<'_>) -> ElectorView {
+        let member = record.member;
+        let elector = reader.elector(member);
+        let is_away = member != self.parts.me && !self.parts.mesh.is_connected(member);
+        let away_ms = is_away.then(|| lock(&self.attendance).away_ms(member).unwrap_or(0));
+
+        let (voting, changes_at) = match electorate.status(member) {
+            VotingStatus::Counted => {
+                let left_ms = reader.rules().notice_ms.zip(away_ms).map(|(notice, away)| notice.saturating_sub(away));
+                (VotingState::Counted, left_ms.map(|left_ms| Timestamp(now().0 + left_ms)))
+            }
+            VotingStatus::Probation => {
+                let ballot = elector.probation.and_then(|id| reader.ballot(&id));
+                let unopposed = ballot.filter(|ballot| !electorate.is_opposed(&ballot.against));
+                (VotingState::Probation, unopposed.map(|ballot| self.end_of_probation(member, &ballot, reader)))
+            }
+            VotingStatus::Dormant => (VotingState::Dormant, None),
+            VotingStatus::Inactive => (VotingState::Suspended, None),
+        };
+
+        ElectorView {
+            id: member.to_string(),
+            region: record.place.region.to_string(),
+            voting,
+            away_s: away_ms.map(|ms| ms / 1_000),
+            changes_at: changes_at.map(rfc3339),
+            is_outbound_only: elector.is_outbound_only,
+        }
+    }
+
+    fn older_or_away(&self) -> Vec<String> {
+        let peers = self.parts.mesh.peers().into_iter();
+        let blocking = peers.filter(|peer| !peer.connected || peer.agent.as_deref().is_some_and(is_older));
+        blocking.map(|peer| peer.region.to_string()).collect()
+    }
+}
+
+fn is_older(agent: &str) -> bool {
+    let numbers = agent.trim_start_matches("causeway/").split('.').take(2);
+    numbers.map(|number| number.parse().unwrap_or(0)).lt(FIRST_RELEASE)
+}
+
+struct Margin {
+    counted: u32,
+    need: u32,
+    /// The counted regions that are away.
+    away: Vec<String>,
+    notice_ms: Option<u64>,
+    has_quorum: bool,
+}
+
+impl Margin {
+    fn reachable(&self) -> u32 {
+        self.counted.saturating_sub(self.away.len() as u32)
+    }
+
+    fn state(&self) -> MarginState {
+        match self.reachable().checked_sub(self.need) {
+            None => MarginState::Lost,
+            Some(spare) if !self.away.is_empty() && spare as usize <= self.away.len() => MarginState::Shrinking,
+            Some(_) => MarginState::Sufficient,
+        }
+    }
+
+    fn summary(&self) -> String {
+        let Self { counted, need, .. } = self;
+        let reachable = self.reachable();
+        let facts = format!("a decision needs {need} of the {counted} counted members, and {reachable} can be reached");
+
+        match self.state() {
+            MarginState::Sufficient => facts,
+            MarginState::Shrinking => format!("{facts}; if {} more go, no vote can pass", reachable - need + 1),
+            MarginState::Lost => format!("no vote can pass: {facts}"),
+        }
+    }
+
+    fn next_step(&self) -> String {
+        let mut away = self.away[..self.away.len().min(NAMES_MAX)].join(", ");
+        if self.away.len() > NAMES_MAX {
+            away.push_str(&format!(" and {} more", self.away.len() - NAMES_MAX));
+        }
+
+        let missing = self.need.saturating_sub(self.reachable());
+        let bring_back = format!("bring back {missing} of {away}, from a backup if necessary");
+        let can_attest = self.has_quorum && 2 * self.reachable() >= self.counted;
+
+        match (self.state(), self.notice_ms) {
+            (MarginState::Sufficient, _) => String::new(),
+            (MarginState::Shrinking, Some(notice_ms)) => {
+                format!(
+                    "contact {away}; a member leaves the count after {} away, or if you expel it",
+                    period(notice_ms)
+                )
+            }
+            (MarginState::Shrinking, None) => format!(
+                "contact {away}; while votes still pass, expel those that are gone, and let absent members leave the \
+                 count with `causeway member policy --notice-period 14d`"
+            ),
+            (MarginState::Lost, Some(notice_ms)) if can_attest => {
+                format!("{bring_back}, or wait: after {} away they leave the count, and votes pass", period(notice_ms))
+            }
+            (MarginState::Lost, _) if !self.has_quorum => {
+                format!("check this node's own network with `causeway member test`; if that works, {bring_back}")
+            }
+            (MarginState::Lost, _) => format!("{bring_back}; if that is impossible, found a new federation"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of_thirty(away: usize, notice_ms: Option<u64>) -> Margin {
+        let away = (0..away).map(|number| format!("r{number}")).collect();
+        Margin { counted: 30, need: 16, away, notice_ms, has_quorum: true }
+    }
+
+    #[test]
+    fn the_margin_shrinks_once_half_of_it_is_gone() {
+        use MarginState::{Lost, Shrinking, Sufficient};
+        let states = [0, 6, 7, 14, 15].map(|away| of_thirty(away, None).state());
+        assert_eq!(states, [Sufficient, Sufficient, Shrinking, Shrinking, Lost]);
+    }
+
+    #[test]
+    fn waiting_is_advised_only_if_enough_members_remain_to_attest() {
+        let advises_waiting = |away, notice_ms| of_thirty(away, notice_ms).next_step().contains("or wait");
+        assert!(advises_waiting(15, Some(60_000)));
+        assert!(!advises_waiting(16, Some(60_000)));
+        assert!(!advises_waiting(15, None));
+    }
+
+    #[test]
+    fn releases_before_0_5_are_older() {
+        let agents = ["causeway/0.4.0+58c263f", "causeway/0.5.0", "causeway/0.10.1", "causeway/1.0.0"];
+        assert_eq!(agents.map(is_older), [true, false, false, false]);
+    }
+}
