@@ -121,11 +121,11 @@ pub(crate) mod tests {
 
     #[test]
     fn a_release_keeps_its_own_entries_and_gains_the_built_in_chips_that_it_lacks() {
-        let release = Release::new(with_chip(&Dictionary::first(), "NVT4", "Our own T4"));
+        let release = Release::new(with_chip(&Dictionary::first(), "NVA40", "Our own A40"));
 
         assert!(release.published.chips.get("GENGPU").is_none());
         assert!(release.completed.chips.get("GENGPU").is_some());
-        assert_eq!(release.completed.chips.get("NVT4").unwrap().code.name, "Our own T4");
+        assert_eq!(release.completed.chips.get("NVA40").unwrap().code.name, "Our own A40");
         assert_eq!(release.completed.release(), release.published.release());
     }
 

@@ -155,7 +155,7 @@ fn overrides_of_the_pool_come_before_those_of_all_pools_and_the_dictionary() {
 fn an_override_must_name_one_accelerator() {
     for (name, model, expected) in [
         ("gpu", "A100", "name one"),
-        ("gpu", "V100-64GB", "did you mean NVV100S32?"),
+        ("gpu", "V100-64GB", "did you mean NVV100S32 or "),
         ("gpu", "EPYC 9654", "is a processor"),
         ("gpu", "fast", "is not in the dictionary"),
         ("*", "T4", "is not a name"),

@@ -84,6 +84,10 @@ pub struct ProposalView {
     pub region: Option<String>,
     /// What it would change.
     pub changes: Vec<ChangeView>,
+    /// What to know before voting on a change of the dictionary: the names and device ids of other entries that it uses,
+    /// and figures that seem implausible.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The region that proposed it, or that invited the joiner.
     pub proposer: String,
     /// The proposer's reason; may be empty.
@@ -140,7 +144,7 @@ pub struct ElectorView {
     pub region: String,
     /// Whether its votes count.
     pub voting: VotingState,
-    /// For how many seconds this node has had no connection to it while the registry worked; null if it is connected.
+    /// For how many seconds this node has had no connection to it; null if it is connected.
     pub away_s: Option<u64>,
     /// When it should become dormant, or its probation should end, by this node's measurement. RFC 3339 UTC.
     pub changes_at: Option<String>,

@@ -18,7 +18,7 @@ pub use editor::DictionaryEditor;
 #[doc(hidden)]
 pub use history::ReleaseHistory;
 #[doc(hidden)]
-pub use views::change_views;
+pub use {plan::cautions, views::change_views};
 
 pub(crate) use editor::ReleaseOutcome;
 pub(crate) use fields::load_release;

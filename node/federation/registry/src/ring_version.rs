@@ -131,8 +131,15 @@ impl Governor {
         let envelope = self.signer.seal_command(command.to_bytes())?.to_bytes();
         match self.handle.propose(envelope, COMMIT_WAIT).await {
             Ok(committed) => Ok(committed.response),
-            Err(ProposeError::NoQuorum | ProposeError::Stopped) => Err(RegistryError::NoQuorum.into()),
+            Err(ProposeError::NoQuorum | ProposeError::Stopped) => Err(no_quorum()),
             Err(ProposeError::Rejected(error)) => Err(RegistryError::Failed(error).into()),
         }
     }
+}
+
+/// The error of a change that, unlike a registration, is not kept for later.
+pub(crate) fn no_quorum() -> ApiError {
+    ApiError::from(RegistryError::NoQuorum).hint(
+        "This request is not kept for later: repeat it once `causeway registry status` shows a leader. Repeating is safe.",
+    )
 }

@@ -156,6 +156,9 @@ fn row(proposal: &Value, now: jiff::Timestamp) -> Value {
 
 fn show(output: &Output, proposal: &Reply<ProposalView>) -> Result<(), CliError> {
     print(&details(output, &proposal.json)?)?;
+    for warning in &proposal.warnings {
+        output.warn_always(warning);
+    }
     output.say(next_step(proposal));
 
     for CodeHoldersView { enterprise, regions } in &proposal.holders {

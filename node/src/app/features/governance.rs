@@ -61,7 +61,11 @@ fn vote_needed(proposal: ProposalView) -> Option<Fault> {
     let summary = format!("{proposer} proposes to {summary}. It has {have} of {need} votes{deadline}");
     let next_step =
         format!("read `causeway proposal get {id}`, then run `causeway proposal vote {id} for` or `against`");
-    Some(Fault::new(id, summary, &next_step, Vec::new()))
+
+    // An objection turns a notice into a vote that is needed, which is a new alert.
+    let is_opposed = proposal.kind == ProposalKind::Probation && proposal.expires_at.is_none();
+    let subject = if is_opposed { format!("{id} (opposed)") } else { id.to_owned() };
+    Some(Fault::new(&subject, summary, &next_step, Vec::new()))
 }
 
 fn margin_fault(overview: &GovernanceView) -> Fault {

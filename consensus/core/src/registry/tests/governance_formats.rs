@@ -13,7 +13,30 @@ use std::collections::BTreeSet;
 
 /// All of this is part of the replica hash, and may change only with a new ring version.
 const GOLDEN: &str = "\
-PLACEHOLDER
+command 03000001010301fb60ea0101010203776879
+command 030001025b5d00
+command 0301050505050505050505050505050505050505050505050505050505050505050501
+command 0302025b5d
+command 0303010301010401
+command 0304
+row 42
+  0301010301fc000819480000
+row 4a00000002
+  030200
+row 4c0000000000000006
+  030600000101000000
+row 4c0000000000000007
+  030701fbf0550000000000
+row 4c0000000000000008
+  0308000000019a9076dddda9f4b0051d628282f47d8e25d6454bad7c78b0d5c53e2af99e609a010500
+row 550505050505050505050505050505050505050505050505050505050505050505
+  030505050505050505050505050505050505050505050505050505050505050505000200fba86101fca8691948000102
+row 556168d650757e529e07f26195991a744cae4af8d179b9363f7b557597362db994
+  036168d650757e529e07f26195991a744cae4af8d179b9363f7b557597362db994020001010201fc000819480000010762656361757365fbc05d01fcc0651948010100
+row 559a9076dddda9f4b0051d628282f47d8e25d6454bad7c78b0d5c53e2af99e609a
+  039a9076dddda9f4b0051d628282f47d8e25d6454bad7c78b0d5c53e2af99e609a01080100fb6842000301020300
+release a7ae749b833406d63d81573c600a08e5435a30c44c197361d242bb54f5d34c75
+replica 3e0b00015a3f31e067d46d627312b2a3e1500fe6725d4de81c29f4935edb5560
 ";
 
 fn members(rng: &mut ChaCha8Rng) -> BTreeSet<MemberId> {
@@ -42,7 +65,7 @@ fn random_actions(rng: &mut ChaCha8Rng) -> [Action; 6] {
 }
 
 #[test]
-fn every_action_round_trips_and_a_truncated_one_counts_as_trailing_bytes() {
+fn every_action_round_trips_and_a_truncated_one_has_an_unknown_format() {
     for seed in 0..64 {
         for action in random_actions(&mut ChaCha8Rng::seed_from_u64(seed)) {
             let command = internal::Command::Govern(Box::new(action));
@@ -50,8 +73,9 @@ fn every_action_round_trips_and_a_truncated_one_counts_as_trailing_bytes() {
             assert_eq!(command.ring_version(), ELECTORATE_FROM);
             assert_eq!(internal::Command::from_bytes(&bytes).unwrap(), command, "seed {seed}");
 
+            // Earlier releases report the same error for a whole one, and halt.
             let truncated = internal::Command::from_bytes(&bytes[..bytes.len() - 1]);
-            assert!(matches!(truncated, Err(CodecError::Trailing { .. })), "seed {seed}");
+            assert!(matches!(truncated, Err(CodecError::Version { .. })), "seed {seed}");
         }
     }
 }

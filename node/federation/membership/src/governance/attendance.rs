@@ -49,6 +49,9 @@ impl Governance {
             if let Some(action) = action {
                 stop.run_until_cancelled(self.submit(action)).await;
             }
+            if contact.has_quorum {
+                stop.run_until_cancelled(self.parts.proposals.renew_stranded_votes()).await;
+            }
         }
     }
 

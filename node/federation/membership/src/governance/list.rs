@@ -6,9 +6,10 @@ use crate::join::JoinVotes;
 use crate::service::holders_view;
 use adapter_contract::sync::lock;
 use consensus_core::membership::{OpenProposal, now_for_votes};
-use consensus_core::registry::governance::{Ballot, Electorate, ProposalId, Subject};
+use consensus_core::registry::governance::{Ballot, Change, Electorate, ProposalId, Subject};
 use consensus_core::registry::{CodeHolders, Proposal, RegistryReader};
 use consensus_core::time::Timestamp;
+use cpi::dictionary::difference::Difference;
 use cpi::ids::MemberId;
 use node_api::proposals::{ProposalState, ProposalView, VoteChoice};
 use node_api::time::{now, rfc3339};
@@ -22,6 +23,13 @@ pub(super) enum Source {
 }
 
 impl Source {
+    /// The warnings of a change of the dictionary. They are too costly for every check of the alerts.
+    pub fn warnings(&self) -> Vec<String> {
+        let Self::Ballot(Subject::Change(Change::Dictionary { difference })) = self else { return Vec::new() };
+        let difference = Difference::from_bytes(difference).unwrap_or_default();
+        node_registry::dictionary::cautions(&difference, &adapter_contract::dictionary::active())
+    }
+
     /// The member that the proposal is about, which has no vote.
     pub fn about(&self) -> Option<MemberId> {
         match self {
@@ -36,6 +44,13 @@ pub(super) struct Listed {
     pub id: ProposalId,
     pub source: Source,
     pub view: ProposalView,
+}
+
+impl Listed {
+    /// The view with its warnings.
+    pub fn into_view(self) -> ProposalView {
+        ProposalView { warnings: self.source.warnings(), ..self.view }
+    }
 }
 
 /// What all kinds of proposal have in common.
@@ -162,6 +177,7 @@ impl Governance {
             summary: facts.description.summary,
             region: facts.description.region,
             changes: facts.description.changes,
+            warnings: Vec::new(),
             proposer: region(reader, facts.proposer),
             reason: facts.reason,
             in_favour: regions(reader, &in_favour),

@@ -6,6 +6,7 @@ use adapter_contract::sync::lock;
 use consensus_core::registry::governance::{Electorate, VotingStatus};
 use consensus_core::registry::{MemberRecord, RegistryReader};
 use consensus_core::time::Timestamp;
+use cpi::ids::MemberId;
 use node_api::proposals::{ElectorView, GovernanceView, MarginState, VotingState};
 use node_api::time::{now, rfc3339};
 
@@ -52,6 +53,8 @@ impl Governance {
         let member = record.member;
         let elector = reader.elector(member);
         let is_away = member != self.parts.me && !self.parts.mesh.is_connected(member);
+
+        // Only the time with a quorum counts towards dormancy.
         let away_ms = is_away.then(|| lock(&self.attendance).away_ms(member).unwrap_or(0));
 
         let (voting, changes_at) = match electorate.status(member) {
@@ -72,10 +75,16 @@ impl Governance {
             id: member.to_string(),
             region: record.place.region.to_string(),
             voting,
-            away_s: away_ms.map(|ms| ms / 1_000),
+            away_s: away_ms.map(|ms| ms.max(self.silent_ms(member)) / 1_000),
             changes_at: changes_at.map(rfc3339),
             is_outbound_only: elector.is_outbound_only,
         }
+    }
+
+    /// How long `member` has not responded while this node was running.
+    fn silent_ms(&self, member: MemberId) -> u64 {
+        let peer = self.parts.mesh.peers().into_iter().find(|peer| peer.member == member);
+        peer.and_then(|peer| peer.last_seen_ms).unwrap_or(self.started.elapsed().as_millis() as u64)
     }
 
     fn older_or_away(&self) -> Vec<String> {
@@ -107,6 +116,8 @@ impl Margin {
     fn state(&self) -> MarginState {
         match self.reachable().checked_sub(self.need) {
             None => MarginState::Lost,
+            // Where one vote is enough, this node can always decide.
+            Some(_) if self.need == 1 => MarginState::Sufficient,
             Some(spare) if !self.away.is_empty() && spare as usize <= self.away.len() => MarginState::Shrinking,
             Some(_) => MarginState::Sufficient,
         }
@@ -149,9 +160,11 @@ impl Margin {
             (MarginState::Lost, Some(notice_ms)) if can_attest => {
                 format!("{bring_back}, or wait: after {} away they leave the count, and votes pass", period(notice_ms))
             }
-            (MarginState::Lost, _) if !self.has_quorum => {
-                format!("check this node's own network with `causeway member test`; if that works, {bring_back}")
-            }
+            (MarginState::Lost, _) if self.reachable() <= 1 => format!(
+                "check this node's own network with `causeway member test`, and ask a member whether this region was \
+                 expelled; if neither explains it, {bring_back}"
+            ),
+            (MarginState::Lost, _) if !self.has_quorum => bring_back,
             (MarginState::Lost, _) => format!("{bring_back}; if that is impossible, found a new federation"),
         }
     }
@@ -171,6 +184,7 @@ mod tests {
         use MarginState::{Lost, Shrinking, Sufficient};
         let states = [0, 6, 7, 14, 15].map(|away| of_thirty(away, None).state());
         assert_eq!(states, [Sufficient, Sufficient, Shrinking, Shrinking, Lost]);
+        assert_eq!(Margin { need: 1, ..of_thirty(29, None) }.state(), Sufficient);
     }
 
     #[test]

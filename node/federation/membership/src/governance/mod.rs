@@ -32,6 +32,7 @@ use node_api::proposals::{ProposalState, ProposalView, VoteChoice};
 use node_mesh::MeshHandle;
 use node_registry::ring_version::Governor;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 /// The shortest start of an id that selects a proposal.
 const ID_DIGITS_MIN: usize = 8;
@@ -52,16 +53,17 @@ pub struct GovernanceParts {
 pub struct Governance {
     parts: GovernanceParts,
     attendance: Mutex<Attendance>,
+    started: Instant,
 }
 
 impl Governance {
     /// Restores the measured absences. Call [`Self::attend`] next.
     pub fn open(parts: GovernanceParts) -> Result<Self, StoreError> {
         let attendance = Mutex::new(attendance::load(&parts.records)?);
-        Ok(Self { parts, attendance })
+        Ok(Self { parts, attendance, started: Instant::now() })
     }
 
-    /// All open proposals, the oldest first.
+    /// All open proposals without their warnings, the oldest first.
     pub fn proposals(&self) -> Vec<ProposalView> {
         self.list().into_iter().map(|listed| listed.view).collect()
     }
@@ -112,11 +114,16 @@ impl Governance {
         };
 
         if !has_passed && let Some(listed) = self.list().into_iter().find(|listed| listed.id == id) {
-            return Ok(listed.view);
+            return Ok(listed.into_view());
         }
 
         // It has left the list, so the response is made from how it was before.
-        let region = describe::region(&self.parts.registry.reader(), self.parts.me);
+        let reader = self.parts.registry.reader();
+        let region = describe::region(&reader, self.parts.me);
+        if let Some(probation) = reader.ballot(&id).filter(|ballot| matches!(ballot.subject, Subject::Probation(_))) {
+            view.in_favour = describe::regions(&reader, &probation.in_favour);
+        }
+
         view.in_favour.retain(|other| *other != region);
         view.against.retain(|other| *other != region);
         view.own_vote = Some(choice);

@@ -1,6 +1,7 @@
 //! `/v1/proposals` and `/v1/governance`.
 
 use super::Governance;
+use super::list::Listed;
 use node_api::page::{Page, PageQuery, PageRequest};
 use node_api::problem::{ApiError, Code};
 use node_api::proposals::{GovernanceView, ProposalView, RulesChange, RulesOutcome, VoteRequest};
@@ -19,7 +20,7 @@ async fn proposals(
     let page = PageRequest::new(query.limit, query.page_token.as_deref(), "proposals")?;
     let order = |proposal: &ProposalView| format!("{}\n{}", proposal.opened_at, proposal.id);
 
-    let mut all = governance.proposals();
+    let mut all: Vec<ProposalView> = governance.list().into_iter().map(Listed::into_view).collect();
     all.sort_by_key(order);
     Ok(Json(page.cut(all, order)))
 }
@@ -32,7 +33,7 @@ async fn proposal(
     Path(id): Path<String>,
     Service(governance): Service<Arc<Governance>>,
 ) -> Result<Json<ProposalView>, ApiError> {
-    Ok(Json(governance.find(&id)?.view))
+    Ok(Json(governance.find(&id)?.into_view()))
 }
 
 /// Votes for or against a proposal, replacing this region's earlier vote. A vote against needs ring version 8 and the

@@ -157,6 +157,25 @@ impl ProposalDriver {
         self.table().expiries(id)
     }
 
+    /// Signs this member's votes again on the decided proposals that the registry would refuse as out of date, after a
+    /// week without a quorum or a leader with a wrong clock. They would otherwise stay enforced, but never be recorded.
+    pub(crate) async fn renew_stranded_votes(&self) {
+        let Some(summary) = self.registry().reader().summary() else { return };
+
+        for open in self.open_proposals().into_iter().filter(|open| open.tally.is_enough()) {
+            let me = self.mesh().me();
+            let expiries = self.expiries(&open.motion.digest());
+            let is_stranded = expiries.iter().any(|(until, member)| *member == me && *until <= summary.time);
+
+            if is_stranded
+                && !matches!(open.motion, Proposal::Recover { .. })
+                && let Err(error) = self.vote(open.motion, &open.reason).await
+            {
+                tracing::debug!(%error, "failed to renew a vote; will retry");
+            }
+        }
+    }
+
     /// Submits commands of ring version 8 as this member.
     pub(crate) fn governor(&self) -> Governor {
         Governor::new(self.registry().clone(), self.0.parts.signer.clone())

@@ -9,7 +9,7 @@ use super::plan::{Plan, next_release};
 use super::views::change_views;
 use super::{DictionaryService, PublishError, off_thread};
 use crate::interface::Registry;
-use crate::ring_version::Governor;
+use crate::ring_version::{Governor, no_quorum};
 use consensus_core::registry::Response;
 use consensus_core::registry::governance::{Action, Change, DIFFERENCE_BYTES_MAX};
 use consensus_core::registry::motion::REASON_CHARS_MAX;
@@ -55,7 +55,7 @@ impl DictionaryEditor {
 
         // A dry run also works without a quorum.
         if !dry_run {
-            self.registry.catch_up().await?;
+            self.registry.catch_up().await.map_err(|_| no_quorum())?;
         }
         let base = self.active()?;
         let day = self.service.today();
@@ -91,7 +91,7 @@ impl DictionaryEditor {
     /// Publishes the `document` that `release` was loaded from. If that needs the votes of other members, applies its
     /// plain additions and proposes the rest.
     pub(crate) async fn publish(&self, release: Dictionary, document: &[u8]) -> Result<ReleaseOutcome, ApiError> {
-        self.registry.catch_up().await?;
+        self.registry.catch_up().await.map_err(|_| no_quorum())?;
         let base = self.active()?;
         check_succession(&release, &base)?;
 

@@ -8,6 +8,8 @@ use cpi::dictionary::difference::{Difference, DifferenceError, EntryChange, Tabl
 use jiff::civil::Date;
 use node_api::problem::{ApiError, Code, FieldError};
 
+const CAUTIONS_MAX: usize = 10;
+
 /// A difference in two parts, either of which may be empty.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
@@ -68,6 +70,14 @@ impl Plan {
                     shows their versions. Plain additions work meanwhile.";
         Err(ApiError::new(Code::Conflict, detail).hint(hint))
     }
+}
+
+/// What the members should know before they vote on `difference`: the names that it claims, and implausible figures.
+#[doc(hidden)]
+pub fn cautions(difference: &Difference, base: &Dictionary) -> Vec<String> {
+    // Each claim is looked up in the whole dictionary.
+    let claims = difference.0.iter().take(CAUTIONS_MAX).filter_map(|change| describe_claim(change, base));
+    claims.chain(warnings_of(difference)).take(CAUTIONS_MAX).collect()
 }
 
 fn describe_claim(change: &EntryChange, base: &Dictionary) -> Option<String> {

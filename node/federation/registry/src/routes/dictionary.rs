@@ -87,10 +87,10 @@ pub async fn release_changes(
 #[utoipa::path(post, path = "/v1/dictionary/changes", tag = "dictionary", request_body = DictionaryChangeRequest,
     responses((status = 200, description = "What was applied, and what was proposed", body = DictionaryChangeOutcome)))]
 pub async fn change(
-    Service(editor): Service<DictionaryEditor>,
+    editor: Result<Service<DictionaryEditor>, ApiError>,
     Json(request): Json<DictionaryChangeRequest>,
 ) -> Result<Json<DictionaryChangeOutcome>, ApiError> {
-    editor.change(request).await.map(Json)
+    editor?.0.change(request).await.map(Json)
 }
 
 /// Returns a release document exactly as published, in the format that `cpi::dictionary` loads.

@@ -99,7 +99,8 @@ fn edit_of(table: String, code: String, patch: &Value) -> DictionaryEdit {
 pub(super) async fn submit(edit: DictionaryEdit, options: ChangeOptions, context: &Context) -> Result<Exit, CliError> {
     let output = &context.output;
     let request = DictionaryChangeRequest { changes: vec![edit], reason: options.reason, dry_run: options.dry_run };
-    let outcome = context.client()?.post("/v1/dictionary/changes", json!(request)).await?;
+    let outcome = context.client()?.post("/v1/dictionary/changes", json!(request)).await;
+    let outcome = outcome.map_err(crate::proposal::explain_old_node)?;
 
     let changes = [items(&outcome["applied"]), items(&outcome["proposed"])].concat();
     match output.format {
@@ -133,7 +134,7 @@ pub(super) fn report_notices(response: &Value, output: &Output) {
 
     if let Some(id) = response["proposal"].as_str() {
         let id = id.get(..SHORT_ID_DIGITS).unwrap_or(id);
-        output.say(format!("proposal {id} has this region's vote, and takes effect once enough members agree"));
+        output.say(format!("proposal {id} is open, and takes effect once enough members agree"));
         output.say(format!("next, at the other members: causeway proposal vote {id} for"));
     }
 }

@@ -22,6 +22,7 @@ pub(super) async fn check(findings: &mut Findings, client: &Client, members: &[M
         match votes::governance(client).await {
             Some(governance) => {
                 check_margin(findings, &governance, &policy);
+                check_own_probation(findings, &governance, members);
                 check_enforcement(findings, &governance);
                 check_rules(findings, &governance, &policy);
                 check_proposals(findings, &proposal::open(client).await);
@@ -42,7 +43,12 @@ fn check_margin(findings: &mut Findings, governance: &GovernanceView, policy: &P
     } else if !governs_alone {
         let rule = if policy.majority { ", a majority" } else { "" };
         let admission = if admission_need < need { format!("; {admission_need} to admit") } else { String::new() };
-        findings.add("approvals", Some(true), format!("{need} of {counted} counted members{rule}{admission}"), "");
+        findings.add(
+            "approvals",
+            Some(true),
+            format!("a decision needs {need} of {counted} counted members{rule}{admission}"),
+            "",
+        );
     }
 
     if governs_alone {
@@ -58,6 +64,18 @@ fn is_lost_for_long(governance: &GovernanceView) -> bool {
     let gone = counted.filter(|member| member.away_s.is_some_and(|away_s| away_s >= BRIEF_ABSENCE_S)).count();
 
     governance.margin == MarginState::Lost && gone + governance.need as usize > governance.counted as usize
+}
+
+fn check_own_probation(findings: &mut Findings, governance: &GovernanceView, members: &[MemberView]) {
+    let Some(own) = members.iter().find(|member| member.connection == "self") else { return };
+    let elector = governance.members.iter().find(|elector| elector.id == own.id);
+    let Some(elector) = elector.filter(|elector| elector.voting == VotingState::Probation) else { return };
+
+    let facts = "this region works as any member, but its votes do not count";
+    match &elector.changes_at {
+        Some(end) => findings.add("probation", Some(true), format!("{facts} before {end}"), ""),
+        None => findings.add("probation", None, format!("{facts}: a member objects"), "causeway proposal list"),
+    }
 }
 
 fn check_enforcement(findings: &mut Findings, governance: &GovernanceView) {

@@ -23,7 +23,7 @@ const RULES: &[Column] = &[
 
 const EXAMPLES: &str = "Examples:\n  causeway member policy --admission-approvals majority\n  \
     causeway member policy --admission-cap 3 --notice-period 14d\n  \
-    causeway member policy --exclude-voter lyon harbin --reason \"slow links\"";
+    causeway member policy --exclude-voter lyon harbin --reason=latency";
 
 // The options that the released `MemberCommand::Policy` cannot gain. A doc comment would replace the verb's help.
 #[derive(Debug, Default, Args)]
@@ -170,7 +170,7 @@ pub(super) async fn run(
     for proposed in &policy.proposed {
         let subject = votes::Subject { kind: ProposalKind::Policy, region: None, have: proposed.have };
         let command = votes::command(client, &subject, "causeway member policy with the same options").await;
-        output.say(missing("another policy", proposed.have, proposed.need, &command));
+        output.say(missing("change of the policy", proposed.have, proposed.need, &command));
     }
     Ok(())
 }
@@ -181,7 +181,7 @@ async fn change_rules(context: &Context, client: &Client, change: &RulesChange) 
     let outcome = outcome.map_err(proposal::explain_old_node)?;
 
     if let Some(open) = &outcome.proposal {
-        context.output.say(missing("other rules", open.have, open.need, &proposal::vote_command(open)));
+        context.output.say(missing("change of the rules", open.have, open.need, &proposal::vote_command(open)));
     }
     Ok(outcome.rules.clone())
 }

@@ -106,7 +106,7 @@ function wording(proposal: Proposal): Wording {
 }
 
 function Details({ proposal }: { proposal: Proposal }): ReactNode {
-  const { id, kind, summary, changes, reason, holders } = proposal;
+  const { id, kind, summary, changes, warnings = [], reason, holders } = proposal;
   const { effect } = wording(proposal);
 
   // For the other kinds, the node's summary only repeats the title.
@@ -116,6 +116,11 @@ function Details({ proposal }: { proposal: Proposal }): ReactNode {
     <div className="proposal-details">
       {needsSummary && <NodeText text={summary} />}
       <ChangeLines changes={changes} />
+      {warnings.map((warning) => (
+        <div key={warning}>
+          <NodeText text={warning} />
+        </div>
+      ))}
       {reason && <div>“{reason}”</div>}
       {effect && <div>{effect}</div>}
       {holdersNeeded(holders).map((line) => (

@@ -85,7 +85,22 @@ impl World {
             world.add_region(at)?;
         }
         world.wait_until_whole()?;
+        world.shell.eventually(|| world.check_rack_sizes())?;
         Ok(world)
+    }
+
+    /// A gang fails at once if its origin's catalogue does not list enough servers yet.
+    fn check_rack_sizes(&self) -> anyhow::Result<()> {
+        for region in &self.regions {
+            let pools = region.list(None, "pools", &[])?;
+
+            for (at, other) in self.regions.iter().enumerate() {
+                let rack = pools.iter().find(|pool| pool["name"] == other.rack).context("a rack is not listed")?;
+                let servers = &rack["classes"][0]["servers"];
+                ensure!(*servers == self.rack_size(at), "{} sees {servers} servers in {}", region.name, other.rack);
+            }
+        }
+        Ok(())
     }
 
     /// Sets up a region, and inserts it at position `at`.
