@@ -605,6 +605,14 @@ export interface paths {
 		};
 		get: operations["dictionary_get"];
 	};
+	"/v1/dictionary/changes": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["dictionary_change"];
+	};
 	"/v1/dictionary/releases": {
 		parameters: {
 			query?: never;
@@ -628,7 +636,7 @@ export interface paths {
 			header?: never;
 			path?: never;
 		};
-		get: operations["dictionary_changes"];
+		get: operations["dictionary_release_changes"];
 	};
 	"/v1/elastic-pools": {
 		parameters: {
@@ -644,7 +652,7 @@ export interface paths {
 			header?: never;
 			path?: never;
 		};
-		get: operations["governance_get"];
+		get: operations["members_governance"];
 	};
 	"/v1/governance/rules": {
 		parameters: {
@@ -652,7 +660,7 @@ export interface paths {
 			header?: never;
 			path?: never;
 		};
-		patch: operations["governance_set_rules"];
+		patch: operations["members_change_rules"];
 	};
 	"/v1/grants": {
 		parameters: {
@@ -1671,7 +1679,7 @@ export interface paths {
 			header?: never;
 			path?: never;
 		};
-		get: operations["proposals_list"];
+		get: operations["members_proposals"];
 	};
 	"/v1/proposals/{id}": {
 		parameters: {
@@ -1679,7 +1687,7 @@ export interface paths {
 			header?: never;
 			path?: never;
 		};
-		get: operations["proposals_get"];
+		get: operations["members_proposal"];
 	};
 	"/v1/proposals/{id}/vote": {
 		parameters: {
@@ -1687,7 +1695,7 @@ export interface paths {
 			header?: never;
 			path?: never;
 		};
-		post: operations["proposals_vote"];
+		post: operations["members_vote"];
 	};
 	"/v1/quotas": {
 		parameters: {
@@ -3692,6 +3700,25 @@ export interface components {
 		DevicePoll: {
 			handle: string;
 		};
+		DictionaryChangeOutcome: {
+			applied: components["schemas"]["ChangeView"][];
+			claims: string[];
+			proposal?: string | null;
+			proposed: components["schemas"]["ChangeView"][];
+			release?: number | null;
+			warnings: string[];
+		};
+		DictionaryChangeRequest: {
+			changes: components["schemas"]["DictionaryEdit"][];
+			dry_run?: boolean;
+			reason?: string | null;
+		};
+		DictionaryEdit: {
+			add?: Record<string, never> | null;
+			code?: string | null;
+			set?: Record<string, never> | null;
+			table: string;
+		};
 		DigestList: {
 			digests: string[];
 		};
@@ -3876,12 +3903,13 @@ export interface components {
 			kind: components["schemas"]["ProposalKind"];
 			need: number;
 			opened_at: string;
-			own_vote?: null | components["schemas"]["VoteChoice"];
+			own_vote?: components["schemas"]["VoteChoice"] | null;
 			proposer: string;
 			reason: string;
 			region?: string | null;
 			state: components["schemas"]["ProposalState"];
 			summary: string;
+			warnings?: string[];
 		};
 		Fence: {
 			attempt: number;
@@ -5165,12 +5193,13 @@ export interface components {
 				kind: components["schemas"]["ProposalKind"];
 				need: number;
 				opened_at: string;
-				own_vote?: null | components["schemas"]["VoteChoice"];
+				own_vote?: components["schemas"]["VoteChoice"] | null;
 				proposer: string;
 				reason: string;
 				region?: string | null;
 				state: components["schemas"]["ProposalState"];
 				summary: string;
+				warnings?: string[];
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -5668,21 +5697,19 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
-		Page_ReleaseView: {
-			items: {
-				added?: number;
-				approvers?: string[];
-				changed?: number;
-				changes?: components["schemas"]["ChangeView"][];
-				index?: number | null;
-				issued: string;
-				proposal?: string | null;
+		Page_ReleaseDetail: {
+			items: (components["schemas"]["ReleaseView"] & {
+				added: number;
+				approvers: string[];
+				changed: number;
+				changes: components["schemas"]["ChangeView"][];
 				publisher?: string | null;
-				release: number;
-				sha256?: string | null;
-				state: string;
-				warnings?: string[];
-			}[];
+			})[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_ReleaseView: {
+			items: components["schemas"]["ReleaseView"][];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -6618,6 +6645,17 @@ export interface components {
 			side: string;
 			text: string;
 		};
+		ProposedRelease: components["schemas"]["ReleaseView"] & {
+			applied: components["schemas"]["ChangeView"][];
+			applied_release?: number | null;
+			claims: string[];
+			proposal: string;
+			proposed: components["schemas"]["ChangeView"][];
+			warnings: string[];
+		};
+		PublishedRelease: components["schemas"]["ReleaseView"] & {
+			warnings?: string[];
+		};
 		PurchasePrice: {
 			currency: string;
 			hour_micro: number;
@@ -6830,19 +6868,19 @@ export interface components {
 			term: number;
 			voters: string[];
 		};
+		ReleaseDetail: components["schemas"]["ReleaseView"] & {
+			added: number;
+			approvers: string[];
+			changed: number;
+			changes: components["schemas"]["ChangeView"][];
+			publisher?: string | null;
+		};
 		ReleaseView: {
-			added?: number;
-			approvers?: string[];
-			changed?: number;
-			changes?: components["schemas"]["ChangeView"][];
 			index?: number | null;
 			issued: string;
-			proposal?: string | null;
-			publisher?: string | null;
 			release: number;
 			sha256?: string | null;
 			state: string;
-			warnings?: string[];
 		};
 		RepeatedOrValid: components["schemas"]["TaskView"] | {
 			valid: boolean;
@@ -6993,7 +7031,7 @@ export interface components {
 			reason?: string | null;
 		};
 		RulesOutcome: {
-			proposal?: null | components["schemas"]["FederationProposal"];
+			proposal?: components["schemas"]["FederationProposal"] | null;
 			rules: components["schemas"]["RulesView"];
 		};
 		RulesView: {
@@ -11090,6 +11128,41 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	dictionary_change: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["DictionaryChangeRequest"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["DictionaryChangeOutcome"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	dictionary_releases: {
 		parameters: {
 			query?: {
@@ -11106,7 +11179,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["Page_ReleaseView"];
+					"application/json": components["schemas"]["Page_ReleaseDetail"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -11136,7 +11209,15 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["ReleaseView"];
+					"application/json": components["schemas"]["PublishedRelease"];
+				};
+			};
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ProposedRelease"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -11183,6 +11264,38 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	dictionary_release_changes: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path: {
+				release: number;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ChangeView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	pools_list_elastic: {
 		parameters: {
 			query?: {
@@ -11208,6 +11321,64 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	members_governance: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["GovernanceView"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	members_change_rules: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["RulesChange"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RulesOutcome"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	grants_list: {
@@ -16374,6 +16545,99 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	members_proposals: {
+		parameters: {
+			query?: {
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_FederationProposal"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	members_proposal: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["FederationProposal"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	members_vote: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["VoteRequest"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["FederationProposal"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	quotas_list: {
 		parameters: {
 			query?: {
@@ -21478,186 +21742,6 @@ export interface operations {
 				};
 			};
 			500: components["responses"]["E500"];
-		};
-	};
-	dictionary_changes: {
-		parameters: {
-			query?: {
-				limit?: number;
-				page_token?: string;
-			};
-			header?: never;
-			path: {
-				release: number;
-			};
-		};
-		requestBody?: never;
-		responses: {
-			200: {
-				headers: {
-					[name: string]: unknown;
-				};
-				content: {
-					"application/json": components["schemas"]["Page_ChangeView"];
-				};
-			};
-			400: components["responses"]["E400"];
-			401: components["responses"]["E401"];
-			403: components["responses"]["E403"];
-			404: components["responses"]["E404"];
-			429: components["responses"]["E429"];
-			500: components["responses"]["E500"];
-			503: components["responses"]["E503"];
-		};
-	};
-	governance_get: {
-		parameters: {
-			query?: never;
-			header?: never;
-			path?: never;
-		};
-		requestBody?: never;
-		responses: {
-			200: {
-				headers: {
-					[name: string]: unknown;
-				};
-				content: {
-					"application/json": components["schemas"]["GovernanceView"];
-				};
-			};
-			400: components["responses"]["E400"];
-			401: components["responses"]["E401"];
-			403: components["responses"]["E403"];
-			429: components["responses"]["E429"];
-			500: components["responses"]["E500"];
-			503: components["responses"]["E503"];
-		};
-	};
-	governance_set_rules: {
-		parameters: {
-			query?: never;
-			header?: never;
-			path?: never;
-		};
-		requestBody: {
-			content: {
-				"application/json": components["schemas"]["RulesChange"];
-			};
-		};
-		responses: {
-			200: {
-				headers: {
-					[name: string]: unknown;
-				};
-				content: {
-					"application/json": components["schemas"]["RulesOutcome"];
-				};
-			};
-			400: components["responses"]["E400"];
-			401: components["responses"]["E401"];
-			403: components["responses"]["E403"];
-			404: components["responses"]["E404"];
-			409: components["responses"]["E409"];
-			412: components["responses"]["E412"];
-			413: components["responses"]["E413"];
-			415: components["responses"]["E415"];
-			422: components["responses"]["E422"];
-			429: components["responses"]["E429"];
-			500: components["responses"]["E500"];
-			503: components["responses"]["E503"];
-			507: components["responses"]["E507"];
-		};
-	};
-	proposals_list: {
-		parameters: {
-			query?: {
-				limit?: number;
-				page_token?: string;
-			};
-			header?: never;
-			path?: never;
-		};
-		requestBody?: never;
-		responses: {
-			200: {
-				headers: {
-					[name: string]: unknown;
-				};
-				content: {
-					"application/json": components["schemas"]["Page_FederationProposal"];
-				};
-			};
-			400: components["responses"]["E400"];
-			401: components["responses"]["E401"];
-			403: components["responses"]["E403"];
-			429: components["responses"]["E429"];
-			500: components["responses"]["E500"];
-			503: components["responses"]["E503"];
-		};
-	};
-	proposals_get: {
-		parameters: {
-			query?: never;
-			header?: never;
-			path: {
-				id: string;
-			};
-		};
-		requestBody?: never;
-		responses: {
-			200: {
-				headers: {
-					[name: string]: unknown;
-				};
-				content: {
-					"application/json": components["schemas"]["FederationProposal"];
-				};
-			};
-			400: components["responses"]["E400"];
-			401: components["responses"]["E401"];
-			403: components["responses"]["E403"];
-			404: components["responses"]["E404"];
-			429: components["responses"]["E429"];
-			500: components["responses"]["E500"];
-			503: components["responses"]["E503"];
-		};
-	};
-	proposals_vote: {
-		parameters: {
-			query?: never;
-			header?: never;
-			path: {
-				id: string;
-			};
-		};
-		requestBody: {
-			content: {
-				"application/json": components["schemas"]["VoteRequest"];
-			};
-		};
-		responses: {
-			200: {
-				headers: {
-					[name: string]: unknown;
-				};
-				content: {
-					"application/json": components["schemas"]["FederationProposal"];
-				};
-			};
-			400: components["responses"]["E400"];
-			401: components["responses"]["E401"];
-			403: components["responses"]["E403"];
-			404: components["responses"]["E404"];
-			409: components["responses"]["E409"];
-			412: components["responses"]["E412"];
-			413: components["responses"]["E413"];
-			415: components["responses"]["E415"];
-			422: components["responses"]["E422"];
-			429: components["responses"]["E429"];
-			500: components["responses"]["E500"];
-			503: components["responses"]["E503"];
-			507: components["responses"]["E507"];
 		};
 	};
 }

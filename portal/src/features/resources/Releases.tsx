@@ -122,7 +122,9 @@ async function publish({ file }: { file: File }): Promise<Publication> {
   return (await response.json()) as Publication;
 }
 
-function outcome({ release, proposal, warnings = [] }: Publication): ReactNode {
+function outcome(publication: Publication): ReactNode {
+  const { release, warnings = [] } = publication;
+  const proposal = 'proposal' in publication ? publication.proposal : undefined;
   const warningLines = warnings.map((warning) => <NodeDetail key={warning}>{warning}</NodeDetail>);
 
   return (
