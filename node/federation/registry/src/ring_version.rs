@@ -140,6 +140,6 @@ impl Governor {
 /// The error of a change that, unlike a registration, is not kept for later.
 pub(crate) fn no_quorum() -> ApiError {
     ApiError::from(RegistryError::NoQuorum).hint(
-        "This request is not kept for later: repeat it once `causeway registry status` shows a leader. Repeating is safe.",
+        "This request is not kept for later. Repeat it once the voters that `causeway member list` shows as away are back.",
     )
 }

@@ -50,7 +50,7 @@ pub enum Subject {
     Change(Change),
 }
 
-/// A row of [`keys::BALLOTS`].
+/// An open proposal and its votes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ballot {
     /// The proposal's id.

@@ -13,7 +13,7 @@ use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A row of [`keys::ELECTORS`]. A member without one is counted.
+/// The record of a member's absence and probation. A member without one is counted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Elector {
     /// The member.

@@ -7,7 +7,7 @@ use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Who published a dictionary release. A row of [`keys::PUBLICATIONS`].
+/// Who published a dictionary release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publication {
     /// The member that published or proposed it.

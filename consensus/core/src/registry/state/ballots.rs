@@ -194,7 +194,8 @@ impl CommandContext<'_, '_> {
         }
 
         // One step at a time, since each may change the electorate again. Each removes a ballot or an elector.
-        while self.conclude_one_ballot() || self.record_one_dormancy() {}
+        // Dormancies come first: of members that were lost together, none may still count while another does not.
+        while self.record_one_dormancy() || self.conclude_one_ballot() {}
     }
 
     fn conclude_one_ballot(&mut self) -> bool {

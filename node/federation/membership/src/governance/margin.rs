@@ -142,7 +142,8 @@ impl Margin {
         }
 
         let missing = self.need.saturating_sub(self.reachable());
-        let bring_back = format!("bring back {missing} of {away}, from a backup if necessary");
+        let which = if missing as usize == self.away.len() { away.clone() } else { format!("{missing} of {away}") };
+        let bring_back = format!("bring back {which}");
         let can_attest = self.has_quorum && 2 * self.reachable() >= self.counted;
 
         match (self.state(), self.notice_ms) {
@@ -161,11 +162,13 @@ impl Margin {
                 format!("{bring_back}, or wait: after {} away they leave the count, and votes pass", period(notice_ms))
             }
             (MarginState::Lost, _) if self.reachable() <= 1 => format!(
-                "check this node's own network with `causeway member test`, and ask a member whether this region was \
-                 expelled; if neither explains it, {bring_back}"
+                "{bring_back}; if the others are running, check this node's network with `causeway member test`, and ask \
+                 them whether this region was expelled"
             ),
             (MarginState::Lost, _) if !self.has_quorum => bring_back,
-            (MarginState::Lost, _) => format!("{bring_back}; if that is impossible, found a new federation"),
+            (MarginState::Lost, _) => {
+                format!("{bring_back}, from a backup if necessary; if that is impossible, found a new federation")
+            }
         }
     }
 }

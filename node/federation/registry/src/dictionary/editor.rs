@@ -226,9 +226,11 @@ fn preview(plan: Plan, passes: bool) -> DictionaryChangeOutcome {
 
 /// A release under another number than the next was made from an older one, and its difference would undo later changes.
 fn check_succession(release: &Dictionary, base: &Dictionary) -> Result<(), ApiError> {
-    release.follows(base).map_err(PublishError::Load)?;
-
     let next = base.release().saturating_add(1);
+    let hint =
+        format!("Edit the document from /v1/dictionary/releases/{}, and set its `release` to {next}.", base.release());
+    release.follows(base).map_err(|error| ApiError::from(PublishError::Load(error)).hint(hint))?;
+
     if release.release() != next {
         let message = format!("expected {next}, one more than the active release, not {}", release.release());
         return Err(ApiError::field(FieldError::new("release", message)));

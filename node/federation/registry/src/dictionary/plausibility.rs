@@ -34,12 +34,13 @@ fn chip_warnings(before: &Value, after: &Value) -> Vec<String> {
     let mut warnings = Vec::new();
 
     for (precision, peak) in after["peaks"].as_object().into_iter().flatten() {
-        // Each minimum is above the fastest chip's peak in TFLOPS, and below the slowest one's in GFLOPS.
+        // Each minimum is above nearly every chip's peak in TFLOPS, and below the slowest one's in GFLOPS.
         let min = match precision.as_str() {
             _ if after["kind"] == "CPU" => 100,
             "fp64" => 100,
             "fp32" => 200,
             "tf32" => 4_000,
+            "fp16" | "bf16" => 4_000,
             _ => 10_000,
         };
         let figure = Figure {
