@@ -112,10 +112,11 @@ test("an administrator votes against one of another region's proposals, and for 
 
   // In the demo ring one vote decides. Require two, so that dalian's proposals stay open.
   expect(await approvalsAt('beijing')).toBe(1);
-  await expect.poll(async () => (await call('GET', '/v1/governance', undefined, 'dalian')).is_enforced).toBe(true);
   await call('PATCH', '/v1/policy', { admission_approvals: 2 });
 
   try {
+    // Ring version 8 rises once a decision needs several votes.
+    await expect.poll(async () => (await call('GET', '/v1/governance', undefined, 'dalian')).is_enforced).toBe(true);
     await expect.poll(() => approvalsAt('dalian')).toBe(2);
     const rules = { notice_period_s: 86_400, reason: MARKUP };
     const { proposal } = await call('PATCH', '/v1/governance/rules', rules, 'dalian');
