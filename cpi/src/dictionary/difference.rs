@@ -12,15 +12,22 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A table of a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs)]
 pub enum TableName {
+    /// Resource types, such as GC and IC.
     ResourceTypes,
+    /// Service types, such as VM and BM.
     ServiceTypes,
+    /// Server types, such as RS and GP.
     ServerTypes,
+    /// The chip types of an identifier's path, such as GPU.
     ChipTypes,
+    /// Cities and their countries.
     Cities,
+    /// Industries.
     Industries,
+    /// Models of processors and accelerators.
     Chips,
+    /// Extended resource names of Kubernetes.
     KubernetesResources,
 }
 

@@ -20,7 +20,7 @@ impl ChipRequest {
         let kind_of = |name: &str| ChipKind::from_code(&name.trim().to_ascii_uppercase());
         let is_model = |name: &str| !Dictionary::latest().recognise_chip(name).is_empty();
 
-        // A federation's own models are not known here, so they are told from counts by their form.
+        // A federation's own models are not known here, so their form distinguishes them from counts.
         let is_code = |name: &str| {
             let is_plain = name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit());
             is_plain && name.len() >= 4 && name.starts_with(|c: char| c.is_ascii_uppercase())

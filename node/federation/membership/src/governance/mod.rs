@@ -38,14 +38,20 @@ use std::time::Instant;
 const ID_DIGITS_MIN: usize = 8;
 
 /// Dependencies of [`Governance`].
-#[allow(missing_docs)]
 pub struct GovernanceParts {
+    /// This node's member.
     pub me: MemberId,
+    /// The replicated registry.
     pub registry: RegistryHandle,
+    /// Shows which members are connected.
     pub mesh: MeshHandle,
+    /// Stores the measured absences.
     pub records: Records,
+    /// Submits votes and attestations to the registry.
     pub governor: Governor,
+    /// Has the gossiped proposals.
     pub proposals: ProposalDriver,
+    /// Has the joins that wait for approval.
     pub approvals: Arc<Approvals>,
 }
 
