@@ -109,6 +109,11 @@ impl Outbox {
         self.capabilities.get(&member).is_some_and(|known| known.has(capability))
     }
 
+    /// Whether `member` is known not to have `capability`.
+    pub fn lacks(&self, member: MemberId, capability: &str) -> bool {
+        self.capabilities.get(&member).is_some_and(|known| !known.has(capability))
+    }
+
     /// Sends an order to the executor immediately.
     pub fn run(&mut self, order: RunOrder) {
         self.push(Action::Run { order, after: None });

@@ -18,6 +18,7 @@ use crate::extension::{Extensions, tags};
 use crate::time::Now;
 use cpi::ids::MemberId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Maximum number of runs in one [`StopNoted`], which must fit an extension.
 const NOTED_MAX: usize = 1_000;
@@ -34,10 +35,18 @@ impl Negotiator {
     /// Announces that this node stops for at most `for_ms`, and declines new work. Keep driving the negotiator until
     /// [`Self::is_stop_noted`], or for a bounded time. Another call repeats the announcement where it is unanswered.
     pub fn announce_stop(&mut self, now: Now, for_ms: u64) {
-        let me = self.me();
         let connected = self.origin.directory().iter().filter(|(_, region)| region.rtt_ms.is_some());
-        let members = connected.map(|(member, _)| *member).chain([me]);
-        let members = members.filter(|member| self.out.supports(*member, capability::PLANNED_STOPS)).collect();
+        let mut members: BTreeSet<MemberId> = connected
+            .map(|(member, _)| *member)
+            .chain([self.me()])
+            .filter(|member| self.out.supports(*member, capability::PLANNED_STOPS))
+            .collect();
+
+        // A counterparty may have just reconnected, before its round-trip time or its capabilities are known.
+        let providers = self.origin.by_provider.iter().filter(|(_, tasks)| !tasks.is_empty());
+        let counterparties = providers.map(|(provider, _)| *provider).chain(self.provider.lease_holders());
+        members.extend(counterparties.filter(|member| !self.out.lacks(*member, capability::PLANNED_STOPS)));
+
         self.provider.announce_stop(now, for_ms, members, &mut self.out);
         self.settle(now);
     }

@@ -20,11 +20,19 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The shortest time for which a frozen run is kept, unless `frozen_ms_max` is lower.
 pub(crate) const FROZEN_MS_MIN: u64 = 3_600_000;
 
+/// This node's own planned stop.
+#[derive(Debug)]
+struct OwnStop {
+    announced: Monotonic,
+    /// The members that were notified and have not responded.
+    awaited: BTreeSet<MemberId>,
+    responded: BTreeSet<MemberId>,
+}
+
 /// The planned stops that this node knows of.
 #[derive(Debug, Default)]
 pub(crate) struct Absences {
-    /// When this node announced its own stop, and the members that have not responded.
-    own: Option<(Monotonic, BTreeSet<MemberId>)>,
+    own: Option<OwnStop>,
     /// For each stopping member: its incarnation, and when it is due back.
     others: BTreeMap<MemberId, (u64, Monotonic)>,
 }
@@ -74,14 +82,25 @@ impl Lease {
 
 impl Provider {
     pub(crate) fn announce_stop(&mut self, now: Now, for_ms: u64, members: BTreeSet<MemberId>, out: &mut Outbox) {
-        let (_, awaited) = self.absences.own.get_or_insert((now.mono, members));
-        for member in awaited.iter() {
+        let stop = self.absences.own.get_or_insert_with(|| OwnStop {
+            announced: now.mono,
+            awaited: BTreeSet::new(),
+            responded: BTreeSet::new(),
+        });
+        stop.awaited.extend(members.difference(&stop.responded));
+
+        for member in &stop.awaited {
             out.notify(*member, tags::STOPPING, &PlannedStop { incarnation: self.incarnation, for_ms });
         }
     }
 
     pub(crate) fn is_stop_noted(&self) -> bool {
-        self.absences.own.as_ref().is_some_and(|(_, awaited)| awaited.is_empty())
+        self.absences.own.as_ref().is_some_and(|stop| stop.awaited.is_empty())
+    }
+
+    /// The members that hold a lease in this region.
+    pub(crate) fn lease_holders(&self) -> impl Iterator<Item = MemberId> {
+        self.accounts.iter().filter(|(_, account)| !account.leases.is_empty()).map(|(origin, _)| *origin)
     }
 
     /// Extends the leases that `origin` cannot renew during its stop.
@@ -100,9 +119,11 @@ impl Provider {
     /// Extends the leases of the runs that their holder waits for during this node's stop.
     pub(crate) fn stop_noted(&mut self, now: Now, holder: MemberId, mut noted: StopNoted, out: &mut Outbox) {
         let own = self.absences.own.as_mut().filter(|_| noted.stop.incarnation == self.incarnation);
-        let Some((announced, awaited)) = own else { return };
-        awaited.remove(&holder);
-        let until = announced.plus_ms(noted.stop.for_ms.min(self.config.provider.frozen_ms_max));
+        let Some(stop) = own else { return };
+        stop.awaited.remove(&holder);
+        stop.responded.insert(holder);
+
+        let until = stop.announced.plus_ms(noted.stop.for_ms.min(self.config.provider.frozen_ms_max));
         if holder == self.me {
             // A custodian will adopt the task, and one of an older release would replace the run.
             let waits = |member: &MemberId| out.supports(*member, capability::PLANNED_STOPS);

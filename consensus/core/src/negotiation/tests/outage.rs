@@ -193,3 +193,40 @@ fn the_longest_stop_in_a_tasks_record_does_not_overflow() {
     pass(&mut net, 15);
     assert_eq!(net.holder(0, run.task), Some(provider));
 }
+
+#[test]
+fn a_planned_stop_is_announced_to_a_counterparty_whose_connection_is_new_or_down() {
+    for stops_origin in [true, false] {
+        let (mut net, provider, _) = running_for(3);
+        let (stopping, other) = if stops_origin { (0, provider) } else { (provider, 0) };
+        let counterparty = net.nodes[other].member;
+        net.feed(stopping, Input::Rtt { member: counterparty, rtt_ms: None });
+
+        let now = net.now();
+        let machine = net.nodes[stopping].machine.as_mut().unwrap();
+        machine.set_capabilities(counterparty, crate::capability::Capabilities::current());
+        machine.announce_stop(now, 1_800_000);
+
+        let notices: Vec<_> = std::iter::from_fn(|| machine.poll_notice()).collect();
+        let is_announced =
+            notices.iter().any(|(to, notice)| *to == counterparty && notice.get(tags::STOPPING).is_some());
+        assert!(is_announced, "the origin stops: {stops_origin}");
+    }
+}
+
+#[test]
+fn a_repeated_announcement_reaches_a_member_that_has_connected_meanwhile() {
+    let (mut net, provider, _) = running_for(3);
+    let idle = net.nodes[3 - provider].member;
+    net.feed(0, Input::Rtt { member: idle, rtt_ms: None });
+    net.update(0, |machine, now| machine.announce_stop(now, 1_800_000));
+    net.feed(0, Input::Rtt { member: idle, rtt_ms: Some(10) });
+
+    let now = net.now();
+    let machine = net.nodes[0].machine.as_mut().unwrap();
+    machine.set_capabilities(idle, crate::capability::Capabilities::current());
+    machine.announce_stop(now, 1_800_000);
+
+    let recipients: Vec<_> = std::iter::from_fn(|| machine.poll_notice()).map(|(to, _)| to).collect();
+    assert_eq!(recipients, [idle], "this node has responded already");
+}
