@@ -125,7 +125,7 @@ groups:
         annotations:
           summary: "Calls are missing from the audit log, because the disk is too slow or full."
       - alert: CausewayUsersAffected
-        expr: causeway_faults{kind=~"volume_lost|dataset_lost|results_lost|service_down|booking_unserved|task_not_saving"} > 0
+        expr: causeway_faults{kind=~"volume_lost|machine_lost|dataset_lost|results_lost|service_down|booking_unserved|task_not_saving"} > 0
         for: 5m
         labels:
           severity: critical

@@ -1,5 +1,5 @@
 import { expect, fillDialog, openAs, submit, test } from './fixtures';
-import { call, PASSWORD } from './ring';
+import { call, cli, PASSWORD } from './ring';
 
 test('a colleague creates an account with an invitation link, which works once', async ({ page, expectedErrors }) => {
   await call('POST', '/v1/projects', { name: 'invited' });
@@ -22,16 +22,46 @@ test('a colleague creates an account with an invitation link, which works once',
   await expect(page.getByText('This invitation was used')).toBeVisible();
 });
 
-test('a machine is ordered from a manual pool, and released', async ({ page }) => {
+test('a machine is provisioned in a manual pool, and deleted', async ({ page }) => {
   const form = { pool: 'racks', backend: 'manual', currency: 'CNY', core_price: '0.1' };
   await call('POST', '/v1/pool-form', { ...form, classes: [{ servers: '1', cores: '8', memory: '32G' }] });
   await openAs(page, 'operator', '/resources/machines');
-  await page.getByRole('button', { name: 'Order a machine' }).click();
-  await fillDialog(page, 'Order a machine');
-  await expect(page.getByRole('group', { name: 'Machines' })).toContainText('Being prepared');
-  await page.getByRole('button', { name: 'Release' }).click();
-  await fillDialog(page, 'Release');
+  await page.getByRole('button', { name: 'Provision directly' }).click();
+  await fillDialog(page, 'Provision directly');
+  const machines = page.getByRole('group', { name: 'Machines', exact: true });
+  await expect(machines).toContainText('Creating');
+  await machines.getByRole('button', { name: 'Delete' }).click();
+  await fillDialog(page, 'Delete');
   await expect(page.getByText('There are no machines')).toBeVisible();
+});
+
+test('a machine is created at the price shown, stopped and deleted', async ({ page }) => {
+  const form = { pool: 'vms', backend: 'fake', currency: 'CNY', core_price: '0.1' };
+  await call('POST', '/v1/pool-form', { ...form, classes: [{ servers: '1', cores: '8', memory: '32G' }] });
+
+  try {
+    await expect(() => call('POST', '/v1/machines?dry_run=true', { name: 'box', pool: 'vms' })).toPass();
+    await openAs(page, 'operator', '/resources/machines');
+    await page.getByRole('button', { name: 'Create a machine' }).click();
+    const dialog = page.getByRole('dialog');
+    await dialog.getByLabel('Pool', { exact: true }).fill('vms');
+    await dialog.getByLabel('Name', { exact: true }).fill('box');
+    await expect(dialog).toContainText(/beijing \/ vms.*Price per hour/);
+    await fillDialog(page, 'Create');
+
+    const row = page.getByRole('group', { name: 'Machines', exact: true }).getByRole('row', { name: /box/ });
+    await expect(row).toContainText('causeway ssh box');
+    await row.getByRole('button', { name: 'Stop' }).click();
+    await fillDialog(page, 'Stop');
+    await expect(row.locator('.status')).toHaveText('Stopped');
+
+    await row.getByRole('button', { name: 'Delete' }).click();
+    await fillDialog(page, 'Delete');
+    await expect(row).toHaveCount(0);
+  } finally {
+    // The fake backend must not get the tasks of later tests.
+    cli(['pool', 'cordon', 'vms']);
+  }
 });
 
 test.describe('in Chinese', () => {

@@ -13,6 +13,8 @@ export const HOME = 'beijing';
 export const SHORT_LOGS = 'dalian';
 /** The region with single sign-on. Its public host is `localhost`, so the provider is another site to the browser. */
 export const SINGLE_SIGN_ON = 'guangzhou';
+/** Lets a test add a pool whose machines are ready at once. */
+const FAKE_BACKEND = '\n[adapters.fake]\nenabled = true\n';
 
 function program() {
   if (!process.env.CAUSEWAY_BIN)
@@ -90,10 +92,8 @@ async function start() {
   for (const name of readdirSync(folder).filter((file) => file.endsWith('.toml'))) {
     const limit = name === `${SHORT_LOGS}.toml` ? '\nlog_bytes_max = 1048576' : '';
     const text = readFileSync(join(folder, name), 'utf8').replace(/^\[adapters\.local\]/m, `$&${limit}`);
-    writeFileSync(
-      join(folder, name),
-      text.replace(/\b74[89]\d\b/g, (port) => ports[port - 7480]) + (name === `${SINGLE_SIGN_ON}.toml` ? oidc : ''),
-    );
+    const more = { [`${SINGLE_SIGN_ON}.toml`]: oidc, [`${HOME}.toml`]: FAKE_BACKEND }[name] ?? '';
+    writeFileSync(join(folder, name), text.replace(/\b74[89]\d\b/g, (port) => ports[port - 7480]) + more);
   }
   process.env.CAUSEWAY_RING = join(folder, 'data');
   const args = [

@@ -39,7 +39,7 @@ const TOPICS: Record<string, string> = {
   '/resources': 'docs/operate/pools.md',
   '/resources/dictionary': 'docs/reference/identifiers.md',
   '/resources/identifiers': 'docs/reference/identifiers.md',
-  '/resources/machines': 'docs/operate/platforms.md#machines-and-reservations',
+  '/resources/machines': 'docs/workspaces/machines.md',
   '/supply': 'docs/sell/partners.md#collecting-resource-data',
   '/supply/credit': 'docs/sell/credit.md',
   '/supply/import': 'docs/sell/partners.md#importing-pools-from-a-spreadsheet',

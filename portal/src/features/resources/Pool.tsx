@@ -10,6 +10,7 @@ import { bytes, duration, milli, money, number, percent } from '@/ui/format';
 import { Facts, Page, Panel } from '@/ui/Page';
 import { Loaded, NotFound } from '@/ui/states';
 import { accessModeName, className, useNames } from './codes';
+import { MachineTerms } from './machines/Terms';
 import { priceOf, priceTerms } from './prices';
 import { PriceWarnings } from './PriceWarnings';
 import './resources.css';
@@ -128,6 +129,7 @@ function PoolPage({ pool }: { pool: Pool }): ReactNode {
       {pool.classes.map((one) => (
         <ClassPanel key={one.name} pool={pool} serverClass={one} />
       ))}
+      {pool.region === region && can('inspect') && <MachineTerms pool={pool.name} backend={pool.backend} />}
       <small className="muted">
         {words.fragmentation}: {words.fragmentationHelp} {pool.region !== region && t.remote}
       </small>

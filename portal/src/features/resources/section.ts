@@ -23,7 +23,7 @@ export const resources: Section = {
     {
       path: '/resources/machines',
       label: ['Machines', '主机'],
-      allowed: (access) => access.canAnywhere('machines'),
+      allowed: (access) => access.canAnywhere('machines') || access.can('inspect'),
       component: lazy(() => import('./machines/Machines')),
     },
     {

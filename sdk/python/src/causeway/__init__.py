@@ -1,11 +1,12 @@
 """Submit tasks to a Causeway node, follow them and fetch their outputs."""
 
+from ._machines import Machine
 from ._places import Policy, Restrictions
 from ._spending import Approval, Cost, Estimate
 from ._streams import Forward
 from ._table import Spending, TaskRow
 from .client import Client, Document
-from .errors import ApiError, CausewayError, ServiceFailed, TaskFailed, Unreachable, WaitTimeout
+from .errors import ApiError, CausewayError, MachineFailed, ServiceFailed, TaskFailed, Unreachable, WaitTimeout
 from .models import (
     Artifact,
     Booking,
@@ -45,6 +46,8 @@ __all__ = [
     "Estimate",
     "Forward",
     "LogEntry",
+    "Machine",
+    "MachineFailed",
     "Offer",
     "Plan",
     "Policy",

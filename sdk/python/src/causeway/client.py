@@ -21,6 +21,7 @@ from ._datasets import DatasetCalls
 from ._http import Connection, Outage
 from ._inputs import Inputs
 from ._login import forget_login, new_token, save_login
+from ._machines import Machines
 from ._merge import Merge
 from ._outputs import save
 from ._places import PlaceCalls
@@ -76,6 +77,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         self._connection = Connection(address, token, project, ca_file)
         self.volumes = Volumes(self._connection)
         self.workspaces = Workspaces(self._connection)
+        self.machines = Machines(self._connection)
         self.services = Services(self._connection, _source)
         self.approvals = Approvals(self._connection)
         self._submitted: dict[str, float] = {}

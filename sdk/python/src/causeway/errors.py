@@ -49,5 +49,9 @@ class ServiceFailed(CausewayError):
     """A service's version was given up or replaced, or the service is being taken down."""
 
 
+class MachineFailed(CausewayError):
+    """A change of a machine failed, or the machine is lost or was deleted."""
+
+
 class WaitTimeout(CausewayError, TimeoutError):
     """A task did not end in time. It continues."""

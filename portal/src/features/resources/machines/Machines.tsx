@@ -1,4 +1,4 @@
-/** The machines that projects have ordered from this region's platforms, and the operations on them. */
+/** The machines that the user's projects rent in any region and, for operators, those that this region hosts. */
 
 import { useQuery } from '@tanstack/react-query';
 import type { ReactNode } from 'react';
@@ -6,174 +6,173 @@ import { Link } from 'react-router';
 import { http, POLL } from '@/api/client';
 import { allPages, usePools } from '@/api/lists';
 import { useAccess } from '@/api/session';
-import { hardware } from '@/features/supply/orders/labels';
-import { labels, texts } from '@/i18n';
-import { common } from '@/i18n/common';
+import { texts } from '@/i18n';
+import { CopyButton } from '@/ui/Copy';
 import { Rows } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
-import { enumeration } from '@/ui/enumeration';
-import { MISSING } from '@/ui/format';
+import { money } from '@/ui/format';
 import { Page, Panel } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
-import { Reason, Status } from '@/ui/Status';
-import { Time } from '@/ui/Time';
-import { begin, isOpen, machinesOf, type Machine, type Operation } from './operations';
-import { OrderMachine } from './OrderMachine';
+import { Hosted } from './Hosted';
+import { factColumns, nameOf, words, type Machine } from './machine';
+import { Operations } from './Operations';
+import { CreateMachine, ResizeMachine } from './Order';
+import { Provision } from './Provision';
 
 const t = texts({
   title: ['Machines', '主机'],
   about: [
-    'Virtual machines and servers of this region that a project keeps until it releases them.',
-    '项目在本区域申请的虚拟机或服务器，释放前一直保留。',
+    'Virtual machines and servers in any region, which a project keeps until it deletes them.',
+    '项目在任意区域租用的虚拟机或服务器，删除前一直保留。',
   ],
-  machine: ['Machine', '主机'],
-  hardware: ['Hardware', '配置'],
-  address: ['Address', '地址'],
-  order: ['Work order and login', '工单与登录信息'],
   none: ['There are no machines', '暂无主机'],
-  noPool: [
-    'This region has no pool that provides machines. That takes a cloud or a pool that people operate.',
-    '本区域没有可提供主机的资源池。需要接入云平台或人工资源池。',
-  ],
-  operations: ['Latest operations', '最近的操作'],
-  operation: ['Operation', '操作类型'],
-});
-
-const verbName = labels({
-  provision: ['Create', '创建'],
-  modify: ['Resize', '变更配置'],
+  access: ['Access', '访问方式'],
+  order: ['Work order and login', '工单与登录信息'],
   start: ['Start', '开机'],
-  stop: ['Stop', '关机'],
   restart: ['Restart', '重启'],
-  release: ['Release', '释放'],
-  reserve: ['Reserve', '预留'],
-  unreserve: ['End reservation', '取消预留'],
-});
-
-const effect = labels({
-  start: ['It is charged in full again.', '开机后恢复全额计费。'],
-  stop: ['A stopped machine pays only for its storage.', '关机后只收取存储费用。'],
-  restart: ['Its programs are interrupted.', '主机上运行的程序将被中断。'],
-  release: ['The machine and its data are deleted, and cannot be restored.', '主机及其数据将被删除，且无法恢复。'],
-});
-
-const machineStates = enumeration({
-  pending: ['Being prepared', '准备中', 'accent'],
-  ready: ['Ready', '就绪', 'success'],
-  stopped: ['Stopped', '已关机'],
-  failed: ['Failed', '故障', 'danger'],
-});
-
-const operationStates = enumeration({
-  waiting: ['Waiting', '等待中', 'warning'],
-  working: ['In progress', '进行中', 'accent'],
-  done: ['Done', '已完成', 'success'],
-  failed: ['Failed', '失败', 'danger'],
+  startEffect: [
+    (price: string) => `It then costs ${price} an hour.`,
+    (price: string) => `开机后每小时费用为 ${price}。`,
+  ],
+  stopEffect: [
+    (price: string) => `Its programs end, and its disk stays. It then costs ${price} an hour.`,
+    (price: string) => `主机上的程序将结束，磁盘保留。关机后每小时费用为 ${price}。`,
+  ],
+  restartEffect: ['Its programs are interrupted.', '主机上运行的程序将被中断。'],
+  deleteEffect: ['The machine and its data are deleted, and cannot be restored.', '主机及其数据将被删除，且无法恢复。'],
 });
 
 const MANUAL = 'manual';
-const OPERATIONS_SHOWN = 20;
 
-function verbsOf({ latest, observed }: Machine): string[] {
-  if (isOpen(latest)) return latest.verb === 'release' ? [] : ['release'];
-  const power =
-    latest.adapter === MANUAL ? [] : { ready: ['stop', 'restart'], stopped: ['start'] }[observed?.state ?? ''];
-  return [...(power ?? []), 'release'];
-}
+/** `isManual` is for a machine that people prepare, which can only be deleted. */
+function Actions({ machine, isManual }: { machine: Machine; isManual: boolean }): ReactNode {
+  const { id, project, state, currency } = machine;
+  const target = { headers: { 'X-Project': project }, params: { path: { machine: id } } };
+  const dialog = (label: string) => ({ label, title: `${label} ${nameOf(machine)}`, button: IN_ROW });
+  const isRunning = state === 'ready' && !isManual;
+  const isStopped = state === 'stopped' && !isManual;
 
-function actions(machine: Machine): ReactNode {
-  const { adapter, resource } = machine.latest;
-  return verbsOf(machine).map((verb) => (
-    <DialogButton
-      key={verb}
-      danger={verb === 'release'}
-      label={verbName(verb)}
-      title={`${verbName(verb)} ${resource}`}
-      description={effect(verb)}
-      button={IN_ROW}
-      onSubmit={() => begin({ adapter, resource, verb })}
-    />
-  ));
-}
-
-function name({ resource }: Operation): ReactNode {
-  return <code title={resource}>{resource.slice(-8)}</code>;
-}
-
-function state({ latest, observed }: Machine): ReactNode {
-  if (isOpen(latest) && latest.verb !== 'provision') return <Status tone="accent">{verbName(latest.verb)}…</Status>;
-  return machineStates.status(observed?.state ?? 'pending');
-}
-
-function address({ latest, observed }: Machine): ReactNode {
   return (
     <>
-      <div className="mono">{observed?.addresses.join(', ') || MISSING}</div>
-      {latest.adapter === MANUAL && (
-        <Link to={`/supply/orders${observed?.handle ? `/${observed.handle}` : ''}`}>{t.order}</Link>
+      {isStopped && (
+        <DialogButton
+          {...dialog(t.start)}
+          description={t.startEffect(money(machine.price_hour_micro, currency))}
+          onSubmit={() => http.POST('/v1/machines/{machine}/start', { ...target, body: {} })}
+        />
+      )}
+      {isRunning && (
+        <DialogButton
+          {...dialog(words.stop)}
+          description={t.stopEffect(money(machine.stopped_hour_micro, currency))}
+          onSubmit={() => http.POST('/v1/machines/{machine}/stop', { ...target, body: {} })}
+        />
+      )}
+      {isRunning && (
+        <DialogButton
+          {...dialog(t.restart)}
+          description={t.restartEffect}
+          onSubmit={() => http.POST('/v1/machines/{machine}/restart', { ...target, body: {} })}
+        />
+      )}
+      {(isRunning || isStopped) && <ResizeMachine machine={machine} />}
+      {state !== 'deleting' && (
+        <DialogButton
+          {...dialog(words.delete)}
+          danger
+          description={t.deleteEffect}
+          onSubmit={() => http.DELETE('/v1/machines/{machine}', target)}
+        />
       )}
     </>
   );
 }
 
-export default function Machines(): ReactNode {
-  const { region } = useAccess();
-  // In other pools, the node would go on offering a machine's capacity to tasks.
-  const pools = usePools().data?.filter(
-    (pool) => pool.region === region && (pool.backend === MANUAL || pool.firmness === 'estimate'),
+function name(machine: Machine): ReactNode {
+  return (
+    <>
+      <code title={machine.id}>{nameOf(machine)}</code>
+      <div className="muted">{machine.project}</div>
+    </>
   );
-  const operations = useQuery({
-    queryKey: ['all', '/v1/operations'],
-    queryFn: ({ signal }) => allPages((query) => http.GET('/v1/operations', { params: { query }, signal })),
+}
+
+function Access({ machine, hasOrder }: { machine: Machine; hasOrder: boolean }): ReactNode {
+  const { name, project, state, addresses, handle } = machine;
+  const command = `causeway ssh ${name} --project ${project}`;
+
+  return (
+    <>
+      {state === 'ready' && (
+        <div>
+          <code>{command}</code>
+          <CopyButton text={command} />
+        </div>
+      )}
+      <div className="mono muted">{addresses.join(', ')}</div>
+      {hasOrder && <Link to={`/supply/orders${handle && `/${handle}`}`}>{t.order}</Link>}
+    </>
+  );
+}
+
+function Rented(): ReactNode {
+  const pools = usePools().data ?? [];
+  const machines = useQuery({
+    queryKey: ['all', '/v1/machines'],
+    queryFn: ({ signal }) =>
+      allPages((page) => http.GET('/v1/machines', { params: { query: { ...page, all_projects: true } }, signal })),
     ...POLL,
   });
+
+  const isManual = ({ region, pool, lead_time_s }: Machine): boolean =>
+    lead_time_s != null || pools.some((one) => one.region === region && one.name === pool && one.backend === MANUAL);
+  // A work order stays in the region that provides the machine.
+  const hasOrder = (machine: Machine): boolean => isManual(machine) && machine.region === machine.origin;
+
   return (
-    <Page title={t.title} description={t.about} actions={<OrderMachine pools={pools ?? []} />}>
-      <Loaded query={operations}>
-        {(all) => (
-          <>
-            <Panel flush>
-              <Rows<Machine>
-                label={t.title}
-                rows={machinesOf(all)}
-                rowKey={({ latest }) => latest.resource}
-                empty={<Notice title={t.none}>{pools?.length === 0 && t.noPool}</Notice>}
-                columns={[
-                  { title: t.machine, cell: ({ latest }) => name(latest) },
-                  { title: common.project, secondary: true, cell: ({ latest }) => latest.project },
-                  { title: common.state, cell: state },
-                  {
-                    title: t.hardware,
-                    secondary: true,
-                    cell: ({ observed }) => (observed ? hardware({ need: observed.has, servers: 1 }) : MISSING),
-                  },
-                  { title: t.address, cell: address },
-                  actionsColumn(actions),
-                ]}
-              />
-            </Panel>
-            {all.length > 0 && (
-              <Panel flush title={t.operations}>
-                <Rows<Operation>
-                  label={t.operations}
-                  rows={all.slice(0, OPERATIONS_SHOWN)}
-                  rowKey={({ id }) => id}
-                  empty={null}
-                  columns={[
-                    { title: t.machine, cell: name },
-                    { title: t.operation, cell: ({ verb }) => verbName(verb) },
-                    { title: common.state, cell: (row) => operationStates.status(row.state) },
-                    { title: common.user, secondary: true, cell: ({ principal }) => principal },
-                    { title: common.time, secondary: true, cell: ({ begun_at }) => <Time value={begun_at} /> },
-                    { title: common.reason, wrap: true, cell: ({ reason }) => reason && <Reason {...reason} /> },
-                  ]}
-                />
-              </Panel>
-            )}
-          </>
+    <Panel flush>
+      <Loaded query={machines}>
+        {(rows) => (
+          <Rows<Machine>
+            label={t.title}
+            rows={rows}
+            rowKey={({ id }) => id}
+            empty={<Notice title={t.none} />}
+            columns={[
+              { title: words.machine, cell: name },
+              { title: words.place, secondary: true, cell: ({ region, pool }) => `${region} / ${pool}` },
+              ...factColumns(),
+              { title: t.access, wrap: true, cell: (row) => <Access machine={row} hasOrder={hasOrder(row)} /> },
+              actionsColumn((row) => <Actions machine={row} isManual={isManual(row)} />),
+            ]}
+          />
         )}
       </Loaded>
+    </Panel>
+  );
+}
+
+export default function Machines(): ReactNode {
+  const { region, can, canAnywhere } = useAccess();
+  const rents = canAnywhere('machines');
+
+  // In other pools, the node would go on offering a machine's capacity to tasks.
+  const pools = (usePools().data ?? []).filter(
+    (pool) => pool.region === region && (pool.backend === MANUAL || pool.firmness === 'estimate'),
+  );
+  const actions = (
+    <>
+      {pools.length > 0 && <Provision pools={pools} />}
+      <CreateMachine />
+    </>
+  );
+
+  return (
+    <Page title={t.title} description={t.about} actions={rents && actions}>
+      {rents && <Rented />}
+      {can('inspect') && <Hosted />}
+      {rents && <Operations />}
     </Page>
   );
 }

@@ -1,26 +1,25 @@
-/** The dialog that orders a machine from a pool of this region. */
+/** The dialog that provisions a machine by an operation: in a server class of this region, with its own user data. */
 
 import { Form, Input, InputNumber, Select } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { choices } from '@/api/choices';
-import { idempotencyKey, type Schema } from '@/api/client';
+import { http, idempotencyKey, type Schema } from '@/api/client';
 import { useProjects } from '@/features/tasks/choices';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { DialogButton } from '@/ui/Dialog';
 import { duration, money } from '@/ui/format';
 import { required } from '@/ui/forms';
-import { begin } from './operations';
+import { GIB, words } from './machine';
 
 const t = texts({
-  order: ['Order a machine', '申请主机'],
-  effect: ['It is charged from when it is ready until you release it.', '自主机就绪起计费，直至释放。'],
+  order: ['Provision directly', '直接开通'],
+  effect: [
+    'You choose a server class of this region and the first-boot data. The machine is charged from when it is ready until you delete it.',
+    '由您指定本区域的服务器规格和首次启动数据。自主机就绪起计费，直至删除。',
+  ],
   kind: ['Pool and server class', '资源池与服务器规格'],
-  cores: ['Cores', '核数'],
-  memory: ['Memory', '内存'],
   storage: ['Storage', '存储'],
-  chips: ['Chips', '加速卡'],
-  image: ['Boot image', '启动镜像'],
   standard: ["The platform's default", '平台默认镜像'],
   userData: ['First-boot data (cloud-init)', '首次启动数据（cloud-init）'],
   noSecrets: ['It is stored unencrypted, so put no secret in it.', '此内容不加密保存，请勿包含机密信息。'],
@@ -35,9 +34,10 @@ const t = texts({
   ready: [(time: string) => `Ready in about ${time}.`, (time: string) => `预计 ${time}后就绪。`],
 });
 
-const GIB = 2 ** 30;
-
 type Pool = Schema['PricedPool'];
+
+/** The API's schema does not describe the fields of `need`. */
+type Operation = Omit<Schema['BeginOperation'], 'need'> & { need?: Schema['QuantityView'] };
 
 interface Kind {
   key: string;
@@ -88,12 +88,14 @@ function Fields({ kinds, projects }: { kinds: Kind[]; projects: string[] }): Rea
         <Select showSearch options={choices(kinds.map((one) => one.key))} />
       </Form.Item>
       <div className="fields">
-        <Amount name="cores" label={t.cores} min={1} max={most && most.cpu_milli / 1000} />
-        <Amount name="memory" label={t.memory} min={1} max={most && most.memory_bytes / GIB} suffix="GiB" />
+        <Amount name="cores" label={words.cores} min={1} max={most && most.cpu_milli / 1000} />
+        <Amount name="memory" label={words.memory} min={1} max={most && most.memory_bytes / GIB} suffix="GiB" />
         <Amount name="storage" label={t.storage} min={0} max={most && most.storage_bytes / GIB} suffix="GiB" />
-        {most && most.chip_milli > 0 && <Amount name="chips" label={t.chips} min={0} max={most.chip_milli / 1000} />}
+        {most && most.chip_milli > 0 && (
+          <Amount name="chips" label={words.chips} min={0} max={most.chip_milli / 1000} />
+        )}
       </div>
-      <Form.Item name="image" label={t.image}>
+      <Form.Item name="image" label={words.image}>
         <Input autoComplete="off" placeholder={t.standard} />
       </Form.Item>
       <Form.Item name="user_data" label={t.userData} extra={t.noSecrets}>
@@ -103,7 +105,7 @@ function Fields({ kinds, projects }: { kinds: Kind[]; projects: string[] }): Rea
   );
 }
 
-export function OrderMachine({ pools }: { pools: Pool[] }): ReactNode {
+export function Provision({ pools }: { pools: Pool[] }): ReactNode {
   const projects = useProjects('machines').data ?? [];
   // A repeat after a lost response must not order a second machine.
   const [key, setKey] = useState(idempotencyKey);
@@ -128,7 +130,9 @@ export function OrderMachine({ pools }: { pools: Pool[] }): ReactNode {
       chip_milli: chips * 1000,
     };
     const place = { adapter: pool?.backend ?? '', pool: pool?.name, class: server?.name };
-    await begin({ ...place, verb: 'provision', need, image: image || undefined, user_data }, project, key);
+    const request: Operation = { ...place, verb: 'provision', need, image: image || undefined, user_data };
+    const headers = { 'Idempotency-Key': key, 'X-Project': project };
+    await http.POST('/v1/operations', { headers, body: request as Schema['BeginOperation'] });
     setKey(idempotencyKey());
   };
   return (
@@ -137,7 +141,7 @@ export function OrderMachine({ pools }: { pools: Pool[] }): ReactNode {
       title={t.order}
       description={t.effect}
       width={600}
-      button={{ type: 'primary', disabled: kinds.length === 0 || projects.length === 0 }}
+      button={{ disabled: kinds.length === 0 || projects.length === 0 }}
       initialValues={{ project: projects[0], kind: kinds[0]?.key, cores: 2, memory: 4, storage: 0, chips: 1 }}
       onSubmit={order}
     >

@@ -1,0 +1,264 @@
+/** The dialogs that create and resize a machine. Both show the price of a dry run before they order. */
+
+import { useQuery } from '@tanstack/react-query';
+import { Form, Input, InputNumber, Select } from 'antd';
+import { useEffect, useState, type ReactNode } from 'react';
+import { choices } from '@/api/choices';
+import { body, http, type Schema } from '@/api/client';
+import { useProjects, useRegions } from '@/features/tasks/choices';
+import { texts } from '@/i18n';
+import { common } from '@/i18n/common';
+import { DialogButton } from '@/ui/Dialog';
+import { duration } from '@/ui/format';
+import { required } from '@/ui/forms';
+import { Facts } from '@/ui/Page';
+import { IN_ROW } from '@/ui/rowActions';
+import { ErrorAlert } from '@/ui/states';
+import { GIB, nameOf, priceOf, sizeOf, words, type Machine } from './machine';
+
+const t = texts({
+  create: ['Create a machine', '创建主机'],
+  createEffect: [
+    'It is charged from when it is ready until you delete it. If the provider refuses, the next offer is taken.',
+    '自主机就绪起计费，直至删除。如提供方拒绝，则采用下一个报价。',
+  ],
+  resize: ['Resize', '变更配置'],
+  resizeEffect: [
+    "Empty fields stay as they are. The whole machine then has its pool's current price, and may be restarted.",
+    '留空的项保持不变。变更后整台主机按资源池的当前价格计费，且可能重启。',
+  ],
+  nameRule: ['Use 1 to 32 of a-z, 0-9 and hyphens.', '请使用 1 至 32 个小写字母、数字或连字符。'],
+  disk: ['Disk', '磁盘'],
+  automatic: ['Automatic', '自动'],
+  any: ['Any', '不限'],
+  defaultImage: ["The pool's default", '资源池默认镜像'],
+  keys: ['Public SSH keys', 'SSH 公钥'],
+  keysHelp: [
+    'One a line, as in ~/.ssh/id_ed25519.pub. Without one you cannot log in with ssh.',
+    '每行一个，即 ~/.ssh/id_ed25519.pub 的内容。不提供则无法通过 ssh 登录。',
+  ],
+  publicOnly: ['This is a private key. Paste the file that ends in .pub.', '这是私钥。请粘贴以 .pub 结尾的文件内容。'],
+  asking: ['Asking for the price…', '正在询价…'],
+  checkPrice: ['Check the price, and then confirm again.', '请先核对价格，然后再次确认。'],
+  noChange: ['Enter a new size.', '请输入新的配置。'],
+  leadTime: ['Prepared by hand in about', '人工准备，预计用时'],
+});
+
+const NAME = /^[a-z0-9-]{1,32}$/;
+const PRIVATE_KEY = /PRIVATE KEY-----|^PuTTY-User-Key-File/;
+/** A dry run asks every region, so it waits for a pause in typing. */
+const TYPING_MS = 500;
+const DRY_RUN = { dry_run: true };
+
+interface Size {
+  gpus?: string;
+  cores?: number | null;
+  memory?: number | null;
+  disk?: number | null;
+}
+
+interface Draft extends Size {
+  project?: string;
+  name?: string;
+  image?: string;
+  keys?: string;
+  region?: string;
+  pool?: string;
+}
+
+function given(text?: string): string | undefined {
+  return text?.trim() || undefined;
+}
+
+function scaled(amount: number | null | undefined, unit: number): number | undefined {
+  return amount == null ? undefined : Math.round(amount * unit);
+}
+
+function newSize({ gpus, cores, memory, disk }: Size): Schema['MachineSize'] {
+  return {
+    gpus: given(gpus),
+    cpu_milli: scaled(cores, 1000),
+    memory_bytes: scaled(memory, GIB),
+    storage_bytes: scaled(disk, GIB),
+  };
+}
+
+function create(draft: Draft, query = {}): Promise<Machine> {
+  const request = {
+    ...newSize(draft),
+    name: draft.name ?? '',
+    image: given(draft.image),
+    ssh_keys: draft.keys?.split('\n').flatMap((line) => given(line) ?? []),
+    region: draft.region,
+    pool: given(draft.pool),
+  };
+  return body(http.POST('/v1/machines', { headers: { 'X-Project': draft.project }, params: { query }, body: request }));
+}
+
+function resize({ id, project }: Machine, size: Size, query = {}): Promise<Machine> {
+  const params = { path: { machine: id }, query };
+  return body(http.PATCH('/v1/machines/{machine}', { headers: { 'X-Project': project }, params, body: newSize(size) }));
+}
+
+interface QuoteProps {
+  /** Tells this dialog's dry runs from those of others. */
+  subject: string;
+  /** Whether the form has enough for a dry run. */
+  isComplete: (draft: Draft) => boolean;
+  /** The error if it is submitted without that. By default, other fields report it. */
+  incomplete?: string;
+  dryRun: (draft: Draft) => Promise<Machine>;
+}
+
+/** The offer for the form's current values. The form cannot be submitted while that is awaited. */
+function Quote({ subject, isComplete, incomplete, dryRun }: QuoteProps): ReactNode {
+  const draft = Form.useWatch<Draft | undefined>([]) ?? {};
+  const typed = JSON.stringify(draft);
+  const [settled, setSettled] = useState(typed);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(typed), TYPING_MS);
+    return () => clearTimeout(timer);
+  }, [typed]);
+
+  const quote = useQuery({
+    queryKey: ['machine-quote', subject, typed],
+    queryFn: () => dryRun(draft),
+    enabled: isComplete(draft) && settled === typed,
+    retry: false,
+    // The order refreshes all other queries. This one would then be refused, since the name is taken.
+    staleTime: 'static',
+    gcTime: 0,
+  });
+  const isAwaited = isComplete(draft) && quote.isPending;
+
+  // A refused dry run does not block the form: only the order itself requests an approval.
+  const validator = (): Promise<void> => {
+    if (isAwaited) return Promise.reject(new Error(t.checkPrice));
+    return incomplete && !isComplete(draft) ? Promise.reject(new Error(incomplete)) : Promise.resolve();
+  };
+
+  const offer = quote.data;
+  return (
+    <Form.Item name="quote" rules={[{ validator }]}>
+      <Outcome>
+        {isAwaited && <span className="muted">{t.asking}</span>}
+        <ErrorAlert error={quote.error} />
+        {offer && (
+          <Facts
+            items={[
+              [words.place, `${offer.region} / ${offer.pool}`],
+              [words.price, priceOf(offer)],
+              [t.leadTime, offer.lead_time_s != null && duration(offer.lead_time_s * 1000)],
+              [words.size, sizeOf(offer), 'line'],
+            ]}
+          />
+        )}
+      </Outcome>
+    </Form.Item>
+  );
+}
+
+/** Drops the properties that `Form.Item` gives to an input. */
+function Outcome({ children }: { children: ReactNode }): ReactNode {
+  return <div aria-live="polite">{children}</div>;
+}
+
+/** The placeholders are the `current` size, if there is one. */
+function SizeFields({ current }: { current?: Machine['size'] }): ReactNode {
+  const hint = (amount: number | undefined, unit: number): string => (amount ? String(amount / unit) : t.automatic);
+  return (
+    <div className="fields">
+      <Form.Item name="gpus" label={words.chips}>
+        <Input autoComplete="off" placeholder={current ? String(current.chip_milli / 1000) : 'H800:8'} />
+      </Form.Item>
+      <Form.Item name="cores" label={words.cores}>
+        <InputNumber className="full-width" min={1} placeholder={hint(current?.cpu_milli, 1000)} />
+      </Form.Item>
+      <Form.Item name="memory" label={words.memory}>
+        <InputNumber className="full-width" min={0.25} suffix="GiB" placeholder={hint(current?.memory_bytes, GIB)} />
+      </Form.Item>
+      <Form.Item name="disk" label={t.disk}>
+        <InputNumber className="full-width" min={1} suffix="GiB" placeholder={hint(current?.storage_bytes, GIB)} />
+      </Form.Item>
+    </div>
+  );
+}
+
+function refusePrivateKey(_rule: unknown, keys?: string): Promise<void> {
+  return PRIVATE_KEY.test(keys ?? '') ? Promise.reject(new Error(t.publicOnly)) : Promise.resolve();
+}
+
+function DraftFields({ projects }: { projects: string[] }): ReactNode {
+  const regions = useRegions();
+  return (
+    <>
+      <div className="fields">
+        <Form.Item name="name" label={common.name} rules={[{ required: true, pattern: NAME, message: t.nameRule }]}>
+          <Input autoComplete="off" spellCheck={false} />
+        </Form.Item>
+        <Form.Item name="project" label={common.project} rules={required()}>
+          <Select showSearch options={choices(projects)} />
+        </Form.Item>
+      </div>
+      <SizeFields />
+      <div className="fields">
+        <Form.Item name="region" label={common.region}>
+          <Select allowClear showSearch placeholder={t.any} options={choices(regions)} />
+        </Form.Item>
+        <Form.Item name="pool" label={common.pool}>
+          <Input autoComplete="off" placeholder={t.any} />
+        </Form.Item>
+      </div>
+      <Form.Item name="image" label={words.image}>
+        <Input autoComplete="off" placeholder={t.defaultImage} />
+      </Form.Item>
+      <Form.Item name="keys" label={t.keys} extra={t.keysHelp} rules={[{ validator: refusePrivateKey }]}>
+        <Input.TextArea rows={2} className="mono" spellCheck={false} />
+      </Form.Item>
+      <Quote
+        subject="new"
+        isComplete={({ name = '', keys = '' }) => NAME.test(name) && !PRIVATE_KEY.test(keys)}
+        dryRun={(draft) => create(draft, DRY_RUN)}
+      />
+    </>
+  );
+}
+
+export function CreateMachine(): ReactNode {
+  const projects = useProjects('machines').data ?? [];
+  return (
+    <DialogButton<Draft, Machine>
+      label={t.create}
+      title={t.create}
+      confirm={common.create}
+      description={t.createEffect}
+      width={600}
+      button={{ type: 'primary', disabled: projects.length === 0 }}
+      initialValues={{ project: projects[0] }}
+      onSubmit={(draft) => create(draft)}
+    >
+      <DraftFields projects={projects} />
+    </DialogButton>
+  );
+}
+
+export function ResizeMachine({ machine }: { machine: Machine }): ReactNode {
+  return (
+    <DialogButton<Size, Machine>
+      label={t.resize}
+      title={`${t.resize} ${nameOf(machine)}`}
+      description={t.resizeEffect}
+      width={600}
+      button={IN_ROW}
+      onSubmit={(size) => resize(machine, size)}
+    >
+      <SizeFields current={machine.size} />
+      <Quote
+        subject={machine.id}
+        isComplete={(size) => Object.values(newSize(size)).some(Boolean)}
+        incomplete={t.noChange}
+        dryRun={(size) => resize(machine, size, DRY_RUN)}
+      />
+    </DialogButton>
+  );
+}
