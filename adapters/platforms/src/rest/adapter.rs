@@ -3,10 +3,11 @@
 use super::api::{Api, Verb};
 use super::by_runner::{Runner, without_token};
 use super::chips::Chips;
+use super::classes::Classes;
 use super::client::{Answer, Payload, Sink};
 use super::failure::{Failure, Retry};
 use super::machines;
-use super::model::{ReportedRun, chip_of, submission};
+use super::model::{ReportedRun, submission};
 use super::runs::Runs;
 use crate::southbound::{Probe, tag_of};
 use adapter_contract::contract::{
@@ -51,7 +52,7 @@ impl RuleSource {
 /// The adapter for a platform with an HTTP API.
 pub(super) struct RestAdapter {
     pub(super) runs: Arc<Runs>,
-    pub(super) pools: Vec<PoolSpec>,
+    pub(super) classes: Arc<Classes>,
     pub(super) chips: Arc<Chips>,
     pub(super) probe: Probe,
     pub(super) source: RuleSource,
@@ -123,15 +124,26 @@ impl RestAdapter {
     }
 
     /// Rejects a request that would not fit even an empty server of the class.
-    fn check(&self, pool: &str, class: &str, need: &Quantity) -> Result<(), AdapterError> {
+    async fn check(&self, pool: &str, class: &str, need: &Quantity) -> Result<(), AdapterError> {
         let wrong = |why: &str| AdapterError::fatal(ReasonCode::InvalidTask, why);
-        let known = self.pools.iter().find(|known| known.name == pool).ok_or_else(|| wrong("pool: no such pool"))?;
+        let known = self.classes.declared.iter().find(|known| known.name == pool);
+        let known = known.ok_or_else(|| wrong("pool: no such pool"))?;
+        let api = self.runs.api();
+
+        // A process that has just started has not listed the servers yet.
+        let is_declared = known.classes.iter().any(|known| known.name == class);
+        if api.has("servers") && !is_declared && !self.classes.is_listed(pool, class) {
+            machines::servers(&self.runs, &self.chips, &self.classes).await?;
+        }
+
         match known.classes.iter().find(|known| known.name == class) {
             Some(known) if !known.per_server.fits(need) => {
                 Err(AdapterError::fatal(ReasonCode::ShapeTooLarge, "need: no server of the class is large enough"))
             }
             // An undeclared class is allowed if the platform reports its own classes.
-            None if !self.runs.api().has("classes") => Err(wrong("class: no such server class")),
+            None if !api.has("classes") && !self.classes.is_listed(pool, class) => {
+                Err(wrong("class: no such server class"))
+            }
             _ => Ok(()),
         }
     }
@@ -140,8 +152,8 @@ impl RestAdapter {
         let key = run.key;
         let verb = api.verb("submit")?;
         let uploads = api.has("upload");
-        let chip = chip_of(&self.pools, &run.pool, &run.class);
-        let what = submission(run, chip, !uploads, api.limits.inline_bytes_max).await?;
+        let chip = self.classes.chip(&run.pool, &run.class);
+        let what = submission(run, chip.as_ref(), !uploads, api.limits.inline_bytes_max).await?;
         let parts = api.request(verb, &what)?;
         if uploads {
             self.runs.files.upload(api, &self.runs.client, &tag_of(key), &run.inputs, deadline).await?;
@@ -172,7 +184,7 @@ impl RestAdapter {
 
     /// Starts a run, or returns the status of the existing one.
     async fn start(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
-        self.check(&request.pool, &request.class, &request.need)?;
+        self.check(&request.pool, &request.class, &request.need).await?;
         let key = request.key;
         let api = self.runs.api();
         let deadline = Runs::deadline(&api);
@@ -297,6 +309,7 @@ impl Adapter for RestAdapter {
             notes.push(format!("the platform requested a backoff of {} ms", wait.as_millis()));
         }
         notes.extend(self.chips.notes());
+        notes.extend(self.classes.notes(&api));
         // The check runs outside any call, so it uses the credentials from this one.
         self.runs.client.remember(&api);
         let check = self.probe.health(HEALTH_INTERVAL, Arc::clone(&self.runs).check());
@@ -305,7 +318,7 @@ impl Adapter for RestAdapter {
     }
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
-        let pools = machines::pools(&self.runs, &self.chips, &self.pools).await;
+        let pools = machines::pools(&self.runs, &self.chips, &self.classes.declared).await;
         pools.map_err(|error| down(error.reason.detail))
     }
 
@@ -426,12 +439,13 @@ impl Adapter for RestAdapter {
     }
 
     async fn servers(&self, follow: bool) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
-        machines::stream_inventory(Arc::clone(&self.runs), Arc::clone(&self.chips), follow).await
+        machines::stream_inventory(Arc::clone(&self.runs), Arc::clone(&self.chips), Arc::clone(&self.classes), follow)
+            .await
     }
 
     async fn reserve(&self, request: ReserveRequest) -> Result<Reservation, AdapterError> {
-        self.check(&request.pool, &request.class, &request.need)?;
-        machines::reserve(&self.runs, &self.pools, request).await
+        self.check(&request.pool, &request.class, &request.need).await?;
+        machines::reserve(&self.runs, &self.classes, request).await
     }
 
     async fn unreserve(&self, key: RunKey) -> Result<(), AdapterError> {
@@ -439,9 +453,9 @@ impl Adapter for RestAdapter {
     }
 
     async fn provision(&self, request: ProvisionRequest) -> Result<Resource, AdapterError> {
-        self.check(&request.pool, &request.class, &request.need)?;
+        self.check(&request.pool, &request.class, &request.need).await?;
         let _alone = self.alone(request.tag.to_string()).await;
-        machines::provision(&self.runs, &self.pools, request).await
+        machines::provision(&self.runs, &self.classes, request).await
     }
 
     async fn modify(&self, tag: ResourceTag, need: Quantity) -> Result<Resource, AdapterError> {

@@ -113,6 +113,13 @@ impl Api {
         if rules.backend() != "rest" {
             return Err(wrong("backend", "expected \"rest\""));
         }
+        if let AuthText::AwsSigv4(key) = &http.auth {
+            for (field, text) in [("region", &key.region), ("service", &key.service)] {
+                if !super::sigv4::is_scope_part(text) {
+                    return Err(wrong(&format!("[http.auth] {field}"), "expected letters, digits, `-`, `_` or `.`"));
+                }
+            }
+        }
         let mut verbs = BTreeMap::new();
         for (name, text) in http.verb {
             let place = format!("[http.verb.{name}]");
@@ -175,6 +182,14 @@ impl Api {
                     SecretText::Text(_) => None,
                 })
                 .collect(),
+            AuthText::AwsSigv4(key) => {
+                let id = match &key.access_key_id {
+                    SecretText::Secret(secret) => Some(secret),
+                    SecretText::Text(_) => None,
+                };
+                let secrets = [id, Some(&key.secret_access_key), key.session_token.as_ref()];
+                secrets.into_iter().flatten().map(|secret| secret.credential.as_str()).collect()
+            }
         }
     }
 

@@ -52,11 +52,11 @@ impl Trial<'_> {
 /// An authentication header and the serial number of its token (0 for a static secret).
 pub(super) type Signed = (HeaderName, HeaderValue, u64);
 
-fn not_permitted(why: impl Into<String>) -> AdapterError {
+pub(super) fn not_permitted(why: impl Into<String>) -> AdapterError {
     AdapterError::fatal(ReasonCode::NotPermitted, why)
 }
 
-fn text_of(name: &str, credentials: &Credentials) -> Result<Zeroizing<String>, AdapterError> {
+pub(super) fn text_of(name: &str, credentials: &Credentials) -> Result<Zeroizing<String>, AdapterError> {
     let secret = credentials.get(name)?;
     let text = std::str::from_utf8(secret.expose())
         .map_err(|_| not_permitted(format!("the credential {name:?} is not valid UTF-8")))?;
@@ -81,7 +81,8 @@ impl SignIn {
         timeout: Duration,
     ) -> Result<Option<Signed>, Failure> {
         match auth {
-            AuthText::None => Ok(None),
+            // A signature covers the whole request, so the client adds it last.
+            AuthText::None | AuthText::AwsSigv4(_) => Ok(None),
             AuthText::Header { header: name, prefix, credential } => {
                 Ok(Some(header(name, prefix, &text_of(credential, credentials)?, 0)?))
             }

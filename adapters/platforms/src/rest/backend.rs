@@ -4,6 +4,7 @@ use super::adapter::{RestAdapter, RuleSource};
 use super::api::Api;
 use super::by_runner::Runner;
 use super::chips::Chips;
+use super::classes::Classes;
 use super::client::Client;
 use super::files;
 use super::files::Files;
@@ -46,6 +47,9 @@ struct Config {
     /// Overrides the models of the chips that the rules report by name.
     #[serde(default)]
     chip_names: ChipNames,
+    /// Whether the platform creates servers on demand, up to the number that each class declares.
+    #[serde(default)]
+    autoscale: bool,
 }
 
 impl Config {
@@ -86,6 +90,7 @@ impl Backend for RestBackend {
                 "insecure": { "type": "boolean", "default": false, "description": "Allows plain HTTP, with a warning." },
                 "runner": { "type": "string", "description": "Path of causeway-runner on the platform's machines or in its images. If set, runs report to the node's runner gateway; otherwise results come from the API." },
                 "chip_names": { "type": "object", "additionalProperties": { "type": "object", "additionalProperties": { "type": "string" } }, "description": "By pool or \"*\": the platform's name for an accelerator, and the chip model that it means." },
+                "autoscale": { "type": "boolean", "default": false, "description": "The platform creates servers on demand: offers the declared classes up to their servers, even if fewer are listed." },
                 "run_dir": { "type": "string", "description": "Parent of the run directories on the platform's machines. Needs runner. Defaults to the temporary directory." }
             }
         })
@@ -112,6 +117,7 @@ impl Backend for RestBackend {
         let poller = tokio::spawn(Arc::clone(&runs).poll());
         let probe = Probe::default();
         probe.start(Arc::clone(&runs).check()).await;
-        Ok(Arc::new(RestAdapter { runs, pools, chips, probe, source, runner, submitting: Mutex::default(), poller }))
+        let classes = Arc::new(Classes::new(pools, config.autoscale));
+        Ok(Arc::new(RestAdapter { runs, classes, chips, probe, source, runner, submitting: Mutex::default(), poller }))
     }
 }

@@ -5,6 +5,8 @@ use super::api::{Api, RequestParts, Verb};
 use super::auth::SignIn;
 use super::failure::{Failure, Retry, network, retry_after};
 use super::fault::{Verdict, judge, needs_body};
+use super::file::AuthText;
+use super::sigv4::{self, Signer};
 use crate::southbound::{BodyProblem, Credentials, Endpoint, read_bounded};
 use adapter_contract::contract::AdapterError;
 use cpi::ids::ContentDigest;
@@ -211,7 +213,7 @@ impl Client {
                 }
             }
         }
-        let response = request.send().await.map_err(|error| Failure {
+        let unsent = |error: reqwest::Error| Failure {
             // A request that cannot be built from the rules would fail the same way again.
             retry: if error.is_builder() {
                 Retry::Never
@@ -223,7 +225,19 @@ impl Client {
             error: AdapterError::passing(ReasonCode::AdapterDown, format!("{}: {}", verb.name, network(&error))),
             after: None,
             unauthorized: None,
-        })?;
+        };
+
+        let mut request = request.build().map_err(unsent)?;
+        if let AuthText::AwsSigv4(key) = &api.auth {
+            let signer = Signer::new(key, &self.credentials)?;
+            let body_hash = match payload {
+                Payload::File(path) => sigv4::hash_file(path).await?,
+                Payload::Rules => sigv4::hash(request.body().and_then(reqwest::Body::as_bytes).unwrap_or_default()),
+            };
+            signer.sign(&mut request, &body_hash, jiff::Timestamp::now())?;
+        }
+
+        let response = self.endpoint.http.execute(request).await.map_err(unsent)?;
         if let Some(trial) = trial.take_if(|_| response.status() != reqwest::StatusCode::UNAUTHORIZED) {
             trial.accept();
         }

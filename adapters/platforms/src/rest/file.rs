@@ -142,6 +142,22 @@ pub(super) enum AuthText {
     },
     /// A short-lived token obtained from a token endpoint.
     Token(TokenText),
+    /// AWS Signature Version 4: each request is signed with an access key.
+    AwsSigv4(AccessKeyText),
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AccessKeyText {
+    /// The region in the signature's scope, for example `us-east-1`.
+    pub(super) region: String,
+    /// The service in the signature's scope, for example `batch`.
+    pub(super) service: String,
+    pub(super) access_key_id: SecretText,
+    /// Always from the vault.
+    pub(super) secret_access_key: SecretName,
+    /// The token of a temporary key.
+    pub(super) session_token: Option<SecretName>,
 }
 
 fn authorization() -> String {

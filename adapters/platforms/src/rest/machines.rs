@@ -2,8 +2,9 @@
 
 use super::api::Api;
 use super::chips::{Chips, ReportedChip};
+use super::classes::{Classes, planned};
 use super::client::Answer;
-use super::model::{ReportedReason, chip_of, need};
+use super::model::{ReportedReason, need};
 use super::runs::Runs;
 use crate::southbound::tag_of;
 use adapter_contract::contract::{AdapterError, RunKey};
@@ -160,12 +161,13 @@ pub(super) async fn pools(runs: &Runs, chips: &Chips, configured: &[PoolSpec]) -
 pub(super) async fn stream_inventory(
     runs: Arc<Runs>,
     chips: Arc<Chips>,
+    classes: Arc<Classes>,
     follow: bool,
 ) -> Result<mpsc::Receiver<InventoryEvent>, AdapterError> {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let mut sent = BTreeMap::new();
     // Poll once before spawning, so that the caller sees any error.
-    let first = poll_inventory(&runs, &chips).await?;
+    let first = poll_inventory(&runs, &chips, &classes).await?;
     tokio::spawn(async move {
         let mut now = first;
         let mut synced = false;
@@ -198,7 +200,7 @@ pub(super) async fn stream_inventory(
                     () = tokio::time::sleep(wait) => {}
                     () = sender.closed() => return,
                 }
-                match poll_inventory(&runs, &chips).await {
+                match poll_inventory(&runs, &chips, &classes).await {
                     Ok(now) => break now,
                     Err(error) => tracing::warn!(%error, "failed to list servers; will retry"),
                 }
@@ -208,9 +210,10 @@ pub(super) async fn stream_inventory(
     Ok(receiver)
 }
 
-async fn poll_inventory(runs: &Runs, chips: &Chips) -> Result<BTreeMap<String, InventoryEvent>, AdapterError> {
+/// Lists the servers, including those that the platform can still create, and records their classes.
+pub(super) async fn servers(runs: &Runs, chips: &Chips, classes: &Classes) -> Result<Vec<Server>, AdapterError> {
     let api = runs.api();
-    let mut now = BTreeMap::new();
+    let mut by_id = BTreeMap::new();
     runs.pages(&api, api.verb("servers")?, &json!({}), Runs::deadline(&api), |item| {
         let reported: ReportedServer = api.read_answer("server", item)?;
         let chip = reported.chip.map(|chip| chips.model(&reported.pool, chip));
@@ -230,10 +233,32 @@ async fn poll_inventory(runs: &Runs, chips: &Chips) -> Result<BTreeMap<String, I
             let why = format!("servers: {} reports more free than total capacity", server.id);
             return Err(AdapterError::passing(ReasonCode::AdapterDown, why));
         }
-        now.insert(reported.id, InventoryEvent::Server(server));
+        by_id.insert(reported.id, server);
         Ok(())
     })
     .await?;
+
+    let mut servers: Vec<Server> = by_id.into_values().collect();
+    if classes.autoscale || api.has("classes") {
+        let pools = pools(runs, chips, &classes.declared).await?;
+        let planned = planned(&pools, &servers);
+        servers.extend(planned);
+    }
+    classes.record(&servers);
+    Ok(servers)
+}
+
+async fn poll_inventory(
+    runs: &Runs,
+    chips: &Chips,
+    classes: &Classes,
+) -> Result<BTreeMap<String, InventoryEvent>, AdapterError> {
+    let api = runs.api();
+    let mut now = BTreeMap::new();
+    for server in servers(runs, chips, classes).await? {
+        now.insert(server.id.clone(), InventoryEvent::Server(server));
+    }
+
     if api.has("volumes") {
         runs.pages(&api, api.verb("volumes")?, &json!({}), Runs::deadline(&api), |item| {
             let volume: Volume = api.read_answer("volume", item)?;
@@ -247,11 +272,11 @@ async fn poll_inventory(runs: &Runs, chips: &Chips) -> Result<BTreeMap<String, I
 
 pub(super) async fn reserve(
     runs: &Runs,
-    pools: &[PoolSpec],
+    classes: &Classes,
     request: ReserveRequest,
 ) -> Result<Reservation, AdapterError> {
     let api = runs.api();
-    let (need, chip) = need(&request.need, chip_of(pools, &request.pool, &request.class));
+    let (need, chip) = need(&request.need, classes.chip(&request.pool, &request.class).as_ref());
     let what = json!({ "tag": tag_of(request.key), "pool": request.pool, "class": request.class, "need": need,
         "chip": chip, "ttl_ms": request.ttl_ms });
     let key = request.key;
@@ -298,7 +323,7 @@ async fn existing_machine(runs: &Runs, api: &Api, tag: ResourceTag) -> Result<Re
 
 pub(super) async fn provision(
     runs: &Runs,
-    pools: &[PoolSpec],
+    classes: &Classes,
     request: ProvisionRequest,
 ) -> Result<Resource, AdapterError> {
     let api = runs.api();
@@ -307,7 +332,7 @@ pub(super) async fn provision(
     if let Some(found) = alive(find(runs, &api, tag).await?) {
         return Ok(found);
     }
-    let (need, chip) = need(&request.need, chip_of(pools, &request.pool, &request.class));
+    let (need, chip) = need(&request.need, classes.chip(&request.pool, &request.class).as_ref());
     let volumes: Vec<_> = request
         .volumes
         .iter()

@@ -3,16 +3,10 @@
 use crate::southbound::tag_of;
 use adapter_contract::contract::{AdapterError, OutputFound, RunEnd, RunOutput, RunRequest, RunState, Usage, chips};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::resource::{ChipModel, PoolSpec, Quantity};
+use cpi::resource::{ChipModel, Quantity};
 use data_encoding::BASE64;
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-/// The chip model of a class in a pool.
-pub(super) fn chip_of<'a>(pools: &'a [PoolSpec], pool: &str, class: &str) -> Option<&'a ChipModel> {
-    let pool = pools.iter().find(|known| known.name == pool)?;
-    pool.classes.iter().find(|known| known.name == class)?.chip.as_ref()
-}
 
 /// Builds a document's `need` and `chip` fields. `chip` is null unless chips are requested.
 pub(super) fn need(need: &Quantity, chip: Option<&ChipModel>) -> (Value, Value) {

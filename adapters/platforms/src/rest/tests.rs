@@ -46,3 +46,20 @@ fn invalid_rule_files_give_actionable_errors() {
         assert!(why.contains(expected), "{from} -> {to}: {why}");
     }
 }
+
+#[test]
+fn an_access_key_is_read_from_the_vault_and_its_scope_is_checked() {
+    let with_auth = |region: &str, secret: &str| {
+        let text = orchard();
+        let (before, rest) = text.split_once("\n[http.auth]\n").unwrap();
+        let (_, after) = rest.split_once("\n[").unwrap();
+        let auth = format!("kind = 'aws_sigv4'\nregion = '{region}'\nservice = 'batch'\naccess_key_id = 'AKID'");
+        Api::parse(&format!("{before}\n[http.auth]\n{auth}\nsecret_access_key = {secret}\n[{after}"))
+    };
+
+    assert_eq!(with_auth("us-east-1", "{ credential = 'key' }").unwrap().credentials(), ["key"]);
+    assert!(with_auth("us-east-1", "'in the file'").is_err());
+
+    let error = with_auth("us east", "{ credential = 'key' }").unwrap_err().to_string();
+    assert!(error.contains("[http.auth] region: expected"), "{error}");
+}

@@ -218,6 +218,14 @@ impl Layout {
                 ));
                 server = undivided(server);
             }
+            // A feature puts a node into its class even if Slurm does not name the model of its chips.
+            if let Some(chip) =
+                server.chip.as_mut().filter(|chip| chip.model == cpi::dictionary::generic_model(chip.kind))
+                && let Some(class) = pool.classes.iter().find(|class| class.name == server.class)
+                && let Some(declared) = class.chip.as_ref().filter(|declared| declared.kind == chip.kind)
+            {
+                chip.clone_from(declared);
+            }
             *counts.entry(server.class.clone()).or_default() += 1;
             if !features.contains(&server.class.as_str()) {
                 plain.insert(server.class.clone());
