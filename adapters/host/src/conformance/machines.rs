@@ -4,7 +4,7 @@ use super::polling::FIRST_PAUSE;
 use super::{Outcome, Suite, ensure, text};
 use adapter_contract::contract::AdapterError;
 use adapter_contract::resources::{
-    InventoryEvent, PowerAction, ProvisionRequest, ReserveRequest, ResourceState, ResourceTag, Server,
+    InventoryEvent, PowerAction, ProvisionRequest, ReserveRequest, Resource, ResourceState, ResourceTag, Server,
 };
 use cpi::reason::ReasonCode;
 use cpi::resource::Quantity;
@@ -100,7 +100,7 @@ impl Suite<'_> {
         if capabilities.reserves {
             self.reserve(&request).await?;
         } else {
-            self.retry_if_busy(|| self.adapter.provision(machine.clone())).await?;
+            self.provision_and_wait(&machine).await?;
         }
         // Earlier changes may arrive first.
         let deadline = tokio::time::Instant::now() + self.options.patience;
@@ -223,9 +223,15 @@ impl Suite<'_> {
         let request = self.machine();
         let (one, two) = tokio::join!(self.adapter.provision(request.clone()), self.adapter.provision(request.clone()));
         let (one, two) = (one.map_err(text)?, two.map_err(text)?);
-        ensure(one.handle == two.handle, || format!("{one:?} and {two:?}"))?;
-        let machine = self.adapter.resource(request.tag).await.map_err(text)?;
-        ensure(machine.is_some_and(|machine| machine.has.fits(&SMALL)), || "the machine is too small".to_owned())?;
+        self.provision_and_wait(&request).await?;
+
+        let machine = self.adapter.resource(request.tag).await.map_err(text)?.ok_or("the machine is not known")?;
+        for reply in [one, two] {
+            // The platform may not have named a pending machine yet.
+            let is_unnamed = reply.state == ResourceState::Pending && reply.handle.is_empty();
+            ensure(is_unnamed || reply.handle == machine.handle, || format!("{reply:?} and {machine:?}"))?;
+        }
+        ensure(machine.has.fits(&SMALL), || "the machine is too small".to_owned())?;
         self.release_and_wait(request.tag).await
     }
 
@@ -234,17 +240,29 @@ impl Suite<'_> {
             return self.not_offered();
         }
         let request = self.machine();
-        self.retry_if_busy(|| self.adapter.provision(request.clone())).await?;
+        self.provision_and_wait(&request).await?;
+
         // No flavour has this size, so a platform must round it up.
         let larger = Quantity { cpu_milli: 1500, ..SMALL };
-        self.retry_if_busy(|| self.adapter.modify(request.tag, larger)).await?;
+        let is_resized = |machine: Option<&Resource>| {
+            machine.is_some_and(|machine| machine.state != ResourceState::Pending && machine.has.fits(&larger))
+        };
+        self.repeat_while_pending(request.tag, || self.adapter.modify(request.tag, larger), is_resized).await?;
+
         for (action, state) in [
             (PowerAction::Stop, ResourceState::Stopped),
             (PowerAction::Stop, ResourceState::Stopped),
             (PowerAction::Start, ResourceState::Ready),
             (PowerAction::Restart, ResourceState::Ready),
         ] {
-            self.retry_if_busy(|| self.adapter.power(request.tag, action)).await?;
+            let power = || self.adapter.power(request.tag, action);
+            if action == PowerAction::Restart {
+                // A repeat would restart the machine again.
+                self.retry_if_busy(power).await?;
+            } else {
+                let has_state = |machine: Option<&Resource>| machine.is_some_and(|machine| machine.state == state);
+                self.repeat_while_pending(request.tag, power, has_state).await?;
+            }
             self.until_machine(request.tag, &state).await?;
         }
         let machine = self.adapter.resource(request.tag).await.map_err(text)?;
@@ -252,6 +270,43 @@ impl Suite<'_> {
             format!("not resized: {machine:?}")
         })?;
         self.release_and_wait(request.tag).await
+    }
+
+    /// Repeats `call` until its reply is not pending, or until `is_done` accepts the machine's status.
+    async fn repeat_while_pending<F>(
+        &self,
+        tag: ResourceTag,
+        call: impl Fn() -> F,
+        is_done: impl Fn(Option<&Resource>) -> bool,
+    ) -> Outcome
+    where
+        F: Future<Output = Result<Resource, AdapterError>>,
+    {
+        let mut reply = Ok(self.retry_if_busy(&call).await?);
+        let deadline = tokio::time::Instant::now() + self.options.patience;
+        let mut pause = FIRST_PAUSE;
+
+        // A platform may refuse a repeat while it works on the first call, so an error does not end the wait.
+        while !reply.as_ref().is_ok_and(|machine| machine.state != ResourceState::Pending) {
+            if tokio::time::Instant::now() >= deadline {
+                return Err(format!("still pending after {:?}: {reply:?}", self.options.patience));
+            }
+            tokio::time::sleep(pause).await;
+            pause = self.next_pause(pause);
+
+            let machine = self.retry_if_busy(|| self.adapter.resource(tag)).await?;
+            if is_done(machine.as_ref()) {
+                break;
+            }
+            reply = call().await;
+        }
+        Ok(())
+    }
+
+    /// Provisions a machine and waits until the platform has finished creating it.
+    async fn provision_and_wait(&self, request: &ProvisionRequest) -> Outcome {
+        let exists = |machine: Option<&Resource>| machine.is_some_and(|it| it.state != ResourceState::Pending);
+        self.repeat_while_pending(request.tag, || self.adapter.provision(request.clone()), exists).await
     }
 
     async fn until_machine(&self, tag: ResourceTag, wanted: &ResourceState) -> Outcome {
@@ -272,7 +327,9 @@ impl Suite<'_> {
 
     /// Releases a machine and waits until it is gone, because another case may measure free capacity.
     async fn release_and_wait(&self, tag: ResourceTag) -> Outcome {
-        self.retry_if_busy(|| self.adapter.release(tag)).await?;
+        let is_gone = |machine: Option<&Resource>| machine.is_none_or(|it| it.state == ResourceState::Released);
+        self.repeat_while_pending(tag, || self.adapter.release(tag), is_gone).await?;
+
         let deadline = tokio::time::Instant::now() + self.options.patience;
         let mut pause = FIRST_PAUSE;
         loop {
@@ -310,7 +367,7 @@ impl Suite<'_> {
         }
         let before = self.steady_free_cpu().await?;
         let request = self.machine();
-        self.retry_if_busy(|| self.adapter.provision(request.clone())).await?;
+        self.provision_and_wait(&request).await?;
         ensure(self.free_cpu().await? < before, || "the machine consumes no capacity".to_owned())?;
         for _ in 0..2 {
             self.release_and_wait(request.tag).await?;
