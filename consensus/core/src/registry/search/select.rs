@@ -1,7 +1,7 @@
 //! Evaluates a filter on the catalog's rows, a chunk at a time, to find the ranges of the text index that may match.
 
 use super::ranges::{self, KeyRange};
-use super::table::{PoolTable, Row, column_of};
+use super::table::{PARTITION, PoolTable, Row, column_of, partition_stem};
 use crate::registry::index;
 use crate::registry::read::SCANNED_MAX;
 use cpi::dictionary::Dictionary;
@@ -48,6 +48,13 @@ impl<'a> Predicate<'a> {
         }
         if field == F::State || field.is_status() {
             return Self::Constant(literal.matches(&StatusSource { state: Some("active"), ..StatusSource::default() }));
+        }
+        if field == PARTITION
+            && literal.one_of().is_none()
+            && let Some(&[(first, last)]) = literal.text_bounds().as_deref()
+            && let Some(stem) = partition_stem(first).filter(|_| first == last)
+        {
+            return Self::Rows(table.rows_with(field, [Some(stem)]));
         }
         match (field, literal.one_of()) {
             (F::Address | F::PathChipType | F::PathChipModel | F::ChipUid | F::Extension(_), Some(texts)) => {

@@ -45,6 +45,14 @@ pub(super) fn column_of(field: FilterField) -> Option<usize> {
     })
 }
 
+/// The extension that holds the partition.
+pub(super) const PARTITION: FilterField = FilterField::Extension(*b"PN");
+
+/// The start of a partition, which is a term too, so that a test of a prefix finds the derived identifiers.
+pub(super) fn partition_stem(partition: &str) -> Option<&str> {
+    partition.get(..4)
+}
+
 /// Hashes a value of a path field or an extension. With `None`, hashes the fact that the field has a value.
 fn term(field: FilterField, value: Option<&str>) -> u32 {
     foldhash::quality::FixedState::default().hash_one((field, value)) as u32
@@ -95,6 +103,9 @@ impl PoolTable {
         for (key, value) in cpi.extensions() {
             let field = FilterField::Extension([key.as_bytes()[0], key.as_bytes()[1]]);
             self.terms.extend([Some(value), None].map(|value| (term(field, value), id)));
+        }
+        if let Some(stem) = cpi.extension("PN").and_then(partition_stem) {
+            self.terms.insert((term(PARTITION, Some(stem)), id));
         }
     }
 
