@@ -19,7 +19,7 @@ fn seconds(text: &str) -> Result<u64, String> {
 impl<C: Subcommand> Subcommand for Draining<C> {
     fn augment_subcommands(command: Command) -> Command {
         let help = "After this time (as in 2h, or now), the remaining runs get their grace period, save their checkpoints \
-            and are placed again";
+            and are placed again. Rented machines of a pool or region are stopped, and keep their disks";
         let deadline = Arg::new("deadline").long("deadline").value_name("TIME").value_parser(seconds).help(help);
         C::augment_subcommands(command)
             .mut_subcommands(|verb| if verb.get_name() == "drain" { verb.arg(&deadline) } else { verb })

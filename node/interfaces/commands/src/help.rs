@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::io::IsTerminal as _;
 
 /// A submitter's commands, which are listed with their purposes.
-const DESCRIBED: [&str; 16] = [
+const DESCRIBED: [&str; 17] = [
     "run", "attach", "gpus", "ps", "cost", "logs", "status", "cancel", "task", "service", "result", "data", "secret",
-    "volume", "login", "portal",
+    "volume", "machine", "login", "portal",
 ];
 
 /// Commands that are in no group are listed under "Other".
@@ -15,7 +15,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Enter a job", &["exec", "ssh", "ssh-config", "port-forward", "workspace"]),
     ("Your account", &["whoami", "logout", "context", "auth", "token"]),
     ("Manage people", &["project", "user", "group", "role", "quota", "budget", "approval", "audit"]),
-    ("Offer capacity", &["pool", "worker", "host", "adapter", "resource", "partner", "order", "vault"]),
+    ("Offer capacity", &["pool", "worker", "host", "chip", "adapter", "resource", "partner", "order", "vault"]),
     (
         "Bill and pay",
         &[

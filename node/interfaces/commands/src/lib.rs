@@ -15,6 +15,7 @@ mod adapter;
 pub mod alert;
 pub mod audit;
 pub mod billing;
+mod chip;
 pub mod client;
 #[cfg(target_os = "linux")]
 pub mod config;
@@ -39,6 +40,7 @@ pub mod installed;
 pub mod internal;
 #[cfg(target_os = "linux")]
 pub mod machine;
+mod machines;
 pub mod mail;
 pub mod member;
 mod money;

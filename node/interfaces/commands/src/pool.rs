@@ -2,6 +2,7 @@
 
 use crate::client::{EmptyBody, encode};
 use crate::exit::{CliError, Exit};
+use crate::machines::drain::DrainedMachines;
 use crate::output::{Column, Format, Kind, column, wide};
 use crate::pool_collection::{self, CollectionCommand};
 use crate::pool_definition::{self, DefinitionCommand};
@@ -117,7 +118,7 @@ pub enum PoolCommand {
         #[arg(long, value_name = "PRICE")]
         chip_hour_micro: Option<u64>,
     },
-    /// Cordons a pool and waits for its runs to end; --timeout limits the wait.
+    /// Cordons a pool and waits for its runs to end and its machines to be stopped; --timeout limits the wait.
     Drain {
         /// The pool.
         pool: String,
@@ -264,7 +265,8 @@ async fn act(
     }
 }
 
-/// Waits until `pool`, or every pool of this region, has no runs. Reports the count whenever it drops.
+/// Waits until `pool`, or every pool of this region, has no runs and only stopped machines. Reports the count of runs
+/// whenever it drops, and each machine whenever its state changes.
 pub(super) async fn wait_until_empty(
     context: &Context,
     client: &crate::Client,
@@ -272,22 +274,29 @@ pub(super) async fn wait_until_empty(
 ) -> Result<(), CliError> {
     let begin = std::time::Instant::now();
     let mut reported_runs = u64::MAX;
+    let mut drained = DrainedMachines::default();
+
     loop {
         let own = vec![("own", Some("true".to_owned())), ("limit", Some("1000".to_owned()))];
         let page = client.list_as::<PoolView>("/v1/pools", own, true).await?;
         let wanted = page.items.iter().filter(|view| pool.is_none_or(|name| view.name == name));
         let runs: u64 = wanted.filter_map(|view| view.runs).map(u64::from).sum();
-        if runs == 0 {
-            return Ok(());
-        }
-        if runs < reported_runs {
+        if runs > 0 && runs < reported_runs {
             context.output.say(format!("no new work is accepted; {runs} runs have not ended yet"));
             reported_runs = runs;
         }
+
+        let machines = drained.poll(&context.output, client, pool).await?;
+        if runs == 0 && machines.is_empty() {
+            return Ok(());
+        }
+
         if let Some(limit) = context.limit()
             && begin.elapsed() >= limit
         {
-            return Err(CliError::TimedOut { what: format!("the end of {runs} runs"), limit });
+            let mut awaited = Vec::from_iter((runs > 0).then(|| format!("the end of {runs} runs")));
+            awaited.extend((!machines.is_empty()).then(|| format!("the stop of the machines {}", machines.join(", "))));
+            return Err(CliError::TimedOut { what: awaited.join(" and "), limit });
         }
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }

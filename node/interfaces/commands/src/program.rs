@@ -26,6 +26,9 @@ pub enum UserVerb {
     Cost(crate::cost::CostArgs),
     /// Lists the accelerators on offer: model, memory, free, start, price.
     Gpus(crate::gpus::GpusArgs),
+    /// Single chips and their identifiers: list, history, hide, publish.
+    #[doc(hidden)]
+    Chip(crate::chip::ChipArgs),
     #[command(flatten)]
     Shortcut(task::shortcuts::Shortcut),
     #[command(flatten)]
@@ -72,6 +75,10 @@ pub enum UserVerb {
     /// A `volume` command that a program has built.
     #[command(skip)]
     Volume(crate::volume::VolumeCommand),
+    /// Virtual machines and bare servers in any region: create, list, status, start, stop, resize, delete.
+    #[doc(hidden)]
+    #[command(subcommand)]
+    Machine(crate::machines::MachineCommand),
     /// Limits and fair-share weights of projects and partner regions: set, list, show, remove.
     #[command(subcommand)]
     Quota(crate::quota::QuotaCommand),
@@ -121,6 +128,7 @@ impl UserVerb {
             Self::Attach(arguments) => block_on(task::attach::run(arguments, context)),
             Self::Cost(arguments) => block_on(crate::cost::run(arguments, context)),
             Self::Gpus(arguments) => block_on(crate::gpus::run(arguments, context)),
+            Self::Chip(arguments) => block_on(crate::chip::run(arguments, context)),
             Self::Shortcut(shortcut) => block_on(shortcut.run(context)),
             Self::Enter(command) => block_on(crate::enter::run(command, context)),
             Self::Login(arguments) => block_on(login::login(arguments, context)),
@@ -138,6 +146,7 @@ impl UserVerb {
             Self::Secret(command) => block_on(crate::project_secret::run(command, context)),
             Self::VolumeVerb(command) => block_on(command.run(context)),
             Self::Volume(command) => block_on(crate::volume::run(command, context)),
+            Self::Machine(command) => block_on(crate::machines::run(command, context)),
             Self::Quota(command) => block_on(crate::quota::run(command, context)),
             Self::Project(command) => block_on(invitation::run(command, context)),
             Self::User(command) => block_on(user::run(command, context)),

@@ -17,7 +17,7 @@ pub enum RegionCommand {
     Cordon,
     /// Lets the region accept new work again. Pools that were cordoned individually stay cordoned.
     Uncordon,
-    /// Cordons the region and waits for its runs to end; --timeout limits the wait.
+    /// Cordons the region and waits for its runs to end and its machines to be stopped; --timeout limits the wait.
     #[command(after_help = "Example, before maintenance:\n  causeway region drain --deadline 2h")]
     Drain,
 }

@@ -3,15 +3,19 @@
 
 use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
+use crate::machines::list_if_available;
 use crate::output::{Column, Kind, column, wide};
-use crate::{Context, ListArgs, Reply};
+use crate::{Client, Context, ListArgs, Reply};
 use clap::{Args, Subcommand};
+use node_api::access::Owner;
+use node_api::elastic::ELASTIC_PRINCIPAL;
+use node_api::machines::{MachineState, RENT_USER, RentedMachine};
 use node_api::operations::{BeginOperation, OperationView};
 use node_api::page::Page;
 use reqwest::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// Poll interval for `--wait`.
@@ -50,7 +54,12 @@ pub enum ResourceCommand {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Lists existing machines, as last observed by an operation. The node keeps the newest 10,000 finished operations.
+    /// Lists the existing machines of operations, with the state, size and addresses that their platforms report now.
+    #[command(
+        after_help = "Lost and deleted machines are left out. A node before release 0.5.0 shows each machine as its \
+        last operation saw it. The node keeps the newest 10,000 finished operations.\n\n\
+        `causeway machine list` shows all your machines, in every region, with their names and prices."
+    )]
     Machines,
     /// Shows one operation.
     Get {
@@ -126,8 +135,15 @@ pub async fn run(command: ResourceCommand, context: &Context) -> Result<Exit, Cl
         }
         ResourceCommand::Machines => {
             let query = vec![("limit", Some("1000".to_owned()))];
-            let operations = context.client()?.list_as("/v1/operations", query, true).await?;
-            context.output.list(&machines(&operations), MACHINES, "resource")?;
+            let client = context.client()?;
+            let operations = client.list_as("/v1/operations", query, true).await?;
+
+            // Fetched second, so that it has every machine that these operations created.
+            let mut listed = machines(&operations);
+            if let Some(current) = current_machines(&client).await? {
+                update_machines(&mut listed, &current);
+            }
+            context.output.list(&listed, MACHINES, "resource")?;
             Ok(Exit::Ok)
         }
         ResourceCommand::Get { operation } => {
@@ -166,6 +182,53 @@ pub(super) fn machines(operations: &Reply<Page<OperationView>>) -> Value {
     json!({ "items": existing })
 }
 
+/// The caller's machines and those that this region provides, by id. `None` if the node has no such list.
+async fn current_machines(client: &Client) -> Result<Option<BTreeMap<String, RentedMachine>>, CliError> {
+    let all_projects = vec![("all_projects", Some("true".to_owned()))];
+    let Some(own) = list_if_available(client, "/v1/machines", all_projects).await? else { return Ok(None) };
+    let hosted = list_if_available(client, "/v1/hosted-machines", Vec::new()).await?;
+
+    let all = hosted.iter().flat_map(|page| &page.items).chain(&own.items);
+    Ok(Some(all.map(|machine| (machine.id.clone(), machine.clone())).collect()))
+}
+
+/// Replaces what the operations in `listed` saw with the `current` state, and drops the machines that are gone.
+pub(super) fn update_machines(listed: &mut Value, current: &BTreeMap<String, RentedMachine>) {
+    let Some(operations) = listed["items"].as_array_mut() else { return };
+    let elastic_project = Owner::parse(ELASTIC_PRINCIPAL).project;
+
+    operations.retain_mut(|operation| {
+        let Some(machine) = operation["resource"].as_str().and_then(|id| current.get(id)) else {
+            // The machines of elastic pools and of guests belong to no project of the caller. Any other was deleted.
+            return operation["project"] == elastic_project || operation["principal"] == RENT_USER;
+        };
+
+        // `MachineView` has fewer states.
+        let state = match machine.state {
+            MachineState::Deleted | MachineState::Lost => return false,
+            state if state.is_changing() => "pending",
+            state => state.name(),
+        };
+
+        let view = &mut operation["machine"];
+        view["state"] = json!(state);
+        view["addresses"] = json!(machine.addresses);
+        if let Some(has) = machine.has {
+            view["has"] = json!(has);
+        }
+        true
+    });
+}
+
+/// What a wait for `operation` waits for, with the reason if the node gives one.
+fn awaited(operation: &OperationView) -> String {
+    let end = format!("the end of operation {}", operation.id);
+    let Some(reason) = &operation.reason else { return end };
+
+    let explanation = if reason.detail.is_empty() { &reason.sentence } else { &reason.detail };
+    format!("{end} ({}: {explanation})", reason.code)
+}
+
 fn path(operation: &str) -> String {
     format!("/v1/operations/{}", encode(operation))
 }
@@ -196,8 +259,7 @@ async fn begin(body: &impl Serialize, how: How, context: &Context) -> Result<Exi
     let begun = Instant::now();
     while how.wait && !matches!(operation.state.as_str(), "done" | "failed") {
         if let Some(limit) = context.limit().filter(|limit| begun.elapsed() > *limit) {
-            let what = format!("the end of operation {}", operation.id);
-            return Err(CliError::TimedOut { what, limit });
+            return Err(CliError::TimedOut { what: awaited(&operation), limit });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         operation = client.get_as(&path(&operation.id), vec![]).await?;

@@ -110,12 +110,18 @@ pub enum PoolVerb {
     /// Shows or sets how a pool of workers provisions machines when tasks wait, and releases them when idle.
     #[command(after_help = "Example:\n  causeway pool elastic gpus --from cloud/h800 --max 16 --idle 15m")]
     Elastic(Box<crate::pool_elastic::ElasticArgs>),
+    /// Shows or sets how a pool rents machines: to whom, with which images, and what stopped ones cost.
+    #[doc(hidden)]
+    #[command(after_help = "Examples:\n  causeway pool machines cloud\n  \
+        causeway pool machines cloud --guests yes --image ubuntu=ubuntu-24.04-cuda --default-image ubuntu")]
+    Machines(Box<crate::machines::terms::TermsArgs>),
 }
 
 pub(crate) async fn run(verb: PoolVerb, drain: &DrainRequest, context: &Context) -> Result<Exit, CliError> {
     let (pool, file, clear) = match verb {
         PoolVerb::Pool(command) => return crate::pool::run_with(command, drain, context).await,
         PoolVerb::Elastic(arguments) => return crate::pool_elastic::run(&arguments, context).await,
+        PoolVerb::Machines(arguments) => return crate::machines::terms::run(&arguments, context).await,
         PoolVerb::Series { pool, file, clear } => (pool, file, clear),
     };
     let (client, output, path) = (context.client()?, &context.output, format!("/v1/pools/{}/series", encode(&pool)));

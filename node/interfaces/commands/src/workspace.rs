@@ -3,7 +3,7 @@
 mod document;
 
 use crate::client::{Extra, encode};
-use crate::enter::forward::{Forward, listen};
+use crate::enter::forward::{Destination, Forward, listen};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Kind, column, print, wide};
 use crate::task::submit::{new_key, reconnecting};
@@ -409,7 +409,7 @@ async fn open(context: &Context, client: &Client, name: &str, port: u16, no_open
         };
         CliError::Failed { message, exit: Exit::Failed }
     })?;
-    let forward = Forward { client, task, rank: 0, port: server.port, listener };
+    let forward = Forward { client, destination: Destination::Run { task, rank: 0 }, port: server.port, listener };
     let url = format!("http://{}/lab?token={}", forward.address()?, encode(&server.token));
     print(&format!("{url}\n"))?;
     context.output.say("The link works until you press Ctrl-C. Kernels keep running after that.");

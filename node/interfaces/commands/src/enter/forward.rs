@@ -1,4 +1,5 @@
-//! `port-forward`: connects ports of this machine's loopback address to those of a running task.
+//! `port-forward`: connects ports of this machine's loopback address to those of a running task or a rented
+//! machine.
 
 use super::socket::{Socket, Until};
 use crate::Context;
@@ -15,9 +16,9 @@ use tokio::net::{TcpListener, TcpStream};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  causeway port-forward train 6006\n  causeway port-forward train 9000:8888 :8080")]
 pub struct ForwardArgs {
-    /// The task's id, short id or name.
+    /// The task's id, short id or name, or else a machine's name or id.
     task: String,
-    /// A port of the task, and the port of this machine if that differs. :PORT chooses a free one.
+    /// A port of the task or rented machine, and the port of this machine if that differs. :PORT chooses a free one.
     #[arg(required = true, value_name = "[LOCAL:]PORT", value_parser = ports)]
     ports: Vec<(u16, u16)>,
     /// The rank of a task on several servers.
@@ -34,11 +35,17 @@ fn ports(text: &str) -> Result<(u16, u16), String> {
     }
 }
 
-/// A port of a run, and the listener that leads to it.
+/// What has the forwarded port.
+#[derive(Clone, Copy)]
+pub(crate) enum Destination<'a> {
+    Run { task: &'a str, rank: u32 },
+    Machine { id: &'a str },
+}
+
+/// A port of a run or a machine, and the listener that leads to it.
 pub(crate) struct Forward<'a> {
     pub client: &'a Client,
-    pub task: &'a str,
-    pub rank: u32,
+    pub destination: Destination<'a>,
     pub port: u16,
     pub listener: TcpListener,
 }
@@ -52,11 +59,19 @@ pub(crate) async fn listen(port: u16) -> Result<TcpListener, CliError> {
 
 pub(super) async fn run(arguments: ForwardArgs, context: &Context) -> Result<Exit, CliError> {
     let (client, task, rank) = (context.client()?, arguments.task.as_str(), arguments.rank);
-    // Fails now if the task cannot be entered. The ports may open later.
-    drop(Socket::open_when_started(context, task, rank, "exec").await?);
+    let machine = if rank == 0 { super::machine::find(context, task, task).await? } else { None };
+    let destination = match &machine {
+        Some(machine) => Destination::Machine { id: &machine.id },
+        None => {
+            // Fails now if the task cannot be entered. The ports may open later.
+            drop(Socket::open_when_started(context, task, rank, "exec").await?);
+            Destination::Run { task, rank }
+        }
+    };
+
     let mut forwards = Vec::new();
     for &(local, port) in &arguments.ports {
-        let forward = Forward { client: &client, task, rank, port, listener: listen(local).await? };
+        let forward = Forward { client: &client, destination, port, listener: listen(local).await? };
         writeln!(std::io::stdout(), "{} -> port {port} of {task}", forward.address()?)?;
         forwards.push(forward.serve(context));
     }
@@ -93,7 +108,12 @@ impl Forward<'_> {
 
     async fn relay(&self, connection: TcpStream) -> Result<(), CliError> {
         connection.set_nodelay(true)?;
-        let socket = Socket::open(self.client, self.task, self.rank, &self.port.to_string()).await?;
+        let port = self.port.to_string();
+        let socket = match self.destination {
+            Destination::Run { task, rank } => Socket::open(self.client, task, rank, &port).await?,
+            Destination::Machine { id } => Socket::open_machine(self.client, id, &port).await?,
+        };
+
         let (input, output) = connection.into_split();
         socket.relay(input, output, Until::BothEnd).await
     }

@@ -1,8 +1,9 @@
-//! `exec`, `port-forward`, `ssh` and `ssh-config`: the commands that enter a running task.
+//! `exec`, `port-forward`, `ssh` and `ssh-config`: the commands that enter a running task or a rented machine.
 
 mod escape;
 mod exec;
 pub(crate) mod forward;
+mod machine;
 pub mod pool;
 mod socket;
 mod ssh;
@@ -18,11 +19,11 @@ pub(crate) use exec::capture;
 pub enum EnterCommand {
     /// Runs a command, or a shell, inside a running task, and exits with its exit code.
     Exec(exec::ExecArgs),
-    /// Makes ports of a running task reachable on this machine.
+    /// Makes ports of a running task or a rented machine reachable on this machine.
     PortForward(forward::ForwardArgs),
-    /// Connects OpenSSH to a running task. Its image needs no ssh server.
+    /// Connects OpenSSH to a rented machine, or to a running task, whose image needs no ssh server.
     Ssh(ssh::SshArgs),
-    /// Prints the lines for ~/.ssh/config with which ssh, scp, rsync and editors reach TASK.causeway.
+    /// Prints the lines for ~/.ssh/config with which ssh, scp, rsync and editors reach tasks and rented machines.
     SshConfig,
 }
 
@@ -32,6 +33,6 @@ pub async fn run(command: EnterCommand, context: &Context) -> Result<Exit, CliEr
         EnterCommand::Exec(arguments) => exec::run(arguments, context).await,
         EnterCommand::PortForward(arguments) => forward::run(arguments, context).await,
         EnterCommand::Ssh(arguments) => ssh::run(arguments, context).await,
-        EnterCommand::SshConfig => ssh::print_config(context),
+        EnterCommand::SshConfig => ssh::print_config(context).await,
     }
 }

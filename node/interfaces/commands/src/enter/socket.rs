@@ -1,4 +1,4 @@
-//! The WebSocket of a stream into a run.
+//! The WebSocket of a stream into a run or a rented machine.
 
 pub(super) use crate::system::standard;
 
@@ -76,7 +76,17 @@ impl Socket {
     /// `target` is `exec`, `ssh` or a port.
     pub async fn open(client: &Client, task: &str, rank: u32, target: &str) -> Result<Self, CliError> {
         let query = vec![("target", Some(target.to_owned())), ("rank", Some(rank.to_string()))];
-        let upgraded = client.upgrade(&format!("/v1/tasks/{}/stream", encode(task)), query).await?;
+        Self::connect(client, &format!("/v1/tasks/{}/stream", encode(task)), query).await
+    }
+
+    /// `target` is `ssh` or a port.
+    pub async fn open_machine(client: &Client, machine: &str, target: &str) -> Result<Self, CliError> {
+        let path = format!("{}/stream", crate::machines::path(machine));
+        Self::connect(client, &path, vec![("target", Some(target.to_owned()))]).await
+    }
+
+    async fn connect(client: &Client, path: &str, query: Vec<(&str, Option<String>)>) -> Result<Self, CliError> {
+        let upgraded = client.upgrade(path, query).await?;
         let config = WebSocketConfig::default().read_buffer_size(READ_BYTES);
         Ok(Self(WebSocketStream::from_raw_socket(upgraded, Role::Client, Some(config)).await))
     }

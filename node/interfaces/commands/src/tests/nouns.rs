@@ -1,7 +1,7 @@
 //! Golden output of the commands other than `task` and `pool`.
 
 use super::{complete, golden, output};
-use crate::output::Format;
+use crate::output::{Format, items, text_at};
 use crate::{Reply, registry};
 use crate::{adapter, dict, doctor, id, member, resource};
 use node_api::operations::OperationView;
@@ -117,4 +117,20 @@ fn the_machine_list_omits_released_and_lost_machines() {
     let text = text.expect("text");
     let rows: Vec<Vec<&str>> = text.lines().skip(1).map(|line| line.split_whitespace().take(3).collect()).collect();
     assert_eq!(rows, [["A", "cloud", "stopped"], ["F", "cloud", "ready"]]);
+}
+
+#[test]
+fn the_machine_list_follows_the_current_state() {
+    let seen = |id: &str, project: &str| json!({ "resource": id, "project": project, "machine": { "state": "ready" } });
+    let mut operations = ["A", "B", "C", "D", "E"].map(|id| seen(id, "default")).to_vec();
+    // The machine of an elastic pool.
+    operations.push(seen("F", "(region)"));
+    let mut listed = json!({ "items": operations });
+
+    let current = [("A", "ready"), ("B", "stopped"), ("C", "starting"), ("D", "lost")];
+    let current = current.map(|(id, state)| (id.to_owned(), crate::machines::tests::machine(id, state)));
+    resource::update_machines(&mut listed, &current.into());
+
+    let row = |item| format!("{} {}", text_at(item, "resource"), text_at(item, "machine.state"));
+    assert_eq!(items(&listed).iter().map(row).collect::<Vec<_>>(), ["A ready", "B stopped", "C pending", "F ready"]);
 }

@@ -1,7 +1,8 @@
 //! Uses the API's OpenAPI schemas to check the column paths of tables and to complete test fixtures.
 
 use crate::output::Column;
-use crate::{Reply, adapter, dict, id, member, pool, registry, resource, task};
+use crate::{Reply, adapter, dict, id, machines, member, pool, registry, resource, task};
+use node_api::machines::{MachineTerms, RentedMachine};
 use node_api::{adapters, codec, identifiers, members, operations, platforms, pools, tasks};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -146,6 +147,11 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<node_api::partners::PartnerDocument>(crate::partner::DOCUMENTS, &[]);
     check::<operations::OperationView>(resource::COLUMNS, &[]);
     check::<operations::OperationView>(resource::MACHINES, &[]);
+    check::<RentedMachine>(machines::show::COLUMNS, &["chips", "day_price", "notes"]);
+    check::<RentedMachine>(machines::show::HOSTED, &["chips", "day_price", "notes"]);
+    check::<RentedMachine>(machines::show::STATUS, &["notes", "size_text", "price"]);
+    check::<RentedMachine>(machines::show::QUOTE, &["size_text", "price", "lead_time"]);
+    check::<MachineTerms>(machines::terms::COLUMNS, &[]);
     check::<tasks::TaskView>(task::COLUMNS, &[]);
     check::<tasks::TaskView>(task::STATUS, &["cost.summary", "metrics_text", "commit_text", "expiry_text"]);
     check::<tasks::checkpoint::TaskCheckpointView>(task::checkpoint::COLUMNS, &[]);
