@@ -42,6 +42,8 @@ pub(super) async fn access(app: &mut App) -> anyhow::Result<()> {
     app.provide(access.authority());
     if let Some(sso) = node_access::Sso::new(&app.config.oidc, &access)? {
         let vault = Arc::clone(app.placement()?.plugins.vault());
+        let alerts: Alerts = app.get()?;
+        sso.send_alerts_to(Box::new(move |alert| alerts.raise(alert)));
         let sso = app.provide(sso);
         background::spawn("sso", sso.renew_sessions(vault, app.stop.clone()));
     }

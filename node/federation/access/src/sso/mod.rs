@@ -31,6 +31,7 @@ use crate::sessions::Started;
 use accounts::Profile;
 use adapter_contract::vault::Vault;
 use consensus_core::internal::Shared;
+use node_api::alerts::NewAlert;
 use node_api::problem::{ApiError, Code};
 use node_config::OidcSection;
 use pending::{Cipher, Recent};
@@ -66,6 +67,8 @@ struct Inner {
     slots: Slots,
     /// Encrypts refresh tokens. Without it, no session is renewed.
     vault: OnceLock<Arc<Vault>>,
+    /// Raises an alert about a user whom the provider no longer confirms.
+    alert: OnceLock<Box<dyn Fn(NewAlert) + Send + Sync>>,
 }
 
 impl Sso {
@@ -84,6 +87,7 @@ impl Sso {
             polls: Recent::default(),
             slots: Slots::default(),
             vault: OnceLock::new(),
+            alert: OnceLock::new(),
         }))))
     }
 

@@ -1,7 +1,8 @@
 //! Keeps the sessions of device logins for as long as the provider accepts their refresh tokens (RFC 6749, section 6).
 //!
 //! Authenticating a request never waits for the provider. A background task redeems each refresh token, and a session
-//! ends if that is refused, or has not succeeded for as long as a session without renewal lasts.
+//! ends if that is refused, or has not succeeded for as long as a session without renewal lasts. A refusal also
+//! ends the user's browser sessions, which the provider cannot be asked about, and raises an alert.
 
 use super::accounts::Profile;
 use super::credentials::Endpoint;
@@ -13,6 +14,7 @@ use adapter_contract::vault::Vault;
 use data_encoding::BASE64;
 use jiff::Timestamp;
 use node_api::access::token_id;
+use node_api::alerts::NewAlert;
 use node_api::problem::ApiError;
 use node_http::caller::Caller;
 use serde::{Deserialize, Serialize};
@@ -49,6 +51,12 @@ struct Refreshed {
 }
 
 impl Sso {
+    /// Sets where alerts about rejected users go. Call it before [`Self::renew_sessions`].
+    #[doc(hidden)]
+    pub fn send_alerts_to(&self, alert: Box<dyn Fn(NewAlert) + Send + Sync>) {
+        self.0.alert.get_or_init(|| alert);
+    }
+
     /// Lets device logins outlast 12 hours. Returns the task that checks them with the provider until `stop`.
     #[doc(hidden)]
     pub fn renew_sessions(self, vault: Arc<Vault>, stop: CancellationToken) -> impl Future<Output = Option<()>> {
@@ -97,7 +105,7 @@ impl Sso {
         let form = [("grant_type", "refresh_token"), ("refresh_token", refresh_token.as_str())];
         let refreshed: Refreshed = match provider.post(Endpoint::Token, &metadata.token_endpoint, &form).await? {
             Err(rejection) if rejection.error == "invalid_grant" || rejection.error == "access_denied" => {
-                return self.end_session(id, &session.user, &format!("the provider reported {rejection}")).await;
+                return self.reject_user(id, &session.user, &format!("the provider reported {rejection}")).await;
             }
             response => response?,
         };
@@ -110,7 +118,7 @@ impl Sso {
         // The next login updates the groups, and records that in the audit log.
         if self.current_profile(&refreshed).await?.is_some_and(|profile| !access.is_backed_by(&session.user, &profile))
         {
-            return self.end_session(id, &session.user, "the user has left a group at the provider").await;
+            return self.reject_user(id, &session.user, "the user has left a group at the provider").await;
         }
         self.update_renewal(id, |renewal| renewal.confirmed = now()).await
     }
@@ -150,6 +158,47 @@ impl Sso {
     async fn end_session(&self, id: &str, user: &str, cause: &str) -> Result<(), ApiError> {
         tracing::info!(session = id, user, cause, "ending a single sign-on session");
         self.0.access.change(&Caller::operator(), |directory| Ok((directory.revoke_with_sessions(id), ()))).await
+    }
+
+    /// Ends the refused session `id` and all of the user's sessions without a refresh token, and raises an alert.
+    ///
+    /// The user's other renewing sessions get their own check. API tokens stay, because a provider refuses an expired
+    /// refresh token with the same error as that of a removed user.
+    async fn reject_user(&self, id: &str, user: &str, cause: &str) -> Result<(), ApiError> {
+        tracing::warn!(session = id, user, cause, "ending the sessions of a user whom the provider does not confirm");
+
+        let operator = Caller::operator();
+        let revoked = self.0.access.change(&operator, |directory| {
+            let mut changes = Vec::new();
+            let mut api_tokens = 0_usize;
+
+            for (other, token) in directory.tokens_of(user) {
+                let is_unchecked = token.session && token.renewal.is_none() && token.is_active(now());
+                if other == id || is_unchecked {
+                    changes.extend(directory.revoke_with_sessions(other));
+                } else if !token.session && token.is_active(now()) {
+                    api_tokens += 1;
+                }
+            }
+            Ok((changes, api_tokens))
+        });
+        let api_tokens = revoked.await?;
+
+        if let Some(alert) = self.0.alert.get() {
+            alert(NewAlert {
+                kind: "user_rejected",
+                subject: user.to_owned(),
+                summary: format!(
+                    "the sessions of {user} were ended: {cause}; API tokens that still work: {api_tokens}"
+                ),
+                next_step: format!(
+                    "If the user has left, run `causeway user disable {user}`, which stops the tokens too."
+                ),
+                user: Some(user.to_owned()),
+                ..NewAlert::default()
+            });
+        }
+        Ok(())
     }
 
     /// Binds a refresh token to its session and issuer, so that it is never sent to another provider.

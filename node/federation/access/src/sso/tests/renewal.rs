@@ -106,3 +106,26 @@ async fn a_session_ends_if_its_user_leaves_a_mapped_group() {
         assert_eq!(laptop.works_in(0), works);
     }
 }
+
+#[tokio::test]
+async fn a_refusal_ends_the_browser_sessions_too_and_raises_an_alert() {
+    let laptop = Laptop::log_in(Some("r")).await;
+    let access = &laptop.fixture.access;
+    let (sender, alerts) = std::sync::mpsc::channel();
+    laptop.fixture.sso.send_alerts_to(Box::new(move |alert| sender.send(alert).unwrap()));
+
+    let (changes, browser) = access.read().begin_session("alice", "sso");
+    for change in changes {
+        access.write().apply(change);
+    }
+    let browser_works = || access.read().authenticate(browser.token.as_bytes(), Timestamp::now()).is_ok();
+
+    laptop.check_after(0, json!({ "error": "invalid_client" })).await;
+    assert!(browser_works() && alerts.try_recv().is_err());
+
+    laptop.check_after(0, json!({ "error": "invalid_grant" })).await;
+    assert!(!browser_works() && !laptop.works_in(0));
+
+    let alert = alerts.try_recv().unwrap();
+    assert_eq!((alert.kind, alert.subject.as_str()), ("user_rejected", "alice"));
+}
