@@ -6,6 +6,7 @@ pub mod bootstrap;
 pub mod chips;
 #[doc(hidden)]
 pub mod chunks;
+mod confinement;
 pub mod contract;
 #[doc(hidden)]
 pub mod dictionary;
@@ -31,6 +32,7 @@ pub mod volume;
 /// Plumbing between Causeway's crates. This is no API: use these items through `adapter-host`.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::confinement::{CONFINED_CHIPS_VARIABLE, CONFINEMENT_FEATURE};
     pub use crate::ending::{gang_policy, judged_end, steady_ms};
     pub use crate::fabric::{CHOSEN_ADDRESS_VARIABLE, FABRIC_FILES, FABRIC_PREFIX, Fabric, INTERFACES_VARIABLE};
     pub use crate::image::{is_image_digest, is_manifest_refusal, pinned_image};

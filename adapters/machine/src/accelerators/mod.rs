@@ -34,6 +34,7 @@ use adapter_contract::contract::{AdapterError, RunRequest, chips};
 use adapter_contract::dictionary;
 use adapter_contract::gang::RANKS_VARIABLE;
 use adapter_contract::host::{ChipReport, HostReport};
+use adapter_contract::internal::CONFINED_CHIPS_VARIABLE;
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::sync::lock;
 use adapter_contract::usage::ChipSample;
@@ -289,6 +290,8 @@ impl Accelerators {
         }
         let set = |(name, value): (&str, String)| (name.to_owned(), Some(value));
         let model = chip.filter(|_| request.need.chip_milli > 0).map(|chip| chip.model.as_str());
+        let confined = request.env.get(CONFINED_CHIPS_VARIABLE).filter(|_| request.need.chip_milli > 0);
+        let is_allowed = |device: &Device| confined.is_none_or(|ids| ids.split(',').any(|id| id == device.id));
         // A run's devices are of one product. The most numerous is tried first.
         let (mut groups, mut unchecked) = (Vec::new(), None);
         for (source, found) in sources.iter() {
@@ -302,7 +305,7 @@ impl Accelerators {
                 Err(_) => continue,
             };
             let mut products = BTreeMap::<&str, Vec<&Device>>::new();
-            for device in found.devices.iter().filter(|device| device.chip.model == model) {
+            for device in found.devices.iter().filter(|device| device.chip.model == model && is_allowed(device)) {
                 products.entry(product_of(device)).or_default().push(device);
             }
             groups.extend(products.into_values().map(|devices| (source, found, model, devices)));
@@ -366,6 +369,10 @@ impl Accelerators {
         }
         if let Some(refusal) = refusal {
             return Err(refusal);
+        }
+        if let Some(ids) = confined {
+            let why = format!("the run is confined to {ids}, but class {} offers no such chip", request.class);
+            return Err(AdapterError::fatal(ReasonCode::ChipUnavailable, why));
         }
         if self.options.devices.required && request.need.chip_milli > 0 {
             let why = format!("this machine has no device for the chips of class {}", request.class);

@@ -147,6 +147,8 @@ tags! {
     pub PREEMPTED: bool = optional(340);
     /// On an ask without a task document: the service and version of which the task is a replica.
     pub(crate) REPLICA_GROUP: u64 = optional(341);
+    /// On an ask without a task document: the unique ids of the only chips that the task may get.
+    pub(crate) CONFINED_CHIPS: Vec<String> = optional(349);
 
     // Continuing a task: from 420.
     /// On a lease: the worker or the platform's host that caused its run's end.

@@ -2,6 +2,7 @@
 //!
 //! Ranking leaves out the pools that support none. The provider then checks the exact set.
 
+use super::confinement::Confinement;
 use super::document::read_document;
 use super::message::{Ask, AskMode, Message};
 use super::need::{Need, VARIANTS_MAX};
@@ -112,6 +113,9 @@ pub(super) fn ask_message(mut ask: Ask, features: JobFeatures) -> Extended<Messa
         let needs = JobNeeds { features: features.0, entry_points: EntryPoints::of(&ask.need, &document).0 };
         if let Some(host) = super::volumes::host_of(&document) {
             extensions.set(tags::VOLUME_HOST, &host);
+        }
+        if let Some(confinement) = Confinement::of_document(&document) {
+            extensions.set(tags::CONFINED_CHIPS, &confinement.chips);
         }
         if let Some(group) = super::replicas::group_of(&document) {
             extensions.set(tags::REPLICA_GROUP, &group);

@@ -295,7 +295,7 @@ impl Preferences {
         let placement = &task.placement;
         let affinity = placement.affinity.iter().map(|a| Ok((Filter::parse(&a.filter)?, a.weight)));
         Ok(Self {
-            filter: placement.filter.as_deref().map(Filter::parse).transpose()?,
+            filter: super::confinement::pool_filter(task).map(Filter::parse).transpose()?,
             prefix: placement.prefix.clone(),
             regions: placement.regions.clone(),
             exclude_regions: placement.exclude_regions.clone(),

@@ -2,6 +2,8 @@
 //! registrations that wait for a quorum, and serves identifiers and the dictionary over HTTP.
 
 mod batches;
+#[doc(hidden)]
+pub mod chips;
 pub mod client;
 pub mod dictionary;
 pub mod identifiers;

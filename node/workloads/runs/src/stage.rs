@@ -3,8 +3,10 @@
 
 use crate::channel::RunLease;
 use adapter_contract::contract::{RunInput, RunOutput, RunRequest, RunVolume};
+use adapter_contract::internal::CONFINED_CHIPS_VARIABLE;
 use adapter_contract::job::{ARGS_VARIABLE, GRACE_VARIABLE, ORIGIN_VARIABLE, RunCheckpoint, RunOptions, USER_VARIABLE};
 use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE, WORKSPACE_STORAGE_VARIABLE, WORKSPACE_VARIABLE};
+use consensus_core::negotiation::Confinement;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
@@ -241,6 +243,9 @@ pub(super) fn request(
     let ids: Vec<String> = home_first.filter_map(|volume| Some(volume.site.as_ref()?.id.to_string())).collect();
     env.remove(VOLUME_IDS_VARIABLE);
     env.extend((!ids.is_empty()).then(|| (VOLUME_IDS_VARIABLE.to_owned(), ids.join(","))));
+    env.remove(CONFINED_CHIPS_VARIABLE);
+    let confinement = Confinement::of(spec).filter(|confinement| !confinement.chips.is_empty());
+    env.extend(confinement.map(|confinement| (CONFINED_CHIPS_VARIABLE.to_owned(), confinement.chips.join(","))));
     env.remove(HOME_VARIABLE);
     env.extend(lasting.iter().find(|volume| volume.home).map(|home| (HOME_VARIABLE.to_owned(), home.path.clone())));
     env.remove(WORKSPACE_VARIABLE);

@@ -1,5 +1,6 @@
 //! One region with many workers and many lasting runs: the memory and CPU use of its node once all have started.
 
+pub mod chips;
 mod stand_in;
 
 use self::stand_in::{Counts, StandIn};

@@ -4,6 +4,7 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEnd, RunEvent, RunKey,
     RunRequest, RunState, RunStatus, Usage,
 };
+use adapter_contract::host::{ChipReport, HostReport, HostRequest};
 use adapter_contract::sync::lock;
 use adapter_contract::usage::Sample;
 use adapters::plugin::Backend;
@@ -88,6 +89,20 @@ impl Adapter for StandIn {
 
     async fn inventory(&self) -> Result<Vec<PoolSpec>, AdapterError> {
         Ok(vec![self.pool.clone()])
+    }
+
+    async fn check_host(&self, _: HostRequest) -> Result<HostReport, AdapterError> {
+        let mut report = HostReport::default();
+        for class in &self.pool.classes {
+            let Some(model) = &class.chip else { continue };
+            for number in 0..class.per_server.chip_milli / 1000 {
+                let mut chip = ChipReport::default();
+                chip.id = number.to_string();
+                chip.model.clone_from(&model.model);
+                report.chips.push(chip);
+            }
+        }
+        Ok(report)
     }
 
     async fn usage(&self, _: RunKey) -> Result<Vec<Sample>, AdapterError> {

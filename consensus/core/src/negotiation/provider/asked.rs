@@ -12,6 +12,7 @@ use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::amount::share_of;
 use crate::negotiation::charging::ChargingTerms;
+use crate::negotiation::confinement::Confinement;
 use crate::negotiation::counter::{Counter, ROUNDS_MAX};
 use crate::negotiation::document::{input_bytes, read_document};
 use crate::negotiation::features::{EntryPoints, JobNeeds, unsupported};
@@ -43,6 +44,8 @@ struct AskFacts {
     needs: JobNeeds,
     terms: Option<QueueTerms>,
     host: Option<HostKey>,
+    /// The only chips that the task may get, unless empty.
+    chips: Vec<String>,
     group: Option<ReplicaGroup>,
 }
 
@@ -91,7 +94,9 @@ impl Provider {
         }
         let host = extensions.get(tags::VOLUME_HOST).or_else(|| ask.document.as_deref().and_then(host_of));
         let group = extensions.get(tags::REPLICA_GROUP).or_else(|| ask.document.as_deref().and_then(group_of));
-        self.answer(now, from, ask, AskFacts { needs, terms, host, group }, rng, out);
+        let confined = || Some(Confinement::of_document(ask.document.as_deref()?)?.chips);
+        let chips = extensions.get(tags::CONFINED_CHIPS).or_else(confined).unwrap_or_default();
+        self.answer(now, from, ask, AskFacts { needs, terms, host, chips, group }, rng, out);
         self.resume_call(attempt);
     }
 
@@ -126,7 +131,7 @@ impl Provider {
         now: Now,
         from: MemberId,
         mut ask: Ask,
-        AskFacts { needs, terms, host, group }: AskFacts,
+        AskFacts { needs, terms, host, chips, group }: AskFacts,
         rng: &mut ChaCha8Rng,
         out: &mut Outbox,
     ) {
@@ -138,7 +143,8 @@ impl Provider {
             self.decline(now, from, attempt, (ask.mode, ask.round), refuse(code, ""), (Vec::new(), None), out);
             return;
         }
-        if let Err(refusal) = self.keep_supported(&mut ask, JobFeatures(needs.features)) {
+        let supported = self.keep_supported(&mut ask, JobFeatures(needs.features));
+        if let Err(refusal) = supported.and_then(|()| self.check_confined(host, &chips, &ask.need)) {
             self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
             return;
         }

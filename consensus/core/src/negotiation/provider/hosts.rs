@@ -2,6 +2,7 @@
 //! as a partition of that machine's runs.
 
 use super::Provider;
+use super::confined::TakenChips;
 use crate::capability::EXTENSIONS;
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::message::Attempt;
@@ -69,6 +70,9 @@ pub enum HostInput {
     /// A run continues after a freeze that was long enough to harm it.
     #[doc(hidden)]
     Thawed(Attempt),
+    /// Replaces the chips that confined tasks must wait for.
+    #[doc(hidden)]
+    TakenChips(TakenChips),
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +82,7 @@ pub(super) struct Hosts {
     /// The name of each worker, by its pool, class and server number.
     pub(super) names: BTreeMap<(String, String, u32), String>,
     pub(super) volume_owners: BTreeMap<String, BTreeSet<MemberId>>,
+    pub(super) taken_chips: TakenChips,
     faulty_in_use: BTreeMap<Attempt, u32>,
     unreachable_since: BTreeMap<Attempt, Monotonic>,
 }
@@ -153,6 +158,7 @@ impl Provider {
             }
             HostInput::Fetched(attempt) => self.note_fetched(attempt, out),
             HostInput::Volumes(owners) => self.hosts.volume_owners = owners,
+            HostInput::TakenChips(taken) => self.hosts.taken_chips = taken,
             HostInput::Workers(workers) => {
                 self.hosts.names = workers.iter().map(|(name, server)| (server.clone(), name.clone())).collect();
                 self.hosts.workers = workers.into_iter().map(|(name, server)| (host_key(&name), server)).collect();

@@ -4,7 +4,7 @@ use super::departures::is_replica;
 use super::host::MACHINE;
 use super::{Hosts, Machine, key_of, reason_of, unstored};
 use adapter_contract::host::{HostRequest, Severity};
-use consensus_core::negotiation::{Attempt, HostInput, Input, LeasePhase, LeaseRecord, RunNotice};
+use consensus_core::negotiation::{Attempt, HostInput, Input, LeasePhase, LeaseRecord, RunNotice, TakenChips};
 use node_api::hosts::HostState;
 use node_api::problem::ApiError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,7 @@ struct Driver {
     checks: BTreeMap<String, AbortOnDropHandle<()>>,
     unreachable: BTreeSet<Attempt>,
     workers: BTreeMap<String, (String, String, u32)>,
+    taken_chips: TakenChips,
     had_faults: bool,
     polls: usize,
     /// When the node's machine last had a run that had not ended, during a fault.
@@ -50,6 +51,7 @@ impl Driver {
         let machines = hosts.machines();
         machines.iter().for_each(|machine| note_connection(hosts, machine));
         self.announce_workers(hosts, &machines).await?;
+        self.announce_taken_chips(hosts).await?;
         let has_faults = !hosts.table.faults().is_empty();
         if has_faults || self.had_faults {
             hosts.announce().await?;
@@ -118,6 +120,15 @@ impl Driver {
         if workers != self.workers {
             hosts.send(HostInput::Workers(workers.clone())).await?;
             self.workers = workers;
+        }
+        Ok(())
+    }
+
+    async fn announce_taken_chips(&mut self, hosts: &Hosts) -> Result<(), ApiError> {
+        let taken = hosts.taken_chips();
+        if taken != self.taken_chips {
+            hosts.send(HostInput::TakenChips(taken.clone())).await?;
+            self.taken_chips = taken;
         }
         Ok(())
     }

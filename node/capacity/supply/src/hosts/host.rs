@@ -1,10 +1,11 @@
 //! What is out of service on one host, as follows from its reports and its operator's commands.
 
+use super::history::RunChips;
 use adapter_contract::contract::RunKey;
 use adapter_contract::host::{ChipReport, HostReport, Problem, Severity};
 use node_api::hosts::{HostFault, HostPart, HostState};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Bounds what a worker can make the node store.
 const CHIPS_MAX: usize = 256;
@@ -32,6 +33,8 @@ fn is_lasting(fault: &HostFault) -> bool {
 pub(super) struct Row {
     chips: BTreeSet<String>,
     faults: Vec<HostFault>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    models: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -39,8 +42,16 @@ pub(super) struct Host {
     pub name: String,
     /// Every chip that it has reported, so that one is missed after a reboot too.
     pub chips: BTreeSet<String>,
+    /// The model of each of `chips` that was detected. It is part of the chip's identifier.
+    pub models: BTreeMap<String, String>,
+    /// A worker's pool.
+    pub pool: Option<String>,
     pub faults: Vec<HostFault>,
     pub report: HostReport,
+    /// The runs in `report` whose chips are stored.
+    pub recorded_runs: BTreeSet<RunKey>,
+    /// The runs in `report` that have ended. It lists them until they are removed.
+    pub ended_runs: BTreeSet<RunKey>,
     /// Why its connected worker is not ready.
     unready: Option<String>,
     /// Until then, a failed run does not start the operator's check.
@@ -51,13 +62,15 @@ pub(super) struct Host {
 
 impl Host {
     pub fn new(name: String, stored: Row) -> Self {
-        Self { name, chips: stored.chips.clone(), faults: stored.faults.clone(), stored, ..Self::default() }
+        let Row { chips, faults, models } = stored.clone();
+        Self { name, chips, models, faults, stored, ..Self::default() }
     }
 
     pub fn row(&self) -> Row {
         Row {
             chips: self.chips.clone(),
             faults: self.faults.iter().filter(|fault| is_lasting(fault)).cloned().collect(),
+            models: self.models.clone(),
         }
     }
 
@@ -99,7 +112,15 @@ impl Host {
             if self.chips.len() < CHIPS_MAX {
                 self.chips.insert(chip.id.clone());
             }
+            if self.chips.contains(&chip.id) && !chip.model.is_empty() {
+                self.models.insert(chip.id.clone(), chip.model.clone());
+            }
         }
+
+        let is_listed = |run: &RunKey| report.chips.iter().any(|chip| chip.runs.contains(run));
+        self.recorded_runs.retain(is_listed);
+        self.ended_runs.retain(is_listed);
+
         let absence = report.absence();
         for id in self.chips.clone() {
             let chip = report.chips.iter().find(|chip| chip.id == id);
@@ -142,6 +163,7 @@ impl Host {
         self.faults.retain(|fault| fault.chip.as_deref() != chip || (chip.is_none() && !is_lasting(fault)));
         if let Some(id) = chip.filter(|id| self.chip(id).is_none()) {
             self.chips.remove(id);
+            self.models.remove(id);
         }
         Ok(())
     }
@@ -180,6 +202,25 @@ impl Host {
 
     pub fn chips_of(&self, run: RunKey) -> Vec<String> {
         self.report.chips.iter().filter(|chip| chip.runs.contains(&run)).map(|chip| chip.id.clone()).collect()
+    }
+
+    /// The chips of the reported runs that are not in `recorded_runs`.
+    pub fn unrecorded_runs(&self) -> BTreeMap<RunKey, RunChips> {
+        let mut runs = BTreeMap::new();
+        for chip in &self.report.chips {
+            let Some(model) = self.models.get(&chip.id) else { continue };
+            for run in chip.runs.iter().filter(|run| !self.recorded_runs.contains(run)) {
+                let row = runs.entry(*run).or_insert_with(|| RunChips {
+                    fence: run.fence.to_string(),
+                    host: self.name.clone(),
+                    pool: self.pool.clone(),
+                    models: BTreeMap::new(),
+                    at_ms: node_api::time::now_ms(),
+                });
+                row.models.insert(chip.id.clone(), model.clone());
+            }
+        }
+        runs
     }
 
     /// The faults of the parts that one of its runs uses.

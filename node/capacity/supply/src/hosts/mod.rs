@@ -6,20 +6,27 @@
 //! - `review` examines the host of a run that ended, and `streaks` counts its failures.
 //! - `check` has it run its operator's own check.
 //! - `drains` keeps the deadlines of drains, which apply to every backend, and `departures` warns origins of them.
+//! - `chips` names single chips, and `history` stores their faults and runs.
 //! - `admin` lists, excludes and returns; `metrics` counts.
 
 mod admin;
 mod check;
+mod chips;
 mod departures;
 mod drains;
 mod driver;
+mod history;
 mod host;
 mod metrics;
 mod review;
 mod streaks;
 mod table;
 
+#[doc(hidden)]
+pub use chips::{HostChip, HostPlace, chip_uid, host_address};
 pub(crate) use drains::{Scope, deadline_of};
+#[doc(hidden)]
+pub use history::RunChips;
 pub(crate) use table::HostTable;
 
 use crate::plugins::Plugins;
@@ -37,6 +44,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const LOCAL: &str = "local";
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The service behind `/v1/hosts` and the deadlines of drains.
 pub struct Hosts {
@@ -109,6 +117,10 @@ impl Hosts {
                 }
             })
         }));
+        let records = hosts.table.records.clone();
+        background::every("run_chips_sweep", SWEEP_INTERVAL, stop, records, |records| async move {
+            history::sweep(&records).await
+        });
         background::spawn("hosts", stop.clone().run_until_cancelled_owned(driver::run(Arc::clone(&hosts))));
         hosts
     }

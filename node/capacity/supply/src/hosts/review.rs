@@ -4,6 +4,7 @@
 use super::host::part_for;
 use super::streaks::Failure;
 use super::{Hosts, LOCAL, Machine, key_of, reason_of};
+use adapter_contract::contract::RunKey;
 use adapter_contract::host::{HostRequest, Severity};
 use adapter_contract::sync::lock;
 use consensus_core::negotiation::{Attempt, HostInput, LeaseRecord};
@@ -15,7 +16,10 @@ use node_api::problem::ApiError;
 use node_runs::review::{RoomCheck, RunEnding, VerdictSink};
 use node_tasks::negotiation::NegotiationHandle;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// How long the end of a run waits for its host to report which chips it had.
+const CHIPS_WAIT: Duration = Duration::from_secs(2);
 
 /// Passes verdicts to the negotiator.
 pub(super) fn verdict_sink(negotiation: NegotiationHandle) -> VerdictSink {
@@ -58,6 +62,7 @@ impl Hosts {
             names.push(NODE_HOST.to_owned());
         }
         let is_gang = names.len() > 1;
+        futures::future::join_all(names.iter().map(|name| self.release_chips(name, ending.key))).await;
 
         // Checking the survivors of a lost machine would only delay the next run.
         if is_gang && ending.suspected.as_ref().is_some_and(|verdict| verdict.cause == EndCause::MachineLost) {
@@ -70,6 +75,16 @@ impl Hosts {
 
         self.check_suspects(&names, &ending).await;
         reviewed.into_iter().collect()
+    }
+
+    /// Notes that a run no longer uses its chips. A short one may have begun after its host's latest report.
+    async fn release_chips(&self, name: &str, key: RunKey) {
+        let is_unreported = self.table.with(name, |host| !host.chips.is_empty() && !host.recorded_runs.contains(&key));
+        if is_unreported && let Ok(machine) = self.machine(name) {
+            let _ = tokio::time::timeout(CHIPS_WAIT, self.poll(&machine, HostRequest::default())).await;
+        }
+
+        self.table.with(name, |host| host.ended_runs.insert(key));
     }
 
     async fn review_host(&self, rank: u32, name: String, ending: &RunEnding, is_gang: bool) -> Result<(), ApiError> {

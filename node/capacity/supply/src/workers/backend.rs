@@ -8,7 +8,7 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
-use adapter_contract::internal::steady_ms;
+use adapter_contract::internal::{CONFINED_CHIPS_VARIABLE, CONFINEMENT_FEATURE, steady_ms};
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::resources::Capabilities;
 use adapter_contract::sync::lock;
@@ -57,6 +57,24 @@ impl Workers {
         let worker = worker.ok_or_else(|| AdapterError::passing(ReasonCode::AdapterDown, "no worker is ready"))?;
         lock(&self.runs).insert(request.key, vec![worker.record.name.clone()]);
         Ok(worker)
+    }
+
+    /// Replaces the unique ids of the chips that a run is confined to with the worker's ids of those devices.
+    fn confine(&self, worker: &Worker, request: &mut RunRequest) -> Result<(), AdapterError> {
+        let Some(chips) = request.env.get_mut(CONFINED_CHIPS_VARIABLE) else { return Ok(()) };
+        let name = &worker.record.name;
+        if !worker.record.features.contains(CONFINEMENT_FEATURE) {
+            let why = format!("worker {name} needs release 0.5.0 or later to confine a run to chips");
+            return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
+        }
+
+        let devices = self.hosts.devices_with_uids(name, &chips.split(',').collect::<Vec<_>>());
+        if devices.is_empty() {
+            let why = format!("worker {name} has none of the chips that the run is confined to");
+            return Err(AdapterError::fatal(ReasonCode::ChipUnavailable, why));
+        }
+        *chips = devices.join(",");
+        Ok(())
     }
 
     /// Reads a value from the record of each worker that has connected at least once.
@@ -222,6 +240,7 @@ impl Adapter for Workers {
             let why = format!("worker {} is too small for the run", worker.record.name);
             return Err(AdapterError::fatal(ReasonCode::ShapeTooLarge, why));
         }
+        self.confine(&worker, &mut request)?;
         (request.pool, request.class) = (WORKER_POOL.to_owned(), WORKER_POOL.to_owned());
         let key = request.key;
         self.open_coordinator(key, &self.names_for(key), Some(policy_of(&request, &options))).await;

@@ -33,6 +33,7 @@ use adapter_host::{PluginAdapter, PluginHost};
 use consensus_core::internal::Shared;
 use consensus_core::negotiation::{Attempt, LeaseRecord, Negotiator};
 use cpi::reason::ReasonCode;
+use cpi::resource::Quantity;
 use cpi::task::job::JobFeatures;
 use node_storage::{Table, tables};
 use node_tasks::negotiation::{NegotiationHandle, ProviderRun};
@@ -147,7 +148,7 @@ impl Workers {
     }
 
     fn add(&self, record: Record) {
-        self.hosts.add(&record.name);
+        self.hosts.add(&record.name, Some(&record.pool));
         let adapter = self.host.add_worker(&record.name, self.worker_events.clone());
         let worker = Worker {
             record,
@@ -235,6 +236,13 @@ impl Workers {
             })
         };
         self.all().into_iter().filter_map(machine).collect()
+    }
+
+    /// The pool of a worker that has connected at least once, its class with that one's size, and its features.
+    pub(crate) fn place_of(&self, name: &str) -> Option<(String, (String, Quantity), JobFeatures)> {
+        let record = self.get(name)?.record;
+        let slot = record.slot?;
+        Some((record.pool, (slot.class, slot.hardware.capacity), record.features))
     }
 
     /// The names of a known run's workers, by rank.

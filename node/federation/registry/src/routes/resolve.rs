@@ -1,10 +1,12 @@
 //! `/v1/identifiers:resolve` (the hot path), and the codec routes `:decode` and `:encode`.
 
 use super::identifiers::{instant, key, scan};
+use crate::chips::{ChipResolver, as_chip};
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
+use node_api::chips::ResolvedChip;
 use node_api::codec::{Decoded, Encoded};
-use node_api::identifiers::requests::{Batch, BatchResult, DecodeRequest, ResolveAnswer, ResolveItem, ResolveRequest};
+use node_api::identifiers::requests::{BatchResult, DecodeRequest, ResolveAnswer, ResolveItem, ResolveRequest};
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_http::extract::{Json, json_response};
@@ -12,6 +14,8 @@ use node_http::fresh::{Fresh, reach};
 use node_http::ports::{IdentifierPort, Search, Selector};
 use node_http::state::AppState;
 use node_telemetry::metrics::Source;
+use serde::Serialize;
+use std::sync::Arc;
 use std::time::Instant;
 
 const BATCH_MAX: usize = 1000;
@@ -25,6 +29,8 @@ fn selector(cpi: Option<String>, text: Option<&str>) -> Result<Selector, ApiErro
 }
 
 /// Resolves an identifier to its attributes, capabilities, status and the place to send tasks.
+///
+/// A chip that is not in the registry is resolved by its owner. Its result also has `chip`, a `ChipView`.
 #[utoipa::path(post, path = "/v1/identifiers:resolve", tag = "identifiers", request_body = ResolveRequest,
     responses((status = 200, description = "One identifier, or a page of them", body = ResolveAnswer)))]
 pub async fn resolve(
@@ -47,8 +53,13 @@ pub async fn resolve(
     reach(request.consistency, &state).await?;
     let service = state.services().identifiers()?;
     let freshness = service.freshness();
+    // Owners know only the present.
+    let chips = state.extension::<Arc<dyn ChipResolver>>().filter(|_| at.is_none());
+    let mut source = Source { source: "local" };
     let response = if let Some(batch) = request.batch {
-        Json(resolve_batch(service.clone(), batch, at).await?).into_response()
+        let texts = batch.iter().map(|item| item.cpi.clone()).collect();
+        let results = resolve_batch(service.clone(), batch, at).await?;
+        Json(with_chips(results, texts, chips).await).into_response()
     } else if request.prefix.is_some() || request.path.is_some() {
         let filter = request.path.as_deref().map(path_filter).transpose()?;
         let list = format!("resolve\n{:?}\n{filter:?}\n{at:?}", request.prefix);
@@ -58,9 +69,15 @@ pub async fn resolve(
         Json(resolve_page(service.clone(), search, page, at).await?).into_response()
     } else {
         let selector = selector(request.cpi, request.key.as_deref())?;
-        json_response(service.resolve_json(&selector, at)?)
+        match (service.resolve_json(&selector, at), &selector, chips) {
+            (Err(error), Selector::Text(text), Some(chips)) if error.code == Code::NotFound => {
+                let Some(chip) = as_chip(text) else { return Err(error) };
+                source = Source { source: "owner" };
+                Json(chips.resolve(vec![chip]).await.pop().unwrap_or(Err(error))?).into_response()
+            }
+            (resolved, ..) => json_response(resolved?),
+        }
     };
-    let source = Source { source: "local" };
     state.metrics().resolve_duration.get_or_create(&source).observe(started.elapsed().as_secs_f64());
     Ok(Fresh(freshness, response))
 }
@@ -82,10 +99,10 @@ fn path_filter(path: &str) -> Result<String, ApiError> {
 }
 
 async fn resolve_batch(
-    service: std::sync::Arc<dyn IdentifierPort>,
+    service: Arc<dyn IdentifierPort>,
     batch: Vec<ResolveItem>,
     at: Option<u64>,
-) -> Result<ResolveAnswer, ApiError> {
+) -> Result<Vec<BatchResult>, ApiError> {
     if batch.is_empty() || batch.len() > BATCH_MAX {
         let message = format!("{} items: expected 1 to {BATCH_MAX}", batch.len());
         return Err(ApiError::field(FieldError::new("batch", message)));
@@ -96,13 +113,53 @@ async fn resolve_batch(
                 Ok(resolved) => BatchResult { resolved: Some(resolved), code: None, detail: None },
                 Err(error) => BatchResult { resolved: None, code: Some(error.code.text()), detail: Some(error.detail) },
             };
-        Ok(ResolveAnswer::Batch(Batch { results: batch.into_iter().map(one).collect() }))
+        Ok(batch.into_iter().map(one).collect::<Vec<_>>())
     })
     .await
 }
 
+/// Like `Batch`, with chips that their owners have resolved.
+#[derive(Serialize)]
+struct MixedBatch {
+    results: Vec<MixedResult>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum MixedResult {
+    Plain(Box<BatchResult>),
+    Chip { resolved: Box<ResolvedChip> },
+}
+
+/// Asks the owners of the chips among `texts` that the registry lacks.
+async fn with_chips(
+    results: Vec<BatchResult>,
+    texts: Vec<Option<String>>,
+    chips: Option<&Arc<dyn ChipResolver>>,
+) -> MixedBatch {
+    let missing = results.iter().zip(texts).enumerate().filter_map(|(index, (result, text))| {
+        let text = text.filter(|_| result.code == Some(Code::NotFound.text()))?;
+        Some((index, as_chip(&text)?))
+    });
+    let (indices, identifiers): (Vec<_>, Vec<_>) = missing.unzip();
+
+    let mut results: Vec<_> = results.into_iter().map(|result| MixedResult::Plain(Box::new(result))).collect();
+    let Some(chips) = chips else { return MixedBatch { results } };
+
+    for (index, result) in indices.into_iter().zip(chips.resolve(identifiers).await) {
+        results[index] = match result {
+            Ok(resolved) => MixedResult::Chip { resolved: Box::new(resolved) },
+            Err(error) => {
+                let failed = BatchResult { resolved: None, code: Some(error.code.text()), detail: Some(error.detail) };
+                MixedResult::Plain(Box::new(failed))
+            }
+        };
+    }
+    MixedBatch { results }
+}
+
 async fn resolve_page(
-    service: std::sync::Arc<dyn IdentifierPort>,
+    service: Arc<dyn IdentifierPort>,
     search: Search,
     page: PageRequest,
     at: Option<u64>,

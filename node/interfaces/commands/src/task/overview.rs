@@ -75,6 +75,7 @@ pub(super) async fn transfer_text(client: &TaskClient<'_>) -> Option<String> {
 pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
     add_cost(client, task).await;
     add_row(client, task).await;
+    add_chips(client, task).await;
     if !is_shown(client.output) {
         if client.output.format == Format::Table
             && may_transfer(&task.state)
@@ -113,6 +114,18 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
     let spot = serde_json::from_value(purchase["spot"].clone()).ok();
     let spot = spot.map(|terms| format!(" (spot: {})", crate::spot::terms_text(&terms))).unwrap_or_default();
     task.json["price"] = json!(price.map(|price| format!("{price} an hour{spot}")));
+}
+
+/// Adds the chips that the task's runs had, if any.
+async fn add_chips(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
+    if task.runs == 0 {
+        return;
+    }
+
+    let page = part(client, "/chips").await;
+    if !items(&page).is_empty() {
+        task.json["chips"] = page["items"].clone();
+    }
 }
 
 /// For a table, adds the task's metrics, its commit, and when its results expire.

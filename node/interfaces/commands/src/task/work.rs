@@ -80,6 +80,9 @@ pub(crate) struct WorkArgs {
     /// Run only in one of these comma-separated regions.
     #[arg(long = "in", value_name = "REGIONS", value_delimiter = ',')]
     pub regions: Vec<String>,
+    /// Run only where this filter matches. `address = WORKER` or `chip_uid = ID` confines it to a worker or a chip.
+    #[arg(long, value_name = "EXPR")]
+    filter: Option<String>,
 }
 
 impl WorkArgs {
@@ -98,7 +101,7 @@ impl WorkArgs {
             "volumes": self.volume,
             "capacity": self.capacity,
             "booking": self.booking,
-            "placement": { "regions": self.regions },
+            "placement": { "regions": self.regions, "filter": self.filter },
             "env": self.env.variables()?,
         });
         remove_empty_fields(&mut fields);

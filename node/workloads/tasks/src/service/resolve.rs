@@ -38,11 +38,12 @@ impl TaskService {
         self.resolvers.write().unwrap_or_else(PoisonError::into_inner).push(resolver);
     }
 
-    /// Replaces the names of volumes and models in a task of `project` by what they stand for now.
+    /// Replaces the names of volumes, models and chips in a task of `project` by what they stand for now.
     pub async fn resolve_names(&self, project: &str, task: &mut TaskDocument) -> Result<(), ApiError> {
         let resolvers = self.resolvers.read().unwrap_or_else(PoisonError::into_inner).clone();
         resolvers.iter().try_for_each(|resolver| resolver.check_name(project, task))?;
-        if task.job.lasting_volumes.is_empty() && task.job.models.is_empty() {
+        let may_name_chips = task.placement.filter.is_some() || task.placement.prefix.is_some();
+        if task.job.lasting_volumes.is_empty() && task.job.models.is_empty() && !may_name_chips {
             return Ok(());
         }
         for resolver in resolvers {

@@ -19,6 +19,7 @@ import { Purchase } from '../Purchase';
 import { hasEnded, isDeferred, isUnreachable, PoolLink, taskPath, useNow, type Task } from '../task';
 import { joinWords } from '../words';
 import { CheckpointNotes, Checkpoints } from './Checkpoints';
+import { Chips } from './Chips';
 import { Outputs } from './Outputs';
 import { Reports } from './Reports';
 import { Timeline, useEvents } from './Timeline';
@@ -273,6 +274,7 @@ export function Summary({ task }: { task: Task }): ReactNode {
         <div className="stack">
           <About task={task} />
           <Usage task={task} />
+          {task.runs > 0 && <Chips task={task} />}
           <Runs task={task} />
         </div>
       </div>

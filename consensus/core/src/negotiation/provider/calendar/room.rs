@@ -350,7 +350,10 @@ impl Provider {
             detail += &format!("; {servers} reserved for this task, and will be free within {within}");
             cause = Cause::Promised;
         } else if let Some(host) = claim.host {
-            detail = format!("the worker of {name} that has the task's volumes {}", self.host_obstacle(host, claim));
+            detail = format!(
+                "the worker of {name} that has the task's volumes or chips {}",
+                self.host_obstacle(host, claim)
+            );
         } else if is_free && !self.headroom_servers(claim, &way).is_empty() {
             detail += ", but the last free chips are kept for guaranteed tasks";
             cause = Cause::Reserved;
