@@ -8,6 +8,7 @@ mod durability;
 mod federation;
 mod interfaces;
 mod jobs;
+mod machines;
 mod money;
 mod observability;
 mod platforms;

@@ -4,6 +4,7 @@ pub mod bench;
 pub mod chaos;
 pub mod freezes;
 pub mod history;
+pub mod hypervisor;
 pub mod images;
 pub mod internet;
 pub mod openapi;

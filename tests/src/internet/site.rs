@@ -1,10 +1,10 @@
 //! One host behind one router, with IPv4 and IPv6.
 
 use super::condition::{Condition, ruleset};
-use super::namespace::Namespace;
+use super::namespace::{Namespace, within};
 use super::port_forward::PortForward;
 use super::wire::Wire;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, AtomicU16, Ordering};
@@ -158,6 +158,11 @@ impl Site {
     /// Runs a shell script on the host, and returns its output.
     pub fn run(&self, script: &str) -> anyhow::Result<String> {
         self.host.run(script)
+    }
+
+    /// Listens on a free TCP port of the host's loopback interface.
+    pub fn listen(&self) -> anyhow::Result<TcpListener> {
+        within(&self.host.path(), || Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?))
     }
 
     /// Makes a TCP port of the host's loopback interface available on the caller's, whatever the conditions are.

@@ -24,7 +24,7 @@ pub enum Check {
     Emptiness,
     /// A marked record is never readable outside its allowed regions.
     Residency,
-    /// No hard limit is exceeded by more than the stated bound.
+    /// No hard limit is exceeded by more than the stated bound, and no rent exceeds its price times its time.
     Limits,
     /// A network event neither freezes a run nor makes it begin again.
     Continuity,

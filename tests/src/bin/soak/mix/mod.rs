@@ -7,6 +7,7 @@
 //! region    one region's node, workers and tenant
 //! world     the federation, and what was acknowledged to its users
 //! objects   the kinds of object, and how users create, change and delete them
+//! machines  the same for rented machines
 //! events    the schedule, and how each event is applied and healed
 //! registry  the clients that use the registry during an event
 //! checks    what must hold once things have settled
@@ -19,6 +20,7 @@
 mod checks;
 mod events;
 mod findings;
+mod machines;
 mod memory;
 mod network;
 mod objects;
@@ -159,6 +161,7 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
     findings.begin("the start");
     world.may_book = !events.contains(&Event::Upgrade);
     objects::replenish(world, findings);
+    machines::act(world, findings);
     checks::settle(world, findings);
 
     while let Some(event) = events.pop_front() {
@@ -167,6 +170,7 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
         // A network event moves no data that a restriction could apply to.
         let record = if event.is_network() { None } else { checks::residency::create(world, findings) };
         let capped = checks::limits::create(world, event, findings);
+        machines::act(world, findings);
 
         let began = Instant::now();
         events::inject(world, event, findings)?;

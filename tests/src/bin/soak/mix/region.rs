@@ -3,12 +3,14 @@
 use super::shell::{Shell, append, write_launcher};
 use super::{block_on, text};
 use anyhow::{Context as _, ensure};
+use e2e::hypervisor::{self, Hypervisor};
 use e2e::internet::{Condition, PortForward, Site};
 use e2e::ring::{Disk, items, kill_runs_below};
 use node_cli::{CliError, Client};
 use node_lab::process::NodeProcess;
 use serde_json::Value;
-use std::path::PathBuf;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,6 +21,10 @@ pub const DISK_MIB: u32 = 32 << 10;
 pub const RACK_SIZE: &str = "--cores 8 --memory 16G";
 const SPOT_SIZE: &str = "--cores 32 --memory 256M";
 const CLOUD_SIZE: &str = "cpu_milli = 64000, memory_bytes = 536870912";
+/// The hypervisor's servers have too little memory for a task of the rack, and too few cores for any other.
+const HYPERVISOR_CORES: u64 = 16;
+const HYPERVISOR_MEMORY_BYTES: u64 = 256 << 20;
+const REST_PLUGIN: &str = "causeway-adapter-rest";
 const CLOUD_EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/elastic");
 /// The project of what a restored region finds without an owner.
 pub const RESTORED: &str = "_restored";
@@ -132,6 +138,20 @@ impl Drop for Cloud {
     }
 }
 
+/// A region's copy of the REST plugin.
+struct RestPlugin {
+    folder: String,
+    digest: String,
+}
+
+impl RestPlugin {
+    /// The beginning of the configuration of an adapter that runs it.
+    fn entry(&self, name: &str) -> String {
+        let Self { folder, digest } = self;
+        format!("[[adapters.plugin]]\nname = '{name}'\npath = '{folder}/rest'\nsha256 = 'sha256:{digest}'\n")
+    }
+}
+
 pub struct Region {
     pub name: String,
     /// Its id, by which others show it after it has left.
@@ -139,6 +159,8 @@ pub struct Region {
     pub node: Node,
     pub workers: Vec<Worker>,
     pub cloud: Option<Cloud>,
+    /// The platform of rented machines.
+    pub hypervisor: Option<Hypervisor>,
     /// The pool for everything but spot and elastic tasks.
     pub rack: String,
     pub project: String,
@@ -158,6 +180,7 @@ impl Region {
             member: String::new(),
             workers: Vec::new(),
             cloud: None,
+            hypervisor: None,
             rack: String::new(),
             project: String::new(),
             user: String::new(),
@@ -269,8 +292,10 @@ impl Region {
         })
     }
 
-    /// Starts the node after `setup`. Only workers run tasks.
-    pub fn start(&mut self, has_cloud: bool) -> anyhow::Result<()> {
+    /// Starts the node after `setup`. Only workers run tasks, and only the seller has platforms.
+    pub fn start(&mut self, is_seller: bool, has_cloud: bool) -> anyhow::Result<()> {
+        let has_cloud = has_cloud && is_seller;
+
         // With the default, a charge would show only after five minutes.
         let settings = format!(
             "\n[billing]\ninterim_every_s = 5\n\
@@ -279,8 +304,14 @@ impl Region {
             self.node.port + 3
         );
         append(&self.node.process.config, &settings)?;
-        if has_cloud {
-            self.start_cloud()?;
+
+        // The folder of an earlier release may have only `causeway`.
+        if has_cloud || (is_seller && self.shell.programs.join(REST_PLUGIN).exists()) {
+            let plugin = self.install_rest_plugin()?;
+            self.start_hypervisor(&plugin)?;
+            if has_cloud {
+                self.start_cloud(&plugin)?;
+            }
         }
 
         self.node.start(&self.shell)?;
@@ -288,7 +319,9 @@ impl Region {
         self.member = text(&self.get(&format!("members/{}", self.name))?, "id").to_owned();
 
         for pool in self.list(None, "pools", &[])?.iter().filter(|pool| pool["region"] == self.name) {
-            self.operate(&format!("pool cordon {}", text(pool, "name")))?;
+            if pool["name"] != hypervisor::POOL {
+                self.operate(&format!("pool cordon {}", text(pool, "name")))?;
+            }
         }
 
         if has_cloud {
@@ -298,7 +331,31 @@ impl Region {
         self.add_project()
     }
 
-    fn start_cloud(&mut self) -> anyhow::Result<()> {
+    fn install_rest_plugin(&self) -> anyhow::Result<RestPlugin> {
+        let folder = self.shell.folder.join(format!("plugins-{}", self.name)).display().to_string();
+        let program = self.shell.programs.join(REST_PLUGIN).display().to_string();
+        self.shell.run(&format!("mkdir -m 700 '{folder}'; install --strip '{program}' '{folder}/rest'"))?;
+        let digest = self.shell.query(&format!("sha256sum '{folder}/rest' | cut -c -64"))?;
+
+        append(&self.node.process.config, &format!("[adapters.host]\nplugins_dir = '{folder}'\n"))?;
+        Ok(RestPlugin { folder, digest })
+    }
+
+    fn start_hypervisor(&mut self, plugin: &RestPlugin) -> anyhow::Result<()> {
+        let listener = match &self.site {
+            Some(site) => site.listen()?,
+            None => TcpListener::bind("127.0.0.1:0")?,
+        };
+        let platform = Hypervisor::start(listener)?;
+
+        let entry = plugin.entry(hypervisor::POOL);
+        let config = platform.plugin_config(Path::new(&format!("{}-hypervisor", plugin.folder)));
+        let pool = Hypervisor::pool_config(HYPERVISOR_CORES, HYPERVISOR_MEMORY_BYTES);
+        self.hypervisor = Some(platform);
+        append(&self.node.process.config, &format!("{entry}config = {config}\n{pool}"))
+    }
+
+    fn start_cloud(&mut self, plugin: &RestPlugin) -> anyhow::Result<()> {
         let name = self.shell.name("cloud");
         let line = self.at_site(&format!("python3 -B '{CLOUD_EXAMPLE}/cloud.py' {name} 1"));
         let process = self.shell.spawn(&name, &line)?;
@@ -307,15 +364,10 @@ impl Region {
         let log = self.shell.logs.join(&name).with_extension("log");
         let port = self.shell.eventually(|| Ok(std::fs::read_to_string(&log)?.trim().parse::<u16>()?))?;
 
-        let plugins = self.shell.folder.join(format!("plugins-{name}")).display().to_string();
-        let program = self.shell.programs.join("causeway-adapter-rest").display().to_string();
-        self.shell.run(&format!("mkdir -m 700 '{plugins}'; install --strip '{program}' '{plugins}/rest'"))?;
-        let digest = self.shell.query(&format!("sha256sum '{plugins}/rest' | cut -c -64"))?;
-
+        let entry = plugin.entry("cloud");
+        let plugins = &plugin.folder;
         let settings = format!(
-            "[adapters.host]\nplugins_dir = '{plugins}'\n\
-             [[adapters.plugin]]\nname = 'cloud'\npath = '{plugins}/rest'\nsha256 = 'sha256:{digest}'\n\
-             credentials = ['cloud/key']\n\
+            "{entry}credentials = ['cloud/key']\n\
              [adapters.plugin.config]\nrules = '{CLOUD_EXAMPLE}/rules.toml'\nfiles_dir = '{plugins}-files'\n\
              url = 'http://127.0.0.1:{port}'\ninsecure = true\n\
              [[pools]]\nname = 'cloud'\nbackend = 'cloud'\nclass = 'GC'\nfirmness = 'held'\n\

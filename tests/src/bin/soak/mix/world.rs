@@ -1,5 +1,6 @@
 //! The federation under test, and what it has acknowledged to its users.
 
+use super::machines::Rentals;
 use super::network::{Addressing, Network};
 use super::objects::Object;
 use super::region::Region;
@@ -51,6 +52,7 @@ pub struct World {
     /// Whether a project gets a higher budget than the check of limits, which must then fail, assumes.
     pub plants_overspending: bool,
     pub objects: Vec<Object>,
+    pub rentals: Rentals,
     /// Each dataset version that was ever acknowledged, as `PROJECT/NAME@VERSION`.
     pub versions: BTreeSet<String>,
     /// By id, the receipts between two regions that were seen as confirmed.
@@ -77,6 +79,7 @@ impl World {
             plants_leak: false,
             plants_overspending: false,
             objects: Vec::new(),
+            rentals: Rentals::new(seed),
             versions: BTreeSet::new(),
             receipts: BTreeMap::new(),
         };
@@ -109,7 +112,7 @@ impl World {
         let mut region = Region::new(Rc::clone(&self.shell), site)?;
         self.set_up(&region, at)?;
 
-        region.start(self.has_cloud && at == self.seller)?;
+        region.start(at == self.seller, self.has_cloud)?;
         region.add_rack(self.rack_size(at))?;
         if at == self.seller && !self.is_small {
             region.add_spot_pool()?;
@@ -190,6 +193,10 @@ impl World {
             }
             Ok(())
         })
+    }
+
+    pub fn region(&self, name: &str) -> anyhow::Result<&Region> {
+        self.regions.iter().find(|region| region.name == name).with_context(|| format!("{name} has left"))
     }
 
     pub fn has_left(&self, region: &Value) -> bool {

@@ -1,7 +1,7 @@
 //! After everything is deleted, all capacity and disk are free, and the ledgers agree and stand still.
 
-use super::Problems;
 use super::ownership::{folders_in, tasks_with_processes};
+use super::{Problems, machines};
 use crate::mix::objects::{Kind, MARK, deletion, end_task, is_booked};
 use crate::mix::region::Region;
 use crate::mix::world::World;
@@ -23,6 +23,7 @@ const UNUSED_BYTES_MAX: u64 = 1 << 20;
 
 /// Deletes all that a region's lists still show, such as probes and what a restore brought back.
 pub fn delete_the_rest(world: &World, region: &Region) -> anyhow::Result<()> {
+    machines::delete_the_rest(world, region)?;
     for kind in [Kind::Service, Kind::Workspace] {
         delete_listed(region, kind)?;
     }
@@ -86,6 +87,7 @@ pub fn check(world: &World) -> Problems {
     for region in &world.regions {
         results.push((format!("the capacity of {}", region.name), check_capacity(region)));
         results.push((format!("the store of {}", region.name), check_store(region, world.regions.len() == 1)));
+        results.push((format!("the machines of {}", region.name), machines::check_empty(region)));
         results.push((format!("the sales of {}", region.name), check_disputes(world, region)));
         for worker in &region.workers {
             results.push((format!("the disk of {}", worker.name), check_files(&worker.folder)));

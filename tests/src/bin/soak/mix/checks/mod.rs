@@ -4,6 +4,7 @@ mod contents;
 pub mod continuity;
 mod emptiness;
 pub mod limits;
+pub mod machines;
 mod ownership;
 pub mod residency;
 
@@ -22,6 +23,7 @@ type Problems = BTreeMap<String, anyhow::Error>;
 pub fn settle(world: &mut World, findings: &mut Findings) {
     inherit_allowances(world);
     let discarded = read_back(world, findings);
+    machines::settle(world, findings);
 
     wait_for(world, Check::Ownership, findings, &|| {
         ownership::check(world).unwrap_or_else(|error| Problems::from([("the API".to_owned(), error)]))
@@ -125,7 +127,8 @@ fn save_state(world: &World) {
         for path in ["tasks", "guests", "workers", "pools", "hosted-volumes", "bookings", "receipts", "alerts"] {
             state[path] = region.list(None, path, &[]).unwrap_or_default().into();
         }
-        for path in ["volumes", "datasets", "workspaces", "services"] {
+        state["hosted-machines"] = region.list(None, "hosted-machines", &[]).unwrap_or_default().into();
+        for path in ["volumes", "datasets", "workspaces", "services", "machines"] {
             state[path] = region.list_owned(path).unwrap_or_default().into();
         }
 
@@ -138,6 +141,7 @@ fn save_state(world: &World) {
 
 /// Reads the stopped workspaces too, deletes everything, and checks that nothing remains.
 pub fn finish(world: &mut World, findings: &mut Findings) {
+    super::machines::delete_all(world, findings);
     for object in world.objects.clone() {
         if object.kind == Kind::Workspace {
             let started = world.regions[object.home].act(&format!("workspace start {}", object.name));

@@ -4,7 +4,7 @@ use super::Problems;
 use crate::mix::objects::{Kind, end_task, is_booked};
 use crate::mix::region::{RESTORED, Region};
 use crate::mix::world::World;
-use crate::mix::{elements, text};
+use crate::mix::{elements, machines, text};
 use anyhow::anyhow;
 use e2e::soak::has_ended;
 use serde_json::Value;
@@ -18,6 +18,7 @@ struct Visible {
     volumes: Vec<Value>,
     bookings: Vec<Value>,
     datasets: Vec<Value>,
+    machines: Vec<Value>,
 }
 
 fn has_id(views: &[Value], id: &str) -> bool {
@@ -49,6 +50,7 @@ pub fn check(world: &World) -> anyhow::Result<Problems> {
         visible.tasks.extend(tasks);
         visible.volumes.extend(region.list_owned("volumes")?);
         visible.bookings.extend(region.list_owned("bookings")?.into_iter().filter(is_booked));
+        visible.machines.extend(machines::list_owned(region)?);
         for latest in region.list_owned("datasets")? {
             let versions = region.list(Some(text(&latest, "project")), "datasets", &[("name", text(&latest, "name"))]);
             visible.datasets.extend(versions?);
@@ -143,7 +145,7 @@ fn check_charges(world: &World, region: &Region, visible: &Visible, problems: &m
         let id = text(receipt, "task");
         if receipt["kind"] == "volume" {
             rents.push(text(receipt, "id"));
-        } else if !has_id(&visible.tasks, id) && !has_id(&visible.bookings, id) {
+        } else if ![&visible.tasks, &visible.bookings, &visible.machines].iter().any(|views| has_id(views, id)) {
             problems.entry(id.to_owned()).or_insert_with(|| anyhow!("nothing visible has the charge {receipt}"));
         }
     }

@@ -4,6 +4,7 @@
 use super::Event;
 use crate::mix::checks::continuity::{self, Watch};
 use crate::mix::findings::{Check, Findings};
+use crate::mix::machines;
 use crate::mix::world::World;
 use anyhow::{Context as _, bail, ensure};
 use e2e::internet::Condition;
@@ -81,8 +82,9 @@ impl Fault<'_> {
         Duration::from_secs(self.world.random.random_range(range))
     }
 
-    fn cut(&self) -> anyhow::Result<Duration> {
+    fn cut(&mut self) -> anyhow::Result<Duration> {
         self.set(&[Condition::Cut])?;
+        machines::begin_deletion(self.world, None)?;
         sleep(CUT);
         Ok(CUT)
     }

@@ -4,7 +4,7 @@ use crate::mix::findings::Findings;
 use crate::mix::objects::{self, Kind};
 use crate::mix::region::{DISK_MIB, Node};
 use crate::mix::world::World;
-use crate::mix::{checks, elements, text};
+use crate::mix::{checks, elements, machines, text};
 use anyhow::{Context as _, ensure};
 use e2e::internet::Condition;
 use rand::RngExt as _;
@@ -23,10 +23,10 @@ pub fn restart(world: &mut World, at: usize, outage: Duration) -> anyhow::Result
 }
 
 pub fn kill(world: &mut World, at: usize, outage: Duration) -> anyhow::Result<()> {
-    let node = &mut world.regions[at].node;
-    node.process.kill()?;
+    world.regions[at].node.process.kill()?;
+    machines::begin_deletion(world, Some(at))?;
     sleep(outage);
-    node.start(&world.shell)
+    world.regions[at].node.start(&world.shell)
 }
 
 pub fn pause(world: &World, at: usize, outage: Duration) -> anyhow::Result<()> {
@@ -37,8 +37,9 @@ pub fn pause(world: &World, at: usize, outage: Duration) -> anyhow::Result<()> {
 }
 
 /// Cuts a node off from the other regions. Its clients and workers still reach it.
-pub fn partition(world: &World, at: usize, outage: Duration) -> anyhow::Result<()> {
+pub fn partition(world: &mut World, at: usize, outage: Duration) -> anyhow::Result<()> {
     world.regions[at].set_conditions(&[Condition::Cut])?;
+    machines::begin_deletion(world, None)?;
     sleep(outage);
     world.regions[at].set_conditions(&[])
 }
@@ -126,11 +127,17 @@ pub fn restore(world: &mut World, at: usize, findings: &mut Findings) -> anyhow:
     let has_artifacts = world.random.random_bool(0.5);
     let config = format!("--config {}.toml", world.regions[at].node.name);
     let flag = if has_artifacts { "--artifacts" } else { "" };
+    checks::machines::settle(world, findings);
     world.shell.run(&format!("causeway backup backup.tar {config} {flag}"))?;
 
     let backed_up = world.objects.len();
+    machines::act_after_backup(world, at, findings);
     objects::act(world, findings);
     sleep(Duration::from_secs(world.random.random_range(1..=6)));
+
+    // A change that has not reached the provider would be lost with the origin.
+    checks::machines::settle(world, findings);
+    world.rentals.note_restore(&world.regions[at].name);
 
     let has_custodians = world.regions.len() == 3;
     for (index, object) in world.objects.iter_mut().enumerate() {
@@ -195,6 +202,8 @@ pub fn skip_days(world: &mut World, days: u32, findings: &mut Findings) -> anyho
     for region in &mut world.regions {
         region.node.stop(&world.shell)?;
     }
+
+    world.rentals.note_skipped_days(days);
 
     // Results expire after a week, and long tasks and bookings end within a month.
     for object in &mut world.objects {

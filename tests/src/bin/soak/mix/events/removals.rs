@@ -72,6 +72,7 @@ pub fn remove_project(world: &mut World, at: usize, findings: &mut Findings) -> 
     }
 
     world.objects.retain(|object| object.home != at);
+    world.rentals.note_removal(&project);
     world.regions[at].add_project()
 }
 

@@ -1,0 +1,71 @@
+//! What keeps a machine from being created or from growing, and what a drain does to one that runs.
+
+use super::{Federation, GIB, ORIGIN, PROVIDER, id_of, patch, request};
+use crate::money::tariffs::prints;
+use e2e::hypervisor::POOL;
+use serde_json::{Value, json};
+
+/// Waits until the origin refuses `request` for this reason. A setting that was just lifted may still give another.
+async fn is_refused(federation: &Federation, request: &Value, reason: &str) {
+    let refusal = async || {
+        let response = federation.origin().post("/v1/machines", request.clone()).await;
+        response.expect_err(reason).to_string()
+    };
+    federation.ring.wait_for_value(reason, refusal, |refusal| refusal.contains(reason)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_refusal_has_its_reason_and_a_drain_names_and_stops_a_machine() {
+    let federation = Federation::start().await;
+    let ring = &federation.ring;
+    let wanted = request("box");
+
+    federation.set_terms(POOL, json!({ "images": { "debian": "debian-13-base" } })).await;
+    let mut unlisted = wanted.clone();
+    unlisted["image"] = json!("private-image");
+    is_refused(&federation, &unlisted, "has no image private-image, only debian").await;
+
+    federation.set_terms(POOL, json!({ "guests": false })).await;
+    is_refused(&federation, &wanted, "rents no machines to other regions").await;
+    federation.set_terms(POOL, json!({ "guests": true })).await;
+
+    prints(ring, PROVIDER, "pool cordon vms", 0, "");
+    is_refused(&federation, &wanted, "pool vms is cordoned").await;
+    let need = json!({ "cpu_milli": 1000, "memory_bytes": GIB, "storage_bytes": 0, "chip_milli": 0 });
+    let provision = json!({ "adapter": POOL, "verb": "provision", "pool": POOL, "class": "host", "need": need });
+    let refusal = federation.provider().post("/v1/operations", provision).await.unwrap_err().to_string();
+    assert!(refusal.contains("pool vms is cordoned"), "{refusal}");
+    prints(ring, PROVIDER, "pool uncordon vms", 0, "");
+
+    prints(ring, PROVIDER, "quota set --partner r1 --cores 1", 0, "");
+    is_refused(&federation, &wanted, "the quota of the renting region").await;
+    prints(ring, PROVIDER, "quota set --partner r1 --cores unlimited", 0, "");
+
+    prints(ring, ORIGIN, "quota set --project default --cores 1", 0, "");
+    is_refused(&federation, &wanted, "the quota of project default").await;
+    prints(ring, ORIGIN, "quota set --project default --cores 3", 0, "");
+
+    // A day costs 4.824.
+    prints(ring, ORIGIN, "budget set --project default --amount 4 --currency CNY --span total --hard", 0, "");
+    is_refused(&federation, &wanted, "the budget of project default leaves").await;
+    prints(ring, ORIGIN, "budget set --project default --amount 100 --currency CNY --span total --hard", 0, "");
+    assert!(federation.platform.machines().is_empty());
+
+    // A machine counts against the quota.
+    federation.offer(&wanted).await;
+    let id = id_of(&federation.create(wanted).await);
+    is_refused(&federation, &request("second"), "the quota of project default").await;
+    let growth = patch(&federation.origin(), "/v1/machines/box", json!({ "cpu_milli": 4000 })).await;
+    let refusal = growth.unwrap_err().to_string();
+    assert!(refusal.contains("the quota of project default"), "{refusal}");
+
+    // Without a deadline, a drain only waits.
+    ring.wait_for_output(PROVIDER, "pool drain vms --timeout 2s", &id).await;
+    federation.wait_for_state("box", "ready").await;
+    assert!(federation.platform.machines()[&id].is_running);
+
+    prints(ring, PROVIDER, "pool drain vms --deadline 1s --timeout 3m", 0, "");
+    assert!(!federation.platform.machines()[&id].is_running);
+    federation.wait_for_state("box", "stopped").await;
+    federation.wait_for_alert("machine_notice").await;
+}
