@@ -208,6 +208,10 @@ bench-network: build ## cuts, NAT, Squid, lossy UDP and a relay with real packet
 bench-checkpoint: release-tools ## checkpoints of MIB (2048) MiB in FILES (4) files, compared with restic; needs root
 	$(RELEASE)/bench checkpoint $(or $(MIB),2048) $(or $(FILES),4)
 
+.PHONY: bench-chips
+bench-chips: release-tools ## resolving one of 10,000 chips from another region
+	$(CARGO) test --release --workspace --test e2e -- --ignored --nocapture chips::measure
+
 bench-exec: release-tools ## the benchmarks of exec and scp; needs root and sshd
 	$(CARGO) test --release --workspace --test e2e -- --ignored --nocapture entering::measure
 

@@ -123,6 +123,8 @@ struct App {
     services: Services,
     extensions: Extensions,
     before_stop: Vec<StopHook>,
+    /// Whether this data folder has never had a node.
+    is_first_start: bool,
     /// Loaded before placement, which must start with them, and taken by billing.
     stored_billing: Option<(StoredTariffs, StoredBudgets)>,
 }
@@ -221,6 +223,7 @@ impl Node {
         let mut membership = Membership::load(folder.path())?;
         node_membership::internal::check_not_superseded(folder.path(), &membership)?;
         first_start.prepare(&membership).context("recording the Raft id in the data folder")?;
+        let is_first_start = !config.records_dir().exists();
         let identity = Identity::load(&config.keys_dir())?;
         let records = Records::open(&config.records_dir()).context("opening the node's records")?;
         standby.attach(&records).context("starting the copy to the standby")?;
@@ -251,6 +254,7 @@ impl Node {
             restart: CancellationToken::new(),
             extensions: Extensions::new(),
             before_stop: Vec::new(),
+            is_first_start,
             stored_billing: None,
         };
         // If the start fails or is abandoned, the tasks that already run must end.

@@ -28,7 +28,7 @@ test('an identifier is revised by form, and its history shows the difference', a
   const { fields } = await call('POST', '/v1/identifiers:decode', {
     cpi: (await call('GET', '/v1/identifiers')).items.find((one) => one.owner_region === 'beijing').cpi,
   });
-  const { cpi } = await call('POST', '/v1/identifiers:encode', { ...fields, zone: 'Z09', servers: 2 });
+  const { cpi } = await call('POST', '/v1/identifiers:encode', { ...fields, zone: 'Z09', servers: 2, extensions: [] });
   const { key } = await call('POST', '/v1/identifiers', { cpi });
   await openAs(page, 'operator', `/resources/identifiers/${key}`);
   await page.getByRole('button', { name: 'Revise' }).click();

@@ -51,6 +51,9 @@ impl Subject {
         if crate::rental::is_volume(run) {
             return Self::Reservation;
         }
+        if crate::rental::is_rented_machine(run) {
+            return Self::Machine;
+        }
         let is_marked = |subject: &Self| subject.counter() == Some(run.fence.epoch.counter);
         [Self::Machine, Self::Reservation].into_iter().find(is_marked).unwrap_or(Self::Task)
     }

@@ -169,18 +169,18 @@ impl Buyer {
     pub fn judge(&self, book: &mut Book<impl Store>, now: Timestamp, receipt: &Receipt) -> Result<Verdict, ReadError> {
         let run = receipt.run;
         let unknown = || Verdict::Object(Box::new(Objection { ground: Ground::UnknownRun, award: None, ending: None }));
-        let is_volume = crate::rental::is_volume(run);
-        let is_booking = !is_volume && crate::booking::is_bought(run, self.me);
-        if Subject::of(run) != Subject::Task && !is_volume && !is_booking && receipt.provider != self.me {
+        let is_rental = crate::rental::is_rental(run);
+        let is_booking = !is_rental && crate::booking::is_bought(run, self.me);
+        if Subject::of(run) != Subject::Task && !is_rental && !is_booking && receipt.provider != self.me {
             return Ok(unknown());
         }
         book.load((run, Side::Buyer))?;
-        if is_volume && book.purchase(run).is_none_or(|purchase| purchase.provider != receipt.provider) {
+        if is_rental && book.purchase(run).is_none_or(|purchase| purchase.provider != receipt.provider) {
             // The provider's response, which begins the period here, may have been lost.
             return Ok(Verdict::Later);
         }
         let is_beyond_limit = |purchase: &Purchase| purchase.limit.is_some_and(|limit| receipt.until > limit);
-        if (is_booking || is_volume)
+        if (is_booking || is_rental)
             && receipt.provider != self.me
             && !receipt.is_closing()
             && book.purchase(run).is_some_and(is_beyond_limit)

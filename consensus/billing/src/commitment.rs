@@ -6,7 +6,7 @@ use crate::ledger::{self, Account, Source, Transfer};
 use crate::machine::Billing;
 use crate::money::Currency;
 use crate::period::{Calendar, Period};
-use crate::rental::is_volume;
+use crate::rental::is_rental;
 use crate::run::Side;
 use crate::statement::PPM;
 use crate::store::{self, ReadError, Store, Table, Write};
@@ -127,7 +127,7 @@ impl<S: Store> Billing<S> {
         u64::from(self.buyer.config.settlement.tax_ppm)
     }
 
-    /// The rent that is committed for the volumes and copies that this region's projects have.
+    /// The rent that is committed for the volumes, copies and machines that this region's projects have.
     #[doc(hidden)]
     pub fn rent_ahead(&self, now: Timestamp) -> Vec<Obligation> {
         let obligation = |run: RunId| {
@@ -136,7 +136,7 @@ impl<S: Store> Billing<S> {
             let commitment = Commitment::storage(terms.currency.as_str(), terms.price_hour_micro, now);
             Some(Obligation { run, project: purchase.project.to_string(), commitment })
         };
-        self.book.live(Side::Buyer).filter(|run| is_volume(*run)).filter_map(obligation).collect()
+        self.book.live(Side::Buyer).filter(|run| is_rental(*run)).filter_map(obligation).collect()
     }
 
     /// Replaces the commitments in the ledger that no open run reserves. Call it at most once before each commit.

@@ -1,8 +1,8 @@
-//! Rent for lasting volumes, which any region may sell to any other.
+//! Rent for lasting volumes and machines, which any region may sell to any other.
 //!
-//! Each period in which a volume has one size and price is a run. The provider and the buyer each report the period
+//! Each period in which one of them has one size and price is a run. The provider and the buyer each report the period
 //! with their own times, and receipts are then exchanged as for a task. The meter keeps running while the node is down,
-//! because the files stay.
+//! because the files stay and the machine keeps running.
 //!
 //! A deletion counts from when it was made. The buyer countersigns no later interim receipt, and the provider goes back to
 //! that time, but not beyond a receipt that both have signed.
@@ -27,6 +27,25 @@ use serde::{Deserialize, Serialize};
 pub const VOLUME_COUNTER: u64 = u64::MAX - 8;
 /// Their kind in the API, and the server class on their receipts.
 pub const VOLUME: &str = "volume";
+
+/// The epoch counter that marks the periods of rented machines.
+#[doc(hidden)]
+pub const MACHINE_COUNTER: u64 = u64::MAX - 9;
+/// The word for that counter in receipts' ids.
+#[doc(hidden)]
+pub const RENTAL: &str = "rental";
+
+/// Whether `run` is a period of a rented machine.
+#[doc(hidden)]
+pub fn is_rented_machine(run: RunId) -> bool {
+    run.fence.epoch.counter == MACHINE_COUNTER
+}
+
+/// Whether `run` is a period of a volume or of a rented machine.
+#[doc(hidden)]
+pub fn is_rental(run: RunId) -> bool {
+    is_volume(run) || is_rented_machine(run)
+}
 
 /// Whether `run` is a period of a volume.
 pub fn is_volume(run: RunId) -> bool {
@@ -63,6 +82,20 @@ pub struct RentalPeriod {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_at: Option<Timestamp>,
+    /// Present if the period is a machine's. It takes the place of `size_bytes`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<RentedCapacity>,
+}
+
+/// What a machine is charged for in one period.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RentedCapacity {
+    /// Its server class.
+    pub class: String,
+    /// Its size or, if it is stopped, its storage.
+    pub quantity: Quantity,
 }
 
 /// The other party of a rental.
@@ -79,13 +112,16 @@ impl<S: Store> Billing<S> {
     /// Applies the current state of a period of `volume`. It may be repeated, and an ended period stays ended.
     pub fn rent(&mut self, volume: TaskId, rental: &Rental, period: &RentalPeriod) -> Result<(), ReadError> {
         let buyer = if let Rental::To(buyer) = rental { *buyer } else { self.identity.me };
-        let epoch = Epoch { counter: VOLUME_COUNTER, member: buyer };
+        let (counter, class, quantity) = match &period.machine {
+            Some(machine) => (MACHINE_COUNTER, machine.class.as_str(), machine.quantity),
+            None => (VOLUME_COUNTER, VOLUME, Quantity { storage_bytes: period.size_bytes, ..Quantity::default() }),
+        };
+        let epoch = Epoch { counter, member: buyer };
         let run = RunId { task: volume, fence: Fence { epoch, attempt: period.number } };
-        let quantity = Quantity { storage_bytes: period.size_bytes, ..Quantity::default() };
         let terms = Terms {
             lease: LeaseId(volume.0),
             pool: period.pool.as_str().into(),
-            class: VOLUME.into(),
+            class: class.into(),
             price_hour_micro: period.price_hour_micro,
             currency: Currency::new(&period.currency),
         };

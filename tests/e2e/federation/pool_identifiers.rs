@@ -23,9 +23,11 @@ async fn reconfigure(ring: &mut Ring, original: &str, pool: &str) {
     node.wait_up(WAIT_TIMEOUT).await.unwrap();
 }
 
-/// Waits until the first node lists an active identifier that contains `part`, and returns it.
+/// Waits until the first node lists an active identifier that contains `part`, and returns it. Skips the further
+/// identifier that the derived pool has for its machines.
 async fn registered(ring: &Ring, part: &str) -> Value {
-    let is_wanted = |one: &Value| one["state"] == "active" && one["cpi"].as_str().unwrap().contains(part);
+    let is_match = |text: &str| text.contains(part) && !(text.contains("-VM-") && text.contains("~PNAUTO"));
+    let is_wanted = |one: &Value| one["state"] == "active" && is_match(one["cpi"].as_str().unwrap());
     let page = ring.wait_for(0, "/v1/identifiers", |page| items(page).iter().any(is_wanted)).await;
     items(&page).into_iter().find(is_wanted).unwrap()
 }
@@ -73,8 +75,9 @@ async fn identifiers_follow_the_pools_with_one_write_for_each_change() {
 
     // Other hardware is another resource. If the first returns, it needs a new key, because its own is retired.
     reconfigure(&mut ring, &original, &pool("AMEP9554", 4)).await;
-    registered(&ring, "-AMEP9554-").await;
-    ring.wait_for(0, &format!("/v1/identifiers/{key}"), has("/state", "retired")).await;
+    let successor = registered(&ring, "-AMEP9554-").await;
+    let retired = ring.wait_for(0, &format!("/v1/identifiers/{key}"), has("/state", "retired")).await;
+    assert_eq!(retired["successor"], successor["key"]);
     reconfigure(&mut ring, &original, &pool("MYOWNCPU", 4)).await;
     assert_ne!(registered(&ring, "-GENCPU-").await["key"], key);
     assert_eq!(registered(&ring, &identifier(0, 0)).await["revision"], 1);

@@ -3,6 +3,7 @@
 mod accelerators;
 pub(crate) mod arrays;
 mod checkpoints;
+mod chips;
 mod command;
 mod comparing;
 mod containers;

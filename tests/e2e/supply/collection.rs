@@ -123,8 +123,9 @@ async fn a_chip_that_the_plugin_does_not_observe_disputes_the_identifier_until_t
         "[adapters.host]\ninventory_ms = 500\n[[adapters.plugin]]\nname = 'site'\npath = {program:?}\nsha256 = '{sha256}'\n\
          config = {{ inventory_file = '{{dir}}/inventory.json' }}"
     );
-    let mut ring =
-        Ring::start(RingOptions { nodes: 2, backend: "site", extra, ..RingOptions::default() }).await.unwrap();
+    let mut ring = Ring::start(RingOptions { nodes: 2, servers: 2, backend: "site", extra, ..RingOptions::default() })
+        .await
+        .unwrap();
     let (cli, peer) = (Cli(&ring, None), ring.client(1).unwrap());
     let files = [0, 1].map(|at| ring.nodes[at].data_dir.join("inventory.json"));
     let observe = |model: &str, servers: u32| {
@@ -178,8 +179,9 @@ async fn a_chip_that_the_plugin_does_not_observe_disputes_the_identifier_until_t
     ring.wait_for(1, &path, contains(r#""disputed":true"#)).await;
     let has_three = || async { items(&cli.ok("id disputes")).len() == 3 };
     ring.wait_until("three identifiers are disputed", has_three).await;
-    observe("NVH800S80", 2);
+    observe("NVH800S80", 3);
     ring.wait_for(1, "/v1/identifier-disputes", contains(r#""items":[]"#)).await;
+    ring.wait_for(0, "/v1/alerts", contains(r#""closed_at":""#)).await;
     let events = items(&cli.ok("id disputes --events"));
     let events: Vec<&Value> = events.iter().map(|event| &event["event"]).collect();
     assert_eq!(events, ["cleared", "cleared", "cleared", "disputed", "disputed", "disputed"]);

@@ -1,5 +1,6 @@
 //! Pools that are defined at run time, their import, and partners, on real nodes.
 
+mod attributes;
 mod catalogue;
 mod collection;
 mod credit;

@@ -179,6 +179,12 @@ impl LocalAdapter {
         *lock(&self.inner.pools) = pools;
     }
 
+    /// Replaces the networks of the pools that have chosen one. Runs keep theirs.
+    #[doc(hidden)]
+    pub fn set_networks(&self, networks: std::collections::BTreeMap<String, Network>) {
+        *lock(&self.inner.launcher.networks) = networks;
+    }
+
     /// The declared pools, with the detected accelerators if none of them declares chips.
     pub fn offered_pools(&self) -> Vec<PoolSpec> {
         let declared = lock(&self.inner.pools).clone();
@@ -188,6 +194,12 @@ impl LocalAdapter {
     /// Waits until it is known whether the container engine works. Until then, `describe` assumes that it does.
     pub async fn engine_checked(&self) {
         let _ = self.inner.engine.checked().await;
+    }
+
+    /// Whether there are pools, and the runs of none of them have a network.
+    fn is_offline(&self) -> bool {
+        let pools = lock(&self.inner.pools);
+        !pools.is_empty() && pools.iter().all(|pool| self.inner.launcher.network_of(&pool.name) == Network::None)
     }
 
     fn has_namespaces(&self) -> bool {
@@ -206,7 +218,7 @@ impl LocalAdapter {
     pub fn unenforced(&self, pool: &str) -> Vec<String> {
         match &*lock(&self.inner.hello) {
             Ok(hello) => {
-                let of_network = match self.inner.launcher.options.network_of(pool) {
+                let of_network = match self.inner.launcher.network_of(pool) {
                     Network::Host => hello.host_network_gap.clone(),
                     network => network.missing(),
                 };
@@ -219,13 +231,14 @@ impl LocalAdapter {
     fn health_of(&self, hello: &LaunchHello) -> AdapterHealth {
         let mut warnings = hello.gaps.clone();
         let options = &self.inner.launcher.options;
-        if lock(&self.inner.pools).iter().any(|pool| options.network_of(&pool.name) == Network::Host) {
+        let networks = lock(&self.inner.launcher.networks).clone();
+        if lock(&self.inner.pools).iter().any(|pool| self.inner.launcher.network_of(&pool.name) == Network::Host) {
             warnings.extend(hello.host_network_gap.clone());
         }
-        for pool in lock(&self.inner.pools).iter().filter(|pool| !options.networks.contains_key(&pool.name)) {
+        for pool in lock(&self.inner.pools).iter().filter(|pool| !networks.contains_key(&pool.name)) {
             warnings.extend(options.expects_networks.then(|| Network::unchosen(&pool.name)));
         }
-        for (pool, network) in options.networks.iter().filter(|(_, network)| **network != Network::Host) {
+        for (pool, network) in networks.iter().filter(|(_, network)| **network != Network::Host) {
             warnings.extend(match hello.gaps.first() {
                 // The lack of namespaces is listed first.
                 Some(gap) if !hello.namespaces => Some(network.refusal(pool, gap)),
@@ -372,9 +385,10 @@ impl Adapter for LocalAdapter {
         let root = if has_root { JobFeatures::ROOT } else { JobFeatures::NONE };
         let images = JobFeatures::IMAGE_PULL_SECRET.with(JobFeatures::ARGS).with(root);
         // Ranks must reach each other.
-        let has_host_network = self.inner.launcher.options.networks.values().all(|network| *network == Network::Host);
+        let has_host_network = lock(&self.inner.launcher.networks).values().all(|network| *network == Network::Host);
         let files = if has_host_network { files.with(JobFeatures::RANKS) } else { files };
-        let software = super::software::features(&self.inner.launcher.options, &self.inner.config.read_paths);
+        let software = super::software::features(self.is_offline(), &self.inner.config.read_paths);
+        let files = files.with(adapter_contract::internal::CONFINEMENT_FEATURE);
         files.with(JobFeatures::SECRETS).with(JobFeatures::GRACE_PERIOD).with(images).with(software)
     }
 
@@ -454,7 +468,8 @@ impl Adapter for LocalAdapter {
         check_options(&request, &options)?;
         adapter_contract::contract::on_one_server(&request)?;
         let (pools, has_namespaces) = (self.offered_pools(), self.has_namespaces());
-        own_network::drop_if_impossible(&self.inner.launcher.options, &mut request, has_namespaces);
+        let pool_network = self.inner.launcher.network_of(&request.pool);
+        own_network::drop_if_impossible(pool_network, &mut request, has_namespaces);
         adapter_contract::contract::fits_class(&pools, &request)?;
         if let Some(image) = &request.image {
             self.inner.engine.admit(image, &self.inner.launcher.options.images, has_namespaces).await?;
@@ -482,7 +497,7 @@ impl Adapter for LocalAdapter {
             }
             let active = runs.values().filter(|known| !matches!(known.state, RunState::Ended(_)));
             let taken = active.flat_map(|known| &known.shares);
-            let network = own_network::network_of(&self.inner.launcher.options, &request);
+            let network = own_network::network_of(pool_network, &request);
             let grant = self.inner.accelerators.assign(&pools, &request, taken, has_namespaces, network)?;
             let uid = match lock(&self.inner.uids).as_mut() {
                 Some(pool) => Some(pool.take().ok_or_else(|| {

@@ -83,9 +83,17 @@ pub(crate) struct RunRecord {
     /// The run's accelerators.
     #[serde(default)]
     pub grant: Grant,
+    /// The network of the run's pool at submission. Records of releases before 0.5.0 have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool_network: Option<super::Network>,
 }
 
 impl RunRecord {
+    /// The network of the run's pool.
+    pub fn pool_network(&self, options: &super::LocalOptions) -> super::Network {
+        self.pool_network.unwrap_or_else(|| options.network_of(&self.request.pool))
+    }
+
     /// Whether steps that report progress come before the command.
     pub fn is_slow_to_start(&self) -> bool {
         !self.options.downloads.is_empty() || self.request.image.is_some() || self.is_rank()

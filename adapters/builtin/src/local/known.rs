@@ -274,7 +274,8 @@ impl Runs {
         let draft = self.config.runs_dir.join(format!(".{name}.draft"));
         let _claim = self.space.admit(&draft, &request, &options)?;
         let staged = self.resume.staged(&request.key);
-        let made = fill(&draft, &staged, request, options, uid, grant).and_then(|()| {
+        let network = self.launcher.network_of(&request.pool);
+        let made = fill(&draft, &staged, request, options, uid, grant, network).and_then(|()| {
             std::fs::rename(&draft, self.folder(name).0).map_err(|error| disk_error("the run's folder", &error))
         });
         if made.is_err() {

@@ -1,12 +1,14 @@
 //! The node's handle to the launcher process: starts it, sends it run folders, and restarts it if it dies.
 
+use super::Network;
 use super::folder::Notice;
 use super::supervisor::{LaunchHello, LaunchSettings};
 use adapter_machine::internal::{LocalConfig, LocalOptions};
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
-use std::sync::OnceLock;
+use std::sync::{OnceLock, PoisonError};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{Mutex, mpsc};
@@ -15,6 +17,8 @@ use tokio::sync::{Mutex, mpsc};
 pub(super) struct Launcher {
     config: LocalConfig,
     pub options: LocalOptions,
+    /// The current network of each pool that has chosen one. A run takes its own from its record.
+    pub networks: std::sync::Mutex<BTreeMap<String, Network>>,
     /// Set once a launcher has enforced all isolation and limits. Pools are offered on that basis, so its replacements
     /// must do the same.
     enforced: OnceLock<()>,
@@ -25,7 +29,14 @@ pub(super) struct Launcher {
 
 impl Launcher {
     pub fn new(config: LocalConfig, options: LocalOptions, notices: mpsc::UnboundedSender<Notice>) -> Self {
-        Self { config, options, enforced: OnceLock::new(), socket: Mutex::new(None), notices }
+        let networks = std::sync::Mutex::new(options.networks.clone());
+        Self { config, options, networks, enforced: OnceLock::new(), socket: Mutex::new(None), notices }
+    }
+
+    /// The network of new runs in `pool`.
+    pub fn network_of(&self, pool: &str) -> Network {
+        let networks = self.networks.lock().unwrap_or_else(PoisonError::into_inner);
+        networks.get(pool).copied().unwrap_or_default()
     }
 
     /// Starts a launcher and returns its report on how runs are isolated on this machine.

@@ -1,14 +1,14 @@
 //! Gives a service's replica a network of its own, so that other runs cannot call it and its port is always free.
 
-use super::{LocalOptions, Network};
+use super::Network;
 use adapter_contract::contract::RunRequest;
 use adapter_contract::gang::RANKS_VARIABLE;
 use adapter_contract::internal::OWN_NETWORK_VARIABLE;
 use adapter_stream::internal::{RANKS_SHARE_NETWORK, SHARED_NETWORK_VARIABLE};
 
 /// Decides once, before the request is stored, so that every step of the run has the same network.
-pub(super) fn drop_if_impossible(options: &LocalOptions, request: &mut RunRequest, has_namespaces: bool) {
-    if !request.env.contains_key(OWN_NETWORK_VARIABLE) || options.network_of(&request.pool) != Network::Host {
+pub(super) fn drop_if_impossible(of_pool: Network, request: &mut RunRequest, has_namespaces: bool) {
+    if !request.env.contains_key(OWN_NETWORK_VARIABLE) || of_pool != Network::Host {
         return;
     }
 
@@ -27,8 +27,8 @@ pub(super) fn drop_if_impossible(options: &LocalOptions, request: &mut RunReques
 }
 
 /// The network of a run. It is never more open than that of its pool.
-pub(super) fn network_of(options: &LocalOptions, request: &RunRequest) -> Network {
-    match options.network_of(&request.pool) {
+pub(super) fn network_of(of_pool: Network, request: &RunRequest) -> Network {
+    match of_pool {
         Network::Host if request.env.contains_key(OWN_NETWORK_VARIABLE) => Network::Outbound,
         network => network,
     }

@@ -23,6 +23,7 @@ pub(super) fn fill(
     options: RunOptions,
     uid: Option<u32>,
     grant: Grant,
+    pool_network: super::Network,
 ) -> Result<(), AdapterError> {
     let disk = |what: &'static str| move |error: io::Error| disk_error(what, &error);
     let _ = remove_tree(draft);
@@ -74,6 +75,7 @@ pub(super) fn fill(
         options,
         unpacked_bytes,
         grant,
+        pool_network: Some(pool_network),
     };
     if record.is_slow_to_start() {
         std::fs::write(draft.join(folder::PREPARING), "").map_err(disk("the run's folder"))?;

@@ -1,7 +1,5 @@
 //! What this machine offers to builds of environments.
 
-use super::Network;
-use adapter_machine::internal::LocalOptions;
 use cpi::task::job::JobFeatures;
 use std::path::{Path, PathBuf};
 
@@ -9,12 +7,11 @@ use std::path::{Path, PathBuf};
 const INSTALLERS: [&str; 5] = ["python3", "uv", "micromamba", "mamba", "conda"];
 const SYSTEM_FOLDERS: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
 
-/// `readable` are the folders that the operator shows to runs.
-pub(super) fn features(options: &LocalOptions, readable: &[PathBuf]) -> JobFeatures {
+/// `is_offline` if no pool has a network. `readable` are the folders that the operator shows to runs.
+pub(super) fn features(is_offline: bool, readable: &[PathBuf]) -> JobFeatures {
     let mut features = if cfg!(target_arch = "aarch64") { JobFeatures::AARCH64 } else { JobFeatures::X86_64 };
 
-    let networks = &options.networks;
-    if networks.is_empty() || networks.values().any(|network| *network != Network::None) {
+    if !is_offline {
         features = features.with(JobFeatures::BUILDS);
     }
 

@@ -30,6 +30,7 @@ mod cause;
 mod charging;
 mod class_price;
 mod config;
+pub(crate) mod confinement;
 mod contents;
 pub(crate) mod continuation;
 mod cost;
@@ -92,6 +93,8 @@ pub use cause::Cause;
 pub use charging::{ChargedRun, ChargingTerms, CheckpointMark, RunEnding};
 pub use class_price::{ClassPrice, is_priced};
 pub use config::{Flaw, NegotiationConfig, ProviderPolicy, Weights};
+#[doc(hidden)]
+pub use confinement::Confinement;
 pub use contents::long_contents;
 #[doc(hidden)]
 pub use cost::declared_result_bytes;
@@ -136,6 +139,10 @@ pub use pace::DigestPace;
 pub use peer::{Experience, Learned};
 pub use planned::{Choice, PlanResult, PlannedOffer};
 pub use policy::Policy;
+#[doc(hidden)]
+pub use provider::confined::TakenChips;
+#[doc(hidden)]
+pub use provider::machines::{MachineNeed, MachineUse};
 pub use provider::{ClosedServers, Growth, HostInput, MachineDemand, WithheldChips, WorkerServers};
 pub use provider::{OwnPool, PlatformLimits, PriceSchedule, ProviderStats, QuoteRequest, Restrictions, Signal};
 pub use queueing::QueuePolicy;

@@ -346,10 +346,13 @@ impl Operations {
     fn judge(&mut self, now: Now, id: TaskId, observation: Option<Observation>) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         let verb = op.record.verb;
+        let resource = op.record.resource;
         let Some(observation) = observation else {
+            let is_sold_out = op.refusal.as_ref().is_some_and(|reason| reason.code == ReasonCode::NoCapacityNow);
             let lost = || Reason::new(ReasonCode::RunLost, "no machine has this tag");
             return match verb {
                 Verb::Release => self.end(now, id, OperationPhase::Done),
+                Verb::Provision if is_sold_out && self.has_queued_release(resource) => self.cancel(now, id),
                 Verb::Provision => self.call(now, id),
                 _ => self.end(now, id, OperationPhase::Failed(lost())),
             };
@@ -374,15 +377,24 @@ impl Operations {
             return self.end(now, id, OperationPhase::Done);
         }
         op.polls += 1;
-        let (resource, is_manual) = (op.record.resource, self.manual.as_ref() == Some(&op.record.adapter));
+        let is_manual = self.manual.as_ref() == Some(&op.record.adapter);
         // A call without effect was lost or undone.
         let call = op.polls >= POLLS_BEFORE_RETRY && observation.state != ObservedState::Pending;
-        let mut queued = self.queues.get(&resource).into_iter().flatten().filter_map(|id| self.ops.get(id));
-        if is_manual && verb == Verb::Provision && queued.any(|op| op.on_disk && op.record.verb == Verb::Release) {
-            let reason = Reason::new(ReasonCode::Cancelled, "the machine was released before it was ready");
-            return self.end(now, id, OperationPhase::Failed(reason));
+        if is_manual && verb == Verb::Provision && self.has_queued_release(resource) {
+            return self.cancel(now, id);
         }
         self.rest(now, id, call);
+    }
+
+    fn has_queued_release(&self, resource: TaskId) -> bool {
+        let mut queued = self.queues.get(&resource).into_iter().flatten().filter_map(|id| self.ops.get(id));
+        queued.any(|op| op.on_disk && op.record.verb == Verb::Release)
+    }
+
+    /// Ends a provisioning that a release need not wait for.
+    fn cancel(&mut self, now: Now, id: TaskId) {
+        let reason = Reason::new(ReasonCode::Cancelled, "the machine was released before it was ready");
+        self.end(now, id, OperationPhase::Failed(reason));
     }
 
     fn end(&mut self, now: Now, id: TaskId, phase: OperationPhase) {

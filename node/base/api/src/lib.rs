@@ -14,6 +14,8 @@ pub mod billing;
 #[doc(hidden)]
 pub mod booking_terms;
 pub mod bookings;
+#[doc(hidden)]
+pub mod chips;
 pub mod codec;
 pub mod collection;
 pub mod credit;
@@ -28,6 +30,8 @@ pub mod failover;
 pub mod gateway;
 pub mod hosts;
 pub mod identifiers;
+#[doc(hidden)]
+pub mod machines;
 pub mod mail;
 pub mod members;
 pub mod node_file;

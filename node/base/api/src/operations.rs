@@ -84,7 +84,7 @@ pub struct OperationView {
     pub verb: String,
     /// `waiting` (queued behind another operation on the machine), `working`, `done` or `failed`.
     pub state: String,
-    /// Why it failed.
+    /// Why it failed, or why its platform has not accepted it yet.
     pub reason: Option<ReasonView>,
     /// Number of calls made to the platform.
     pub calls: u32,

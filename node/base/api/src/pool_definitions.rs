@@ -142,6 +142,58 @@ pub struct DefinePool {
     pub revision: Option<u64>,
 }
 
+/// Adds a pool or replaces its definition.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = DefinePool)]
+pub struct DefinePoolWithAttributes {
+    /// The new definition.
+    pub definition: PoolDefinition,
+    /// The revision that it replaces. Omit it to add a pool.
+    #[serde(default)]
+    pub revision: Option<u64>,
+    /// Attributes to change in the same step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attributes: Option<PoolAttributesChange>,
+}
+
+/// Changes what the operator states about a pool. An omitted field keeps its value.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PoolAttributesChange {
+    /// Service types by dictionary code or name, in place of the observed ones. Every pool also has `JB`. An empty list
+    /// returns to the observed ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub services: Option<Vec<String>>,
+    /// The external bandwidth, such as `400G` or `2.5 Gbps`. Empty removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<String>,
+    /// The address in its identifiers' path: an IP address, or `N` and a node id. Empty removes the path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// What the runs of a `local` pool can reach: `host`, `outbound` or `none`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<String>,
+}
+
+/// What the operator has stated about a pool, and the service types that result.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PoolAttributesView {
+    /// The service types of its derived identifiers.
+    pub services: Vec<String>,
+    /// The service types that the operator stated. Empty if they are observed.
+    pub stated_services: Vec<String>,
+    /// The external bandwidth, as identifiers write it.
+    pub bandwidth: Option<String>,
+    /// The address, as identifiers and filters write it.
+    pub address: Option<String>,
+    /// What its runs can reach, if the operator chose it.
+    pub network: Option<String>,
+}
+
 /// What to activate, deactivate or retire.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -144,6 +144,15 @@ pub fn require_exec(state: &AppState, caller: &Caller, project: String) -> Resul
     .boxed())
 }
 
+/// Completes once the caller's token has expired, was revoked or has lost a permission.
+#[doc(hidden)]
+pub fn until_revoked(state: &AppState, caller: &Caller) -> BoxFuture<'static, ()> {
+    match state.authority() {
+        Some(authority) => revoked(Arc::clone(authority), caller.clone()).boxed(),
+        None => std::future::pending().boxed(),
+    }
+}
+
 /// For a `GET` that acts, such as a WebSocket's: refuses a session cookie that comes without its CSRF token.
 pub fn require_csrf_token(state: &AppState, headers: &HeaderMap, sent: Option<&str>) -> Result<(), ApiError> {
     let session = session_cookie(state, headers).filter(|_| !headers.contains_key(header::AUTHORIZATION));

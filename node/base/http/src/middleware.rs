@@ -44,7 +44,7 @@ const POSTED_READS: &[&str] = &[
 ];
 
 /// Changes below these paths issue version numbers or begin charges, so their responses wait for the escrow.
-const ESCROWED_PATHS: &[&str] = &["/v1/datasets", "/v1/services", "/v1/volumes", "/v1/workspaces"];
+const ESCROWED_PATHS: &[&str] = &["/v1/datasets", "/v1/machines", "/v1/services", "/v1/volumes", "/v1/workspaces"];
 
 // Static header names avoid validating and copying a string for every response.
 static X_SOURCE_NODE: HeaderName = HeaderName::from_static("x-source-node");

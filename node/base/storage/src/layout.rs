@@ -113,6 +113,7 @@ const ENTRIES: &[Entry] = &[
 /// the other tables.
 pub const ESCROWED: &[Table] = &[
     tables::ACCESS,
+    tables::CHIP_PRIVACY,
     tables::DATASETS,
     tables::DATASET_COPIES,
     tables::DATASET_NUMBERS,
@@ -121,9 +122,12 @@ pub const ESCROWED: &[Table] = &[
     tables::ELASTIC_POOLS,
     tables::ENVIRONMENTS,
     tables::ESCROWED_TASKS,
+    tables::HOSTED_MACHINES,
     tables::HOSTED_VOLUMES,
+    tables::MACHINES,
     tables::PLACES,
     tables::POOL_BOOKING_TERMS,
+    tables::POOL_MACHINE_TERMS,
     tables::PROJECT_INVITATIONS,
     tables::QUOTAS,
     tables::SERVICES,

@@ -213,6 +213,33 @@ tables! {
     #[doc(hidden)]
     VOLUME_SNAPSHOTS = 0xf6;
 
+    // node-machines
+    /// The machines of this region's projects.
+    #[doc(hidden)]
+    MACHINES = 0xc0;
+    /// The machines that this region provides.
+    #[doc(hidden)]
+    HOSTED_MACHINES = 0xc1;
+    /// To whom each pool rents machines, and with which images.
+    #[doc(hidden)]
+    POOL_MACHINE_TERMS = 0xc2;
+
+    // node-chips
+    /// The faults of this region's chips.
+    #[doc(hidden)]
+    CHIP_HISTORY = 0xc3;
+    /// Whether other regions may resolve each pool's chips.
+    #[doc(hidden)]
+    CHIP_PRIVACY = 0xc4;
+    /// The chips that each run had in this region.
+    #[doc(hidden)]
+    RUN_CHIPS = 0xca;
+
+    // node-intake: attributes
+    /// The service types, bandwidth, address and network that the operator has stated for each pool.
+    #[doc(hidden)]
+    POOL_ATTRIBUTES = 0xc5;
+
     // node-services
     /// Services, with their versions and replicas.
     SERVICES = 0x89;

@@ -204,7 +204,7 @@ impl Chips {
                 let named = parent.and_then(|parent| self.view(parent, chip));
                 chips.extend(named.filter(|(cpi, view)| matches(cpi, view)).map(|(_, view)| view));
             }
-            (!chips.is_empty()).then(|| SelectedChips { place, has_others: chips.len() < count, chips })
+            (!chips.is_empty()).then_some(SelectedChips { place, has_others: chips.len() < count, chips })
         }))
     }
 

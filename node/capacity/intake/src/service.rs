@@ -134,14 +134,24 @@ impl Intake {
     async fn apply(self, draft: Draft) -> Result<Arc<State>, ApiError> {
         let Draft { mut state, mut batch, _writing } = draft;
         let IntakeParts { plugins, records, negotiation, .. } = &*self.parts;
+        crate::pools::check_networks(&state)?;
         state.find_invalid(plugins);
         state.note_owners(&self.state());
         state.put_changes(&self.state(), &mut batch);
         let (before, after) = (plugins.stored(), state.stored_pools(today()));
-        if *before != after {
-            plugins.set_stored(after).await.map_err(|error| ApiError::new(Code::Refused, error.to_string()))?;
+
+        // A new pool must have its attributes from its first moment, and a retired one until its last.
+        let old_attributes = self.state().attributes.clone();
+        let old_networks = plugins.stated_networks(&after);
+        plugins.set_attributes(old_attributes.clone().into_iter().chain(state.attributes.clone()).collect());
+
+        let is_changed = *before != after || plugins.stated_networks(&after) != old_networks;
+        if is_changed && let Err(error) = plugins.set_stored(after).await {
+            plugins.set_attributes(old_attributes);
+            return Err(ApiError::new(Code::Refused, error.to_string()));
         }
         if let Err(error) = records.commit(batch).await {
+            plugins.set_attributes(old_attributes);
             if let Err(error) = plugins.set_stored((*before).clone()).await {
                 tracing::error!(%error, "failed to restore the pools after a failed write");
             }
@@ -149,6 +159,7 @@ impl Intake {
         }
         plugins.require_chips_by_setting(state.require_chips.clone());
         plugins.set_software_by_setting(state.software.clone());
+        plugins.set_attributes(state.attributes.clone());
         let state = Arc::new(state);
         self.state.send_replace(Arc::clone(&state));
         if let Err(error) = plugins.announce_stored(negotiation).await {

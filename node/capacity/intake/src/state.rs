@@ -10,7 +10,7 @@ use node_api::pool_definitions::{PoolDefinitionView, PoolLifeCycle, PoolSource};
 pub(crate) use node_api::time::now_ms;
 use node_config::internal::SoftwareSettings;
 use node_storage::{Table, tables};
-use node_supply::plugins::{Plugins, StoredPools, StoredPoolsError};
+use node_supply::plugins::{Plugins, PoolAttributes, StoredPools, StoredPoolsError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -22,6 +22,7 @@ const SUBMISSIONS: Table<String, Submission> = Table::json(tables::POOL_COLLECTI
 const PRECEDENCE: Table<(), Vec<PoolSource>> = Table::json(tables::POOL_COLLECTION).under(b"precedence");
 const REQUIRE_CHIPS: Table<(), BTreeSet<String>> = Table::versioned::<1>(tables::POOLS_REQUIRING_CHIPS);
 const SOFTWARE: Table<(), BTreeMap<String, SoftwareSettings>> = Table::versioned::<1>(tables::POOL_SOFTWARE);
+const ATTRIBUTES: Table<(), BTreeMap<String, PoolAttributes>> = Table::json(tables::POOL_ATTRIBUTES);
 
 /// Why the stored pools cannot be restored.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +46,7 @@ pub async fn restore(records: &Records, plugins: &Plugins) -> Result<(), Restore
     }
     plugins.require_chips_by_setting(state.require_chips.clone());
     plugins.set_software_by_setting(state.software.clone());
+    plugins.set_attributes(state.attributes.clone());
     Ok(plugins.set_stored(state.stored_pools(today())).await?)
 }
 
@@ -73,6 +75,8 @@ pub(crate) struct State {
     pub(crate) require_chips: BTreeSet<String>,
     /// The default images and architectures of pools.
     pub(crate) software: BTreeMap<String, SoftwareSettings>,
+    /// What the operator has stated about pools, including those of the configuration file.
+    pub(crate) attributes: BTreeMap<String, PoolAttributes>,
     /// Pools that the configuration no longer allows, each with the reason.
     invalid: BTreeMap<String, String>,
 }
@@ -84,8 +88,10 @@ impl State {
         let precedence = PRECEDENCE.get(records, &())?.unwrap_or_else(|| vec![PoolSource::Discovery]);
         let require_chips = REQUIRE_CHIPS.get(records, &())?.unwrap_or_default();
         let software = SOFTWARE.get(records, &())?.unwrap_or_default();
+        let attributes = ATTRIBUTES.get(records, &())?.unwrap_or_default();
         let invalid = BTreeMap::new();
-        let mut state = Self { pools, partners, provenance, submissions, precedence, require_chips, software, invalid };
+        let mut state =
+            Self { pools, partners, provenance, submissions, precedence, require_chips, software, attributes, invalid };
         state.find_invalid(plugins);
         Ok(state)
     }
@@ -104,6 +110,9 @@ impl State {
         }
         if self.software != before.software {
             SOFTWARE.put(batch, &(), &self.software);
+        }
+        if self.attributes != before.attributes {
+            ATTRIBUTES.put(batch, &(), &self.attributes);
         }
     }
 
@@ -180,4 +189,4 @@ impl State {
 }
 
 #[cfg(test)]
-golden::tables!(json: POOLS, PARTNERS, PROVENANCE, SUBMISSIONS, PRECEDENCE, REQUIRE_CHIPS, SOFTWARE);
+golden::tables!(json: POOLS, PARTNERS, PROVENANCE, SUBMISSIONS, PRECEDENCE, REQUIRE_CHIPS, SOFTWARE, ATTRIBUTES);

@@ -17,6 +17,11 @@ const BUILT_IN: &[(&str, &str, &[Permission])] = &[
     (DECLASSIFIER, "Lifts the restrictions of datasets, volumes and results", &[View, Catalog]),
     ("finance", "Reads tasks, usage and cost, and settles disputes", &[View, Cost, Catalog, Settle]),
     (
+        "machine-user",
+        "Runs tasks, fetches their results and rents machines",
+        &[View, Submit, Cancel, Logs, Outputs, Cost, Secrets, Machines, Catalog],
+    ),
+    (
         "operator",
         "Runs the region's pools, adapters and machines",
         &[
@@ -49,7 +54,7 @@ const BUILT_IN: &[(&str, &str, &[Permission])] = &[
 ];
 
 /// The roles whose holders may enter runs.
-const ENTERING: [&str; 3] = ["admin", "submitter", "run-exec"];
+const ENTERING: [&str; 4] = ["admin", "submitter", "machine-user", "run-exec"];
 
 const DECLASSIFIER: &str = "declassifier";
 /// The roles whose holders may lift restrictions.

@@ -119,21 +119,29 @@ impl IdentifierPort for IdentifierService {
     }
 
     async fn register(&self, text: &str, key: Option<StableKey>) -> Result<Written, ApiError> {
+        self.check_registration(text)?;
         let written = IdentifierService::register(self, text, key).await?;
         Ok(Written { view: written.view, committed: written.committed })
     }
 
     async fn register_briefly(&self, text: &str) -> Result<RegistrationAck, ApiError> {
+        self.check_registration(text)?;
         Ok(IdentifierService::register_briefly(self, text).await?)
     }
 
     async fn register_many(&self, texts: &[String]) -> Result<Vec<Result<Written, ApiError>>, ApiError> {
-        let responses = IdentifierService::register_many(self, texts).await?;
+        let checks: Vec<_> = texts.iter().map(|text| self.check_registration(text)).collect();
+        let allowed = texts.iter().zip(&checks).filter(|(_, check)| check.is_ok());
+        let allowed: Vec<String> = allowed.map(|(text, _)| text.clone()).collect();
+
+        let mut responses = IdentifierService::register_many(self, &allowed).await?.into_iter();
         let one = |written: WrittenIdentifier| Written { view: written.view, committed: written.committed };
-        Ok(responses.into_iter().map(|response| response.map(one).map_err(ApiError::from)).collect())
+        let mut next = || responses.next().expect("one result for each identifier").map(one).map_err(ApiError::from);
+        Ok(checks.into_iter().map(|check| check.and_then(|()| next())).collect())
     }
 
     async fn revise(&self, key: StableKey, text: &str, expected_revision: u64) -> Result<Written, ApiError> {
+        self.check_change(key, Some(text))?;
         let written = IdentifierService::revise(self, key, text, expected_revision).await?;
         Ok(Written { view: written.view, committed: written.committed })
     }
@@ -144,6 +152,7 @@ impl IdentifierPort for IdentifierService {
         expected_revision: u64,
         successor: Option<StableKey>,
     ) -> Result<Written, ApiError> {
+        self.check_change(key, None)?;
         let written = IdentifierService::retire(self, key, expected_revision, successor).await?;
         Ok(Written { view: written.view, committed: written.committed })
     }

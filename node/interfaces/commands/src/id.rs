@@ -162,7 +162,7 @@ pub enum IdCommand {
         after_help = "Examples:\n  causeway id resolve KEY\n  causeway id resolve --prefix C91110108 --consistency linearizable"
     )]
     Resolve {
-        /// Identifier or stable key.
+        /// Identifier or stable key. A chip that is not registered needs its whole identifier.
         #[arg(required_unless_present_any = ["prefix", "path"])]
         what: Option<String>,
         /// Resolve all identifiers with this prefix.

@@ -10,7 +10,8 @@ use cpi::resource::{ComputeClass, Firmness, Quantity, ServerClass};
 use node_api::additions::PriceChanges;
 use node_api::collection::NewSubmission;
 use node_api::pool_definitions::{
-    DefinePool, ImportResult, ImportedPool, PoolDefinition, PoolDefinitionView, PoolTransition,
+    DefinePool, DefinePoolWithAttributes, ImportResult, ImportedPool, PoolAttributesChange, PoolDefinition,
+    PoolDefinitionView, PoolTransition,
 };
 use node_api::prices::PoolSoftwareChange;
 use node_import::values::HourlyPrice;
@@ -218,6 +219,18 @@ pub struct Fields {
     /// Build no environments here, because runs reach no package index. --no-builds=false allows them again.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     no_builds: Option<bool>,
+    /// Service types besides JB, such as VM,BM, each with its own identifier. Default, and `auto`: as the backend shows.
+    #[arg(long, value_name = "TYPES", value_delimiter = ',', alias = "services", alias = "service-type")]
+    service: Vec<String>,
+    /// The pool's external bandwidth, such as 400G. An empty value removes it.
+    #[arg(long, value_name = "RATE")]
+    bandwidth: Option<String>,
+    /// The address in its identifiers' path: an IP address, or N and a node id. An empty value removes it.
+    #[arg(long, value_name = "ADDRESS")]
+    address: Option<String>,
+    /// What the runs of a `local` pool can reach. Default: host.
+    #[arg(long, value_name = "NETWORK", value_parser = ["host", "outbound", "none"])]
+    network: Option<String>,
     #[command(flatten)]
     spot: crate::spot::SpotArgs,
     /// Grams of CO2 per kWh.
@@ -277,6 +290,22 @@ impl Fields {
         (change != PoolSoftwareChange::default()).then_some(change)
     }
 
+    /// `None` if no option concerns the pool's attributes.
+    fn attributes(&self) -> Option<PoolAttributesChange> {
+        let services = match &self.service[..] {
+            [] => None,
+            [only] if only.is_empty() || only.eq_ignore_ascii_case("auto") => Some(Vec::new()),
+            stated => Some(stated.to_vec()),
+        };
+        let change = PoolAttributesChange {
+            services,
+            bandwidth: self.bandwidth.clone(),
+            address: self.address.clone(),
+            network: self.network.clone(),
+        };
+        (change != PoolAttributesChange::default()).then_some(change)
+    }
+
     /// Adds the pool or changes `old`, applies its settings, and prints it with the warnings about its prices.
     async fn define(
         &self,
@@ -291,10 +320,15 @@ impl Fields {
         let request = self.request(old, revision, context, client).await?;
         // The pool of a plugin has settings, but no definition that could be replaced.
         let has_settings = self.require_chips.is_some() || self.software().is_some() || self.spot.is_given();
-        let only_settings = has_settings && before == Some(json!(request.definition));
+        let attributes = self.attributes();
+        let only_settings = (has_settings || attributes.is_some()) && before == Some(json!(request.definition));
         let mut defined = None;
         if !only_settings {
+            let DefinePool { definition, revision } = request;
+            let request = DefinePoolWithAttributes { definition, revision, attributes };
             defined = Some(client.call(Method::PUT, &path(pool), Extra::json(&request)).await?);
+        } else if let Some(change) = attributes {
+            defined = Some(client.post(&format!("{}/attributes", path(pool)), json!(change)).await?);
         }
         if let Some(submission) = defined.take_if(|reply| !reply["submitted_by"].is_null()) {
             if has_settings {
@@ -449,6 +483,11 @@ pub async fn run(command: DefinitionCommand, context: &Context) -> Result<Exit, 
             if fields.software().is_some() {
                 return Err(CliError::usage(
                     "a pool's software cannot be reviewed; set it with `causeway pool change`",
+                ));
+            }
+            if fields.attributes().is_some() {
+                return Err(CliError::usage(
+                    "--service, --bandwidth, --address and --network cannot be reviewed; set them with `causeway pool change`",
                 ));
             }
             if fields.spot.is_given() {

@@ -1,18 +1,18 @@
-//! Reports machines and reservations to billing: follows their operations, and polls the platforms for what still exists.
+//! Reports machines and reservations to billing: follows their operations, and confirms the reservations that last.
+//! `node-machines` polls the platforms, and passes on what they report.
 
 use crate::driver::Error;
 use crate::inbox::{Inbox, Input, now};
 use crate::store::NodeStore;
-use adapter_contract::resources::{ProvisionRequest, ReserveRequest, ResourceTag};
+use adapter_contract::resources::{ProvisionRequest, ReserveRequest};
 use consensus_billing::Observation;
-use consensus_billing::allocation::{self, Allocation, Event, Order, Stage};
+use consensus_billing::allocation::{self, Event, Order, Stage};
 use consensus_core::operation::{ObservedState, OperationRecord, Verb};
 use consensus_core::time::Timestamp;
-use cpi::ids::TaskId;
 use cpi::resource::{PriceList, Quantity};
-use futures::StreamExt as _;
 use node_api::access::Owner;
-use node_supply::operations::{service::OperationService, sight};
+use node_api::machines::RENT_USER;
+use node_supply::operations::service::OperationService;
 use node_tasks::negotiation::NegotiationHandle;
 use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
@@ -20,10 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
 
-/// Interval between polls of one machine, and the timeout of a poll.
-const POLL_MS: u64 = 8_000;
-/// Concurrent polls, and the least time that each takes: at most 20 polls a second.
-const POLL_RATE: (usize, Duration) = (4, Duration::from_millis(200));
+/// Interval between confirmations of a reservation.
+const CONFIRM_EVERY: Duration = Duration::from_secs(8);
 /// Delay before operations or prices are read again after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -44,7 +42,7 @@ impl AllocationWatch {
                 tokio::time::sleep(RETRY).await;
             }
         };
-        tokio::join!(follow, self.poll());
+        tokio::join!(follow, self.confirm_reservations());
     }
 
     fn report(&self, at: Timestamp, event: Event) {
@@ -62,6 +60,7 @@ impl AllocationWatch {
         loop {
             // The runs on an elastic pool's machines are charged, not the machines.
             batch.retain(|operation| operation.principal != node_api::elastic::ELASTIC_PRINCIPAL);
+            batch.retain(|operation| Owner::parse(&operation.principal).user != RENT_USER);
             let orders = self.priced(batch.iter().map(|operation| order(operation)).collect()).await?;
             for (operation, order) in batch.into_iter().zip(orders) {
                 if let Some(order) = order {
@@ -101,55 +100,24 @@ impl AllocationWatch {
         Ok(priced.await?)
     }
 
-    async fn poll(&self) {
-        let mut polled_at = BTreeMap::<TaskId, Timestamp>::new();
+    /// A reservation cannot be queried. It lasts until it expires.
+    async fn confirm_reservations(&self) {
         loop {
-            let (store, begin) = (self.store.clone(), now());
+            let store = self.store.clone();
             let open = match spawn_blocking(move || allocation::open(&store)).await {
                 Ok(Ok(open)) => open,
                 failure => {
-                    tracing::error!(?failure, "failed to read the metered machines");
+                    tracing::error!(?failure, "failed to read the metered reservations");
                     Vec::new()
                 }
             };
-            let (mut due, mut next_ms, earlier) = (Vec::new(), POLL_MS, std::mem::take(&mut polled_at));
-            for allocation in open.into_iter().filter(|allocation| allocation.stage == Stage::Active) {
-                let resource = allocation.order.resource;
-                let mut last = earlier.get(&resource).copied().unwrap_or_default().max(allocation.seen_at);
-                match begin.0.checked_sub(last.0).filter(|age_ms| *age_ms < POLL_MS) {
-                    Some(age_ms) => next_ms = next_ms.min(POLL_MS - age_ms),
-                    None => {
-                        due.push(allocation);
-                        last = begin;
-                    }
-                }
-                polled_at.insert(resource, last);
-            }
-            // Each round reads all allocations, so rounds must not follow each other closely.
-            let pause = tokio::time::sleep(Duration::from_millis(next_ms).max(RETRY));
-            futures::stream::iter(due).for_each_concurrent(POLL_RATE.0, |one| self.poll_one(one)).await;
-            pause.await;
-        }
-    }
 
-    async fn poll_one(&self, Allocation { order, .. }: Allocation) {
-        let (at, resource) = (now(), order.resource);
-        if order.ttl_ms.is_some() {
-            // A reservation cannot be queried. It lasts until it expires.
-            return self.report(at, Event::Polled(resource, ObservedState::Ready, order.need));
+            for allocation in open.iter().filter(|it| it.stage == Stage::Active && it.order.ttl_ms.is_some()) {
+                let order = &allocation.order;
+                self.report(now(), Event::Polled(order.resource, ObservedState::Ready, order.need));
+            }
+            tokio::time::sleep(CONFIRM_EVERY).await;
         }
-        let pause = tokio::time::sleep(POLL_RATE.1);
-        let query = async {
-            let adapter = self.operations.plugins.backends().get(&order.adapter).ok_or("its adapter was removed")?;
-            let found = tokio::time::timeout(Duration::from_millis(POLL_MS), adapter.resource(ResourceTag(resource)));
-            Ok::<_, Error>(found.await??.map(sight))
-        };
-        match query.await {
-            Ok(Some(seen)) => self.report(at, Event::Polled(resource, seen.state, seen.has)),
-            Ok(None) => self.report(at, Event::Polled(resource, ObservedState::Released, Quantity::default())),
-            Err(error) => tracing::debug!(machine = %resource, %error, "failed to poll a machine; its meter waits"),
-        }
-        pause.await;
     }
 }
 

@@ -43,7 +43,7 @@ pub use driver::{BillingParts, start};
 pub use inbox::Inbox;
 pub use labels::user_of;
 #[doc(hidden)] // for the program
-pub use machines::Machines;
+pub use machines::Reservations;
 pub use planned_stop::store_extended_leases;
 pub use recovery::Recovered;
 pub use service::Accounts;

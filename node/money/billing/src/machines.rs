@@ -1,9 +1,15 @@
-//! Declares the machines and reservations that projects pay for, as dependants of their projects and pools.
+//! Billing's side of the machines and reservations from `/v1/operations`: their polls, and the reservations as
+//! dependants of their projects and pools. `node-machines` declares the machines.
 
 use crate::Accounts;
-use crate::inbox::now;
+use crate::inbox::{Input, now};
 use async_trait::async_trait;
-use consensus_billing::allocation::{self, Order};
+use consensus_billing::Observation;
+use consensus_billing::allocation::{self, Event, Order};
+use consensus_core::operation::ObservedState;
+use consensus_core::time::Timestamp;
+use cpi::ids::TaskId;
+use cpi::resource::Quantity;
 use node_api::access::Owner;
 use node_api::operations::BeginOperation;
 use node_api::problem::ApiError;
@@ -17,23 +23,40 @@ use std::sync::Arc;
 const RELEASE_EVERY_MS: u64 = 300_000;
 
 /// The source of these objects.
-pub struct Machines {
+pub struct Reservations {
     /// Knows which exist.
     pub accounts: Accounts,
     /// Releases them.
     pub operations: Arc<OperationService>,
 }
 
-impl Machines {
-    async fn orders(&self) -> Result<Vec<Order>, ApiError> {
-        let store = self.accounts.store.clone();
+impl Accounts {
+    /// The orders of the machines and reservations that have not ended.
+    #[doc(hidden)]
+    pub async fn open_allocations(&self) -> Result<Vec<Order>, ApiError> {
+        let store = self.store.clone();
         let open = spawn_blocking(move || allocation::open(&store)).await.map_err(unreadable)?.map_err(unreadable)?;
         Ok(open.into_iter().map(|allocation| allocation.order).collect())
+    }
+
+    /// Passes on a poll that began at `at`. The machine's meter advances only as far as polls confirm it.
+    #[doc(hidden)]
+    pub fn note_machine(&self, at: Timestamp, machine: TaskId, state: ObservedState, has: Quantity) {
+        let event = Event::Polled(machine, state, has);
+        self.inbox.append(|push| push(Input::Observed(at, Observation::Allocation(event))));
+    }
+}
+
+impl Reservations {
+    async fn orders(&self) -> Result<Vec<Order>, ApiError> {
+        let mut orders = self.accounts.open_allocations().await?;
+        orders.retain(|order| order.ttl_ms.is_some());
+        Ok(orders)
     }
 }
 
 #[async_trait]
-impl Source for Machines {
+impl Source for Reservations {
     async fn objects(&self) -> Result<Vec<Object>, ApiError> {
         let mut objects = Vec::new();
         for order in self.orders().await? {
@@ -54,7 +77,7 @@ impl Source for Machines {
         let key = format!("cascade:{resource}:{}", now().0 / RELEASE_EVERY_MS);
         let request = BeginOperation {
             adapter: order.adapter,
-            verb: if order.ttl_ms.is_some() { "unreserve" } else { "release" }.to_owned(),
+            verb: "unreserve".to_owned(),
             resource: Some(resource),
             ..BeginOperation::default()
         };

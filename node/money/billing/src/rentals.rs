@@ -1,4 +1,4 @@
-//! Passes the periods of lasting volumes to billing.
+//! Passes the periods of lasting volumes and rented machines to billing.
 
 use crate::inbox::Decision;
 use crate::service::Accounts;

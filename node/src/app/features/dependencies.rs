@@ -4,7 +4,7 @@ use crate::app::App;
 use consensus_core::registry::Standing;
 use cpi::ids::MemberId;
 use node_alerts::{Alerts, Fault};
-use node_billing::{Bookings, Machines};
+use node_billing::{Bookings, Reservations};
 use node_dependencies::internal::{Dependencies, Source};
 use node_membership::roster::Members;
 use node_services::Services;
@@ -32,7 +32,8 @@ pub(super) async fn record(app: &mut App) -> anyhow::Result<()> {
         Arc::new(app.get::<Services>()?),
         Arc::new(app.get::<Volumes>()?),
         Arc::new(app.get::<Bookings>()?),
-        Arc::new(Machines { accounts: app.get()?, operations: app.get()? }),
+        Arc::new(app.get::<node_machines::Machines>()?),
+        Arc::new(Reservations { accounts: app.get()?, operations: app.get()? }),
         // Last, so that an object of a project that is created meanwhile does not count as an orphan.
         Arc::new(app.get::<node_access::Access>()?),
     ];

@@ -1,10 +1,12 @@
 //! The list of the node's features. A feature's function opens its service, provides it to handlers and later features,
 //! and registers its peer endpoints, background tasks and readiness checks.
 
+mod chips;
 mod dependencies;
 mod engine;
 mod federation;
 mod governance;
+mod machines;
 mod money;
 mod operator;
 mod restore;
@@ -73,6 +75,8 @@ features! {
     work::streams => node_streams::routes::router,
     work::gateway => node_gateway::routes::router,
     money::volumes => node_volumes::routes::router,
+    machines::start => node_machines::router,
+    chips::start => node_chips::router,
     supply::elastic,
     work::workspaces => node_workspaces::routes::router,
     work::services => node_services::routes::router,

@@ -10,7 +10,7 @@ use node_registry::identifiers::IdentifierService;
 use node_supply::additions::Additions;
 use node_supply::elastic::{Elastic, ElasticParts};
 use node_supply::hosts::Hosts;
-use node_supply::identifiers::IdentifierDriver;
+use node_supply::identifiers::{IdentifierDriver, IdentifierGuard};
 use node_supply::pools::watch::PoolWatch;
 use node_telemetry::background;
 use std::sync::Arc;
@@ -86,6 +86,8 @@ pub(super) async fn identifiers(app: &mut App) -> anyhow::Result<()> {
     let watch = pools.clone().run(placement.negotiation.clone(), placement.members.clone(), app.stop.clone());
     background::spawn("pool_status", watch);
     let service = IdentifierService::new(app.get()?, app.get()?, Some(Arc::new(pools)));
+    let guard = IdentifierGuard::new(app.config.identifiers.automatic, app.get()?);
+    let service = service.with_guard(move |change| guard.check(change));
     app.services.identifiers = Some(Arc::new(service.with_disputes(move |record| disputes.of(record))));
     Ok(())
 }

@@ -10,6 +10,7 @@
 mod activity;
 mod apps;
 mod extending;
+mod machines;
 mod origin;
 mod provider;
 pub mod routes;
@@ -28,7 +29,9 @@ pub use provider::Provider;
 pub mod internal {
     pub use crate::apps::Apps;
     pub use crate::extending::{ExtendError, RunClock};
+    pub use crate::machines::{MachineOpener, MachinePort};
     pub use crate::routes::app_proxy::serve_apps;
+    pub use crate::routes::socket::upgrade_to_stream;
 }
 
 /// What an origin sends at the beginning of a stream. It grows by fields with `#[serde(default)]`.
@@ -39,6 +42,14 @@ struct Request {
     target: Target,
     /// The user at the origin, for the provider's audit log.
     user: String,
+}
+
+/// What a provider reads at the beginning of a stream.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Opening {
+    Run(Request),
+    Machine(machines::MachineRequest),
 }
 
 /// The name of a target in audit records. Paths are the user's data, and are left out.

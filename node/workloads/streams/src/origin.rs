@@ -25,11 +25,11 @@ type AllCarriers = BTreeMap<(MemberId, bool), Arc<Carriers>>;
 /// Opens streams into the runs of this region's tasks. Clones share their connections.
 #[derive(Clone)]
 pub struct Streams {
-    mesh: MeshHandle,
+    pub(crate) mesh: MeshHandle,
     members: KnownMembers,
     pub(crate) tasks: Arc<TaskReadModel>,
     pub(crate) provider: Provider,
-    allows_direct: bool,
+    pub(crate) allows_direct: bool,
     carriers: Arc<Mutex<AllCarriers>>,
     activities: Arc<Mutex<BTreeMap<TaskId, Weak<Mutex<Counts>>>>>,
 }
@@ -83,15 +83,19 @@ impl Streams {
 
         // Another region learns no user's name. This region's audit log has it.
         let request = Request { user: "user".to_owned(), ..request };
-        let carriers = Arc::clone(lock(&self.carriers).entry((member, is_direct)).or_default());
+        let carriers = self.carriers_to(member, is_direct);
         let (accounts, run) = (self.provider.accounts().clone(), request.run);
         accounts.note_requested(run, AHEAD_BYTES);
         // Boxed, because a dial is rare and its future is large.
-        let dial = async { Box::pin(self.dial(member, is_direct)).await };
+        let dial = async { Box::pin(self.dial(member, is_direct, "task")).await };
         let stream =
             if waits { carriers.open(&request, dial).await? } else { carriers.open_at_once(&request, dial).await? };
         let received: Report = Box::new(move |bytes| accounts.note_received(run, bytes));
         Ok(Box::new(Watched::new(stream, std::future::pending().boxed(), received)))
+    }
+
+    pub(crate) fn carriers_to(&self, member: MemberId, is_direct: bool) -> Arc<Carriers> {
+        Arc::clone(lock(&self.carriers).entry((member, is_direct)).or_default())
     }
 
     /// The region of a task's current run.
@@ -138,7 +142,13 @@ impl Streams {
         }
     }
 
-    async fn dial(&self, member: MemberId, is_direct: bool) -> Result<RunStream, AttachError> {
+    /// `subject` names what runs at `member`, for the errors.
+    pub(crate) async fn dial(
+        &self,
+        member: MemberId,
+        is_direct: bool,
+        subject: &str,
+    ) -> Result<RunStream, AttachError> {
         let region = self.members.region(member);
         let opened =
             if is_direct { self.mesh.open_direct_tunnel(member).await } else { self.mesh.open_tunnel(member).await };
@@ -149,9 +159,10 @@ impl Streams {
                     .because(format!("the node of {region} is starting, or is a release without exec")))
             }
             Err(CallError::Mesh(MeshError::Unreachable { .. })) => {
-                Err(Refusal::Unavailable.because(format!("the task runs in {region}, whose node cannot be reached")))
+                Err(Refusal::Unavailable
+                    .because(format!("the {subject} runs in {region}, whose node cannot be reached")))
             }
-            Err(error) => Err(Refusal::Unavailable.because(format!("the task runs in {region}: {error}"))),
+            Err(error) => Err(Refusal::Unavailable.because(format!("the {subject} runs in {region}: {error}"))),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The provider's side: admits an origin's stream, records it, and connects it to the run.
 
+use crate::machines::{MachineOpener, MachineRequest};
 use crate::watched::{Report, Watched};
-use crate::{Request, describe};
+use crate::{Opening, Request, describe};
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::sync::lock;
 use consensus_core::internal::Shared;
@@ -46,6 +47,15 @@ struct Inner {
     closed_pools: watch::Sender<BTreeSet<String>>,
     writing: tokio::sync::Mutex<()>,
     negotiation: OnceLock<NegotiationHandle>,
+    machines: OnceLock<MachineOpener>,
+}
+
+/// What an audit record says about a stream.
+struct Entry<'a> {
+    user: &'a str,
+    route: &'static str,
+    path: String,
+    rank: u32,
 }
 
 impl Provider {
@@ -71,11 +81,12 @@ impl Provider {
             closed_pools,
             writing,
             negotiation: OnceLock::new(),
+            machines: OnceLock::new(),
         }));
         let served = provider.clone();
         mesh.serve_tunnels(move |from, tunnel| {
             let provider = served.clone();
-            adapter_stream::serve(Box::new(tunnel), move |request: Request| provider.clone().open(from, request))
+            adapter_stream::serve(Box::new(tunnel), move |opening: Opening| provider.clone().accept(from, opening))
         });
         Ok(provider)
     }
@@ -103,16 +114,35 @@ impl Provider {
         Ok(())
     }
 
+    /// Lets `open` serve the streams to machines. Only the first call counts.
+    #[doc(hidden)]
+    pub fn serve_machines(&self, open: MachineOpener) {
+        let _ = self.0.machines.set(open);
+    }
+
+    async fn accept(self, from: MemberId, opening: Opening) -> Result<RunStream, AttachError> {
+        match opening {
+            Opening::Run(request) => self.open(from, request).await,
+            Opening::Machine(request) => self.open_machine(from, request).await,
+        }
+    }
+
+    pub(crate) async fn open_machine(&self, from: MemberId, request: MachineRequest) -> Result<RunStream, AttachError> {
+        let starting = || Refusal::Unavailable.because("the machine's region is starting");
+        let open = self.0.machines.get().ok_or_else(starting)?;
+
+        let opened = open(from, request.machine, request.port).await;
+        let path = format!("/v1/machines/{}/stream", request.machine);
+        let entry = Entry { user: "user", route: "/v1/machines/{machine}/stream", path, rank: 0 };
+        self.audit(from, entry, request.port.to_string(), &opened);
+        opened
+    }
+
     pub(crate) async fn open(self, from: MemberId, request: Request) -> Result<RunStream, AttachError> {
         let opened = self.attach(from, &request).await;
-        let outcome = match &opened {
-            Ok(_) => Some(AuditOutcome::Ok),
-            Err(error) => (error.refusal == Refusal::Denied).then_some(AuditOutcome::Denied),
-        };
-        // This region's own streams are recorded with their requests.
-        if let Some(outcome) = outcome.filter(|_| from != self.0.me) {
-            self.audit(from, &request, outcome);
-        }
+        let path = format!("/v1/tasks/{}/stream", request.run.task);
+        let entry = Entry { user: &request.user, route: "/v1/tasks/{id}/stream", path, rank: request.rank };
+        self.audit(from, entry, describe(&request.target), &opened);
         opened
     }
 
@@ -150,30 +180,37 @@ impl Provider {
         Ok(Box::new(Watched::new(stream, closed.boxed(), sent)))
     }
 
-    fn audit(&self, from: MemberId, request: &Request, outcome: AuditOutcome) {
-        let Some(log) = &self.0.audit else { return };
-        let user: String = request.user.chars().filter(|c| !c.is_control()).take(USER_CHARS_MAX).collect();
+    /// Records another region's stream, if it was opened or denied. This region's own are recorded with their requests.
+    fn audit(&self, from: MemberId, entry: Entry<'_>, target: String, opened: &Result<RunStream, AttachError>) {
+        let Some(log) = self.0.audit.as_ref().filter(|_| from != self.0.me) else { return };
+        let outcome = match opened {
+            Ok(_) => AuditOutcome::Ok,
+            Err(error) if error.refusal == Refusal::Denied => AuditOutcome::Denied,
+            Err(_) => return,
+        };
+
+        let Entry { user, route, path, rank } = entry;
+        let user: String = user.chars().filter(|c| !c.is_control()).take(USER_CHARS_MAX).collect();
         let principal = format!("{user}@{}", self.0.members.region(from));
-        let (path, target) = (format!("/v1/tasks/{}/stream", request.run.task), describe(&request.target));
         let mut audited = lock(&self.0.audited);
         if audited.0.elapsed() > AUDIT_WINDOW || audited.1.len() >= AUDITED_MAX {
             *audited = (Instant::now(), BTreeSet::new());
         }
-        if !audited.1.insert(format!("{principal} {path} {} {target} {outcome:?}", request.rank)) {
+        if !audited.1.insert(format!("{principal} {path} {rank} {target} {outcome:?}")) {
             return;
         }
         let mut entry = AuditEntry {
             time: jiff::Timestamp::now(),
             principal,
             method: "GET".to_owned(),
-            route: "/v1/tasks/{id}/stream".to_owned(),
+            route: route.to_owned(),
             path,
             status: Some(if outcome == AuditOutcome::Ok { 101 } else { 403 }),
             outcome: Some(outcome),
             ..AuditEntry::default()
         };
         entry.detail.insert("target".to_owned(), target.into());
-        entry.detail.insert("rank".to_owned(), request.rank.into());
+        entry.detail.insert("rank".to_owned(), rank.into());
         log.push(entry);
     }
 }

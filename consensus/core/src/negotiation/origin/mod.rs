@@ -26,6 +26,7 @@ mod hindsight;
 mod image_pin;
 mod intake;
 mod limiting;
+mod machine_quota;
 pub(crate) mod notes;
 mod offers;
 mod ordering;

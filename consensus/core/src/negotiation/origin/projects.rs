@@ -43,6 +43,8 @@ pub(in crate::negotiation) struct Project {
     pub funds: BTreeMap<String, u64>,
     /// The servers of its active bookings. They are part of its account's use.
     pub booked: Quantity,
+    /// Its machines, which are part of that use too.
+    pub rented: Quantity,
 }
 
 /// A task's entry in its project's account.

@@ -16,6 +16,7 @@ mod answers;
 mod asked;
 mod calendar;
 mod charging;
+pub(super) mod confined;
 mod credit;
 mod domains;
 mod eviction;
@@ -27,6 +28,7 @@ mod hold;
 mod hosts;
 mod lease;
 mod leased;
+pub(crate) mod machines;
 mod outlook;
 mod partners;
 mod platform;
@@ -183,6 +185,7 @@ pub struct Provider {
     pub(super) starts: BTreeMap<u16, AnswerTimes>,
     pub(super) accounts: BTreeMap<MemberId, OriginUsage>,
     partners: Partners,
+    machines: Vec<machines::MachineUse>,
     /// What buyers with a credit limit have left for new runs, in millionths by currency.
     pub(super) buyer_funds: BTreeMap<MemberId, BTreeMap<String, u64>>,
     /// Running leases whose own servers could not be allocated.
@@ -258,6 +261,7 @@ impl Provider {
             starts: BTreeMap::new(),
             accounts: BTreeMap::new(),
             partners: Partners::default(),
+            machines: Vec::new(),
             buyer_funds: BTreeMap::new(),
             displaced: Vec::new(),
             calendar: Calendar::default(),

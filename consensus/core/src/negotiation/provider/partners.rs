@@ -26,6 +26,8 @@ pub struct Partners {
     accounts: BTreeMap<MemberId, Account>,
     /// The capacity and bytes of each hold and lease.
     charges: Table<Attempt, (Option<Quantity>, u64)>,
+    /// The total size of each origin's machines, which is part of its use.
+    machines: BTreeMap<MemberId, Quantity>,
     sampled: Monotonic,
 }
 
@@ -51,6 +53,19 @@ impl Partners {
             let bytes = read_document(&lease.document).map_or(0, |task| input_bytes(&task));
             self.charge(lease.attempt, Some(lease.quantity), bytes);
         }
+    }
+
+    /// Replaces the total size of each origin's machines.
+    pub fn count_machines(&mut self, sizes: BTreeMap<MemberId, Quantity>) {
+        for (origin, size) in &self.machines {
+            let account = self.accounts.entry(*origin).or_default();
+            account.usage = account.usage.without(size);
+        }
+        for (origin, size) in &sizes {
+            let account = self.accounts.entry(*origin).or_default();
+            account.usage = account.usage.with(size);
+        }
+        self.machines = sizes;
     }
 
     /// An origin's recent use per weight.
@@ -118,6 +133,17 @@ impl Provider {
             Some(_) => Err(Reason::new(ReasonCode::QuotaExceeded, "its bookings would exceed the buyer's quota")),
             None => Ok(()),
         }
+    }
+
+    /// Checks that an origin's quota has room for a machine, or for its growth, of `added`.
+    pub(super) fn check_machine_quota(&self, origin: MemberId, added: &Quantity) -> Result<(), Reason> {
+        let Some(account) = self.partners.accounts.get(&origin) else { return Ok(()) };
+        let used = Usage { stored_bytes: 0, ..self.counted_usage(origin, account) };
+        let needed = Usage::default().with(added);
+        let Some(limit) = account.quota.exceeded(&used, &needed) else { return Ok(()) };
+
+        let detail = account.quota.describe_for("the renting region", limit, &used, &needed, "machine");
+        Err(Reason::new(ReasonCode::QuotaExceeded, detail))
     }
 
     /// Whether an origin's quota would have room for a run after the end of `runs`.

@@ -8,7 +8,7 @@ use consensus_billing::money::MICRO_MAX;
 use consensus_billing::proof::Hash;
 use consensus_billing::rating::{FreeReason, Terms, Usage};
 use consensus_billing::receipt::{Kind, Objection, Receipt, SignedReceipt, VerifyError};
-use consensus_billing::rental::{VOLUME, VOLUME_COUNTER, kind_of};
+use consensus_billing::rental::{MACHINE_COUNTER, RENTAL, VOLUME, VOLUME_COUNTER, is_rented_machine, kind_of};
 use consensus_billing::run::Receipts;
 use consensus_core::codec;
 use cpi::ids::{Epoch, Fence, MemberId};
@@ -24,6 +24,9 @@ const EVIDENCE_BYTES_MAX: usize = 64 << 10;
 pub fn receipt_id(run: RunId) -> String {
     match Subject::of(run) {
         Subject::Task => format!("{}-{}", run.task, run.fence),
+        _ if is_rented_machine(run) => {
+            format!("{}-{RENTAL}.{}.{}", run.task, run.fence.epoch.member, run.fence.attempt)
+        }
         _ => format!("{}-{}.{}.{}", run.task, kind_of(run), run.fence.epoch.member, run.fence.attempt),
     }
 }
@@ -34,7 +37,11 @@ pub fn parse_receipt_id(text: &str) -> Option<RunId> {
     let (counter, rest) = fence.split_once('.')?;
     let (member, attempt) = rest.split_once('.')?;
     let subject = [Subject::Machine, Subject::Reservation].into_iter().find(|subject| subject.name() == counter);
-    let other = || if counter == VOLUME { Some(VOLUME_COUNTER) } else { counter.parse().ok() };
+    let other = || match counter {
+        VOLUME => Some(VOLUME_COUNTER),
+        RENTAL => Some(MACHINE_COUNTER),
+        _ => counter.parse().ok(),
+    };
     let counter = subject.map_or_else(other, Subject::counter)?;
     let epoch = Epoch { counter, member: member.parse().ok()? };
     Some(RunId { task: task.parse().ok()?, fence: Fence { epoch, attempt: attempt.parse().ok()? } })

@@ -1,11 +1,12 @@
-//! Compares the chips that this region's pools and identifiers declare with those that their plugins observe.
+//! Compares what this region's pools and identifiers declare with what their plugins observe, and raises disputes and alerts.
 
-use super::{Disputes, NewDispute};
-use cpi::dictionary::{Dictionary, generic_model};
+use super::shortfall::{self, Shortfall, describe, has_model};
+use super::{ALERT_KIND, Disputes, NewDispute, next_step};
+use cpi::dictionary::Dictionary;
 use cpi::identifier::Cpi;
 use cpi::ids::StableKey;
 use cpi::resource::{ChipKind, ChipModel, ServerClass};
-use node_api::collection::ClassField;
+use node_alerts::Fault;
 use node_api::disputes::DisputeKind;
 use node_supply::plugins::ObservedPool;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,8 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a mismatch must last, so that one incomplete report disputes nothing.
 const CONFIRM_AFTER: Duration = Duration::from_secs(10);
+/// When a pool's own alert opens and closes. It opens later than a dispute, whose alert makes it unnecessary.
+const POOL_ALERT_DELAYS: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(10));
 
 /// The result of comparing an identifier with its plugins' observations.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,25 +33,12 @@ enum Finding {
 /// registered for a while, and still names the declared chip.
 type Derived = BTreeMap<String, BTreeSet<StableKey>>;
 
-/// Whether `class` has chips that may be of this model. A generic code stands for any model of its kind.
-fn has_model(class: &ServerClass, model: &ChipModel) -> bool {
-    let generic = generic_model(model.kind);
-    let chip = class.chip.as_ref().filter(|chip| chip.kind == model.kind && class.per_server.chip_milli > 0);
-    chip.is_some_and(|chip| chip.model == model.model || [&chip.model, &model.model].contains(&&generic))
-}
-
 /// The accelerators that an identifier names.
 fn accelerators(cpi: &Cpi, dictionary: &Dictionary) -> Vec<ChipModel> {
     let codes = cpi.chips().map(|(code, _)| code).chain(cpi.path().map(|path| path.chip_model));
     let known =
         codes.filter_map(|code| Some(ChipModel { model: code.to_owned(), kind: dictionary.chips.get(code)?.kind }));
     known.filter(|chip| chip.kind != ChipKind::Cpu).collect()
-}
-
-fn describe<'a>(classes: impl IntoIterator<Item = &'a ServerClass>) -> String {
-    let with_chips = classes.into_iter().filter(|class| class.chip.is_some());
-    let texts: BTreeSet<String> = with_chips.map(|class| ClassField::Chips.text(class)).collect();
-    if texts.is_empty() { "no chips".to_owned() } else { Vec::from_iter(texts).join(", ") }
 }
 
 /// Finds the identifiers that are contradicted or cannot be checked. `registered` returns an identifier's current text.
@@ -65,7 +55,7 @@ fn compare(
     // The pools that list each identifier, with their classes.
     let mut listed: BTreeMap<StableKey, (&ObservedPool, Vec<&ServerClass>)> = BTreeMap::new();
     for pool in pools {
-        let (name, plugin) = (&pool.declared.name, &pool.declared.backend);
+        let name = &pool.declared.name;
         let (own, derived) = (keys(&pool.declared.identifiers), keys(&pool.derived));
         let earlier = earlier.entry(name.clone()).or_default();
         earlier.retain(|key| registered(key).is_some());
@@ -79,29 +69,19 @@ fn compare(
         };
         own.iter().for_each(|key| listed.entry(*key).or_insert((pool, Vec::new())).1.extend(observed));
         let current: BTreeSet<StableKey> = derived.iter().copied().collect();
-        let is_declared = |class: &ServerClass| pool.declared.classes.iter().any(|one| one.name == class.name);
         for class in &pool.declared.classes {
-            let Some(model) = &class.chip else { continue };
-            // A plugin may report a class under a name of its own.
-            let namesake = observed.iter().any(|one| one.name == class.name);
-            let is_candidate = |one: &ServerClass| if namesake { one.name == class.name } else { !is_declared(one) };
-            let candidates = || observed.iter().filter(|one| is_candidate(one));
-            let has_all = |one: &ServerClass| {
-                has_model(one, model) && one.per_server.chip_milli.div_ceil(1000) >= class.per_server.chip_milli / 1000
-            };
-            // Without candidates its servers are down or gone.
-            if candidates().next().is_none() || candidates().any(has_all) {
+            let Some(Shortfall { reason, lacks_chips }) = shortfall::of(&pool.declared, class, observed) else {
                 continue;
-            }
-            let (declared, found) = (ClassField::Chips.text(class), describe(candidates()));
-            let reason = format!(
-                "class {} of pool {name} declares {declared}, but plugin {plugin} observes {found}",
-                class.name
-            );
-            let names_model =
-                |key: &&StableKey| registered(key).is_some_and(|cpi| accelerators(&cpi, dictionary).contains(model));
+            };
+            let describes_class = |key: &&StableKey| {
+                let Some(named) = registered(key).map(|cpi| accelerators(&cpi, dictionary)) else { return false };
+                class.chip.as_ref().map_or(named.is_empty(), |model| named.contains(model))
+            };
+
+            let replaced = earlier.difference(&current).filter(|_| lacks_chips);
+            let is_candidate = shortfall::candidates(&pool.declared, class, observed);
             let of_candidates = derived.iter().zip(observed).filter(|(_, one)| is_candidate(one)).map(|(key, _)| key);
-            for key in own.iter().chain(earlier.difference(&current)).filter(names_model).chain(of_candidates) {
+            for key in own.iter().chain(replaced).filter(describes_class).chain(of_candidates) {
                 findings.entry(*key).or_insert(Finding::Mismatch { pool: name.clone(), reason: reason.clone() });
             }
         }
@@ -119,6 +99,34 @@ fn compare(
 
 fn open(disputes: &Disputes) -> Vec<NewDispute> {
     disputes.read().open.values().map(|event| event.dispute.clone()).collect()
+}
+
+/// Keeps an alert open for each dispute about chips, and for each pool with a problem that no dispute reports.
+fn update_alerts(disputes: &Disputes, pools: &[ObservedPool], period: Duration) {
+    let parts = &disputes.parts;
+    let mut open = open(disputes);
+    open.retain(|dispute| dispute.kind == DisputeKind::ChipNotObserved);
+
+    let of_dispute = |NewDispute { key, reason, .. }: &NewDispute| {
+        Fault::new(&key.to_string(), format!("identifier {key} is disputed: {reason}"), &next_step(*key), Vec::new())
+    };
+    parts.alerts.observe(ALERT_KIND, (Duration::ZERO, Duration::ZERO), period, open.iter().map(of_dispute).collect());
+
+    let disputed: BTreeSet<&String> = open.iter().filter_map(|dispute| dispute.pool.as_ref()).collect();
+    let mut problems = parts.plugins.inventory_problems();
+    for ObservedPool { declared, observed, .. } in pools.iter().filter(|pool| !disputed.contains(&pool.declared.name)) {
+        let Some(observed) = observed.as_ref().filter(|classes| !classes.is_empty()) else { continue };
+        if let Some(found) = declared.classes.iter().find_map(|class| shortfall::of(declared, class, observed)) {
+            problems.entry(declared.name.clone()).or_default().push(found.reason);
+        }
+    }
+
+    let of_pool = |(pool, problems): (String, Vec<String>)| {
+        let summary = super::one_line(&format!("pool {pool}: {}", problems.join("; ")));
+        let next_step = format!("Compare `causeway pool describe {pool}` with `causeway adapter servers`.");
+        Fault::new(&pool, summary, &next_step, Vec::new())
+    };
+    parts.alerts.observe("pool_mismatch", POOL_ALERT_DELAYS, period, problems.into_iter().map(of_pool).collect());
 }
 
 /// Raises and clears disputes about chips, and clears all disputes of retired identifiers, until it is dropped.
@@ -148,6 +156,7 @@ pub(super) async fn watch(disputes: &Disputes) {
                     (DisputeKind::ChipNotObserved, parts.plugins.stored().partners.get(pool).cloned());
                 let dispute = NewDispute { key: *key, kind, reason: reason.clone(), pool: Some(pool.clone()), partner };
                 result = result.and(disputes.raise(dispute).await);
+                result = result.and(disputes.restate(*key, kind, reason).await);
             }
         }
         for NewDispute { key, kind, .. } in open(disputes) {
@@ -160,6 +169,7 @@ pub(super) async fn watch(disputes: &Disputes) {
         if let Err(error) = result {
             tracing::warn!(error = error.detail, "failed to update the disputes of identifiers; will retry");
         }
+        update_alerts(disputes, &pools, pause);
         node_telemetry::background::pause(pause).await;
     }
 }

@@ -1,10 +1,12 @@
 //! Disputes of identifiers.
 //!
 //! The registry of release 0.1.0 has no such state, so a dispute is not a registry write. Each node stores the disputes
-//! that it raised, and `notices` sends them to its peers. `chips` raises and clears those about this region's chips.
+//! that it raised, and `notices` sends them to its peers. `chips` raises and clears those about this region's chips
+//! and servers, which `shortfall` compares with their declaration.
 
 mod chips;
 mod notices;
+mod shortfall;
 
 use consensus_core::internal::Shared;
 use consensus_core::registry::{IdentifierRecord, IdentifierState};
@@ -36,6 +38,7 @@ const OPEN: Table<(StableKey, u8), DisputeEvent> =
     Table::json(tables::IDENTIFIER_DISPUTES).under(b"o").skipping_damaged();
 /// How many of the latest events are kept. The event that raised an open dispute is kept in any case.
 const EVENTS_MAX: u64 = 10_000;
+const ALERT_KIND: &str = "identifier_disputed";
 const REASON_BYTES_MAX: usize = 300;
 /// How many other members must dispute an identifier that its owner and this node do not.
 const WITNESSES_MIN: usize = 2;
@@ -124,6 +127,10 @@ fn one_line(reason: &str) -> String {
     line
 }
 
+fn next_step(key: StableKey) -> String {
+    format!("See `causeway id show {key}`, and correct the pool's definition or its servers.")
+}
+
 impl Disputes {
     /// Loads this node's disputes.
     pub fn open(parts: DisputeParts) -> Result<Self, StoreError> {
@@ -160,17 +167,35 @@ impl Disputes {
         let owner = self.active(&key).ok_or_else(|| ApiError::not_found(format!("active identifier {key}")))?.owner;
         let dispute = NewDispute { reason: one_line(&dispute.reason), ..dispute };
         let summary = format!("identifier {key} is disputed: {}", dispute.reason);
+        // `chips` keeps an alert open for as long as each of its disputes.
+        let needs_alert = dispute.kind != DisputeKind::ChipNotObserved;
         let is_new = self.record(true, owner, dispute).await?;
-        if is_new {
+        if is_new && needs_alert {
             self.alert(key, summary);
         }
         Ok(is_new)
     }
 
     fn alert(&self, key: StableKey, summary: String) {
-        let next_step = format!("See `causeway id show {key}`, and correct the pool's definition or its servers.");
-        let (kind, subject) = ("identifier_disputed", key.to_string());
-        self.parts.alerts.raise(NewAlert { kind, subject, summary, next_step, ..NewAlert::default() });
+        let (subject, next_step) = (key.to_string(), next_step(key));
+        self.parts.alerts.raise(NewAlert { kind: ALERT_KIND, subject, summary, next_step, ..NewAlert::default() });
+    }
+
+    /// Replaces the reason of an open dispute, without an event.
+    async fn restate(&self, key: StableKey, kind: DisputeKind, reason: &str) -> Result<bool, ApiError> {
+        let reason = one_line(reason);
+        let _writing = self.writing.lock().await;
+        let outdated = self.read().open.get(&(key, kind)).filter(|event| event.dispute.reason != reason).cloned();
+        let Some(mut event) = outdated else { return Ok(false) };
+        event.dispute.reason = reason;
+
+        let mut batch = RecordBatch::default();
+        OPEN.put(&mut batch, &(key, kind as u8), &event);
+        let written = self.parts.records.commit(batch).await;
+        written.map_err(|error| ApiError::new(Code::DiskFull, format!("failed to store the dispute: {error}")))?;
+
+        self.write().open.insert((key, kind), event);
+        Ok(true)
     }
 
     /// Ends a dispute of this node. Returns false if it was not open.

@@ -1,5 +1,6 @@
 //! Lists, defines, deactivates and retires pools.
 
+mod attributes;
 mod check;
 mod form;
 mod import;
@@ -11,6 +12,7 @@ mod review;
 mod settings;
 mod values;
 
+pub(crate) use attributes::check_networks;
 pub(crate) use form::FormQuery;
 pub(crate) use import::{ImportQuery, ImportReport};
 pub(crate) use provenance::Provenance;
@@ -24,7 +26,7 @@ use cpi::resource::PoolSpec;
 use node_api::access::Permission;
 use node_api::collection::SubmissionView;
 use node_api::pool_definitions::{
-    DefinePool, PoolDefinition, PoolDefinitionView, PoolLifeCycle, PoolSource, PoolTransition,
+    DefinePoolWithAttributes, PoolDefinition, PoolDefinitionView, PoolLifeCycle, PoolSource, PoolTransition,
 };
 use node_api::problem::{ApiError, FieldError};
 use node_http::caller::Caller;
@@ -99,7 +101,7 @@ impl Intake {
         let pool = pool.filter(|pool| visibility(&state, caller)(&pool.definition));
         let pool = pool.ok_or_else(|| ApiError::not_found(format!("pool {name:?} in this region")))?;
         let notes = self.parts.plugins.lead_time_note(name).into_iter().chain(self.settings_notes(name));
-        Ok(PoolDefinitionView { notes: notes.collect(), ..pool })
+        Ok(PoolDefinitionView { notes: notes.chain(self.attribute_notes(name)).collect(), ..pool })
     }
 
     /// Sorts the classes of a definition, and checks that it is valid and that `caller` may replace `revision` with it.
@@ -127,11 +129,23 @@ impl Intake {
         check::refuse(problems.map(|one| FieldError::new(one.field, one.message)).collect())
     }
 
-    pub(crate) async fn define(&self, caller: &Caller, name: &str, request: DefinePool) -> Result<Defined, ApiError> {
-        let DefinePool { mut definition, revision } = request;
-        let draft = self.draft().await;
+    pub(crate) async fn define(
+        &self,
+        caller: &Caller,
+        name: &str,
+        request: DefinePoolWithAttributes,
+    ) -> Result<Defined, ApiError> {
+        let DefinePoolWithAttributes { mut definition, revision, attributes } = request;
+        let mut draft = self.draft().await;
         definition.partner = definition.partner.or_else(|| check::own_partner(&draft.state, caller));
         self.check_definition(&draft.state, caller, name, &mut definition, revision)?;
+        if draft.state.current_pool(name).is_none() {
+            // A removed plugin or an earlier configuration may have had a pool of this name.
+            draft.state.attributes.remove(name);
+        }
+        if let Some(change) = attributes {
+            self.state_attributes(&mut draft.state, caller, name, &definition, change)?;
+        }
         let (origin, pools) = (Origin::new(PoolSource::Api, caller), [(name.to_owned(), definition)].into());
         let result = self.propose(draft, caller, Proposal { origin, pools }, Handling::default()).await?;
         if let Some(id) = result.submission {
@@ -139,7 +153,8 @@ impl Intake {
         }
         let state = self.state();
         let pool = self.with_values(view(&state, &state.pools[name]));
-        Ok(Defined::Applied(PoolDefinitionView { notes: result.notes, ..pool }))
+        let notes = [result.notes, self.attribute_notes(name)].concat();
+        Ok(Defined::Applied(PoolDefinitionView { notes, ..pool }))
     }
 
     /// Moves a pool, or one of its server classes, to `target`.
@@ -187,6 +202,7 @@ impl Intake {
         if draft.state.current_pool(name).is_none() {
             draft.state.require_chips.remove(name);
             draft.state.software.remove(name);
+            draft.state.attributes.remove(name);
         }
         self.check_runs(&draft.state).await?;
         let state = self.commit(draft).await?;

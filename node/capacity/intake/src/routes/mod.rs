@@ -22,6 +22,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         pools::define => Region(Supply),
         pools::set_settings => Region(Supply),
         pools::change_software => Region(Supply),
+        pools::attributes => Region(Catalog),
+        pools::change_attributes => Region(Supply),
         pools::activate => Region(Supply),
         pools::deactivate => Region(Supply),
         pools::retire => Region(Supply),

@@ -8,7 +8,10 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use node_api::collection::SubmissionView;
 use node_api::page::{Page, PageRequest};
-use node_api::pool_definitions::{DefinePool, ImportResult, PoolDefinitionView, PoolLifeCycle, PoolTransition};
+use node_api::pool_definitions::{
+    DefinePoolWithAttributes, ImportResult, PoolAttributesChange, PoolAttributesView, PoolDefinitionView,
+    PoolLifeCycle, PoolTransition,
+};
 use node_api::prices::{PoolSettings, PoolSoftwareChange};
 use node_api::problem::ApiError;
 use node_dependencies::internal::{Removal, RemovalQuery};
@@ -62,7 +65,7 @@ pub(super) async fn definition(Service(intake): Service<Intake>, caller: Caller,
 }
 
 /// Adds a pool or replaces its definition. Needs `pools` too, except for a partner's staff; `local` needs `adapters`.
-#[utoipa::path(put, path = "/v1/pool-definitions/{pool}", tag = "pools", request_body = DefinePool,
+#[utoipa::path(put, path = "/v1/pool-definitions/{pool}", tag = "pools", request_body = DefinePoolWithAttributes,
     params(("pool" = String, Path, description = "The pool's name")),
     responses((status = 200, description = "The pool", body = PoolDefinitionView),
         (status = 202, description = "The submission, if the caller's definitions need a review", body = SubmissionView)))]
@@ -70,7 +73,7 @@ pub(super) async fn define(
     intake: Late,
     caller: Caller,
     Path(pool): Path<String>,
-    Json(request): Json<DefinePool>,
+    Json(request): Json<DefinePoolWithAttributes>,
 ) -> Result<Response, ApiError> {
     Ok(match intake?.0.define(&caller, &pool, request).await? {
         Defined::Applied(pool) => Json(pool).into_response(),
@@ -103,6 +106,31 @@ pub(super) async fn change_software(
     Json(change): Json<PoolSoftwareChange>,
 ) -> Answer {
     intake?.0.change_software(&caller, &pool, change).await.map(Json)
+}
+
+/// Returns a pool's service types, bandwidth, address and network.
+#[utoipa::path(get, path = "/v1/pool-definitions/{pool}/attributes", tag = "pools",
+    params(("pool" = String, Path, description = "The pool's name")),
+    responses((status = 200, description = "The attributes", body = PoolAttributesView)))]
+pub(super) async fn attributes(
+    Service(intake): Service<Intake>,
+    caller: Caller,
+    Path(pool): Path<String>,
+) -> Result<Json<PoolAttributesView>, ApiError> {
+    intake.attributes(&caller, &pool).map(Json)
+}
+
+/// Changes a pool's service types, bandwidth, address or network. Its identifiers follow, and existing runs continue.
+#[utoipa::path(post, path = "/v1/pool-definitions/{pool}/attributes", tag = "pools", request_body = PoolAttributesChange,
+    params(("pool" = String, Path, description = "The pool's name")),
+    responses((status = 200, description = "The pool", body = PoolDefinitionView)))]
+pub(super) async fn change_attributes(
+    intake: Late,
+    caller: Caller,
+    Path(pool): Path<String>,
+    Json(change): Json<PoolAttributesChange>,
+) -> Answer {
+    intake?.0.change_attributes(&caller, &pool, change).await.map(Json)
 }
 
 /// Lets a pool or one of its server classes accept new work again.

@@ -1,9 +1,11 @@
 //! A task's command, which only the assignee reads, and a machine's access details, which only the requester reads.
 
+use crate::OrderKey;
 use crate::order::Input;
 use crate::secrets::{decrypt, encrypt};
 use crate::service::{Orders, now};
 use crate::text::{self, require};
+use adapter_contract::resources::ResourceTag;
 use node_api::orders::{MachineAccess, OrderAction, OrderCommand, OrderView};
 use node_api::problem::{ApiError, Code};
 use node_http::caller::Caller;
@@ -57,6 +59,15 @@ impl Orders {
     pub(crate) fn access(&self, caller: &Caller, id: &str) -> Result<MachineAccess, ApiError> {
         let damaged = |_| ApiError::new(Code::Internal, format!("the access details of order {id} are damaged"));
         serde_json::from_str(&self.secret(caller, id, OrderAction::ReadAccess)?).map_err(damaged)
+    }
+
+    /// The user and the SSH port with which a machine was handed over.
+    #[doc(hidden)]
+    pub fn login_of(&self, machine: ResourceTag) -> Option<(String, Option<u16>)> {
+        let order = self.get(&OrderKey::Machine(machine))?;
+        let secret = decrypt(&self.parts.vault, &order.view.id, order.secret.as_ref()?).ok()?;
+        let access: MachineAccess = serde_json::from_str(&secret).ok()?;
+        Some((access.user, access.port))
     }
 
     pub(crate) async fn deliver(

@@ -109,6 +109,17 @@ impl Hosts {
         DRAINS.store(&self.table.records, &name, &drain).await.map_err(unstored)
     }
 
+    /// The drains that cover `pool`, each with the ms until its deadline if it has one.
+    #[doc(hidden)]
+    pub fn drains_of(&self, pool: &str) -> Result<Vec<Option<u64>>, ApiError> {
+        let covers = |drain: &&Drain| match &drain.scope {
+            Scope::Region => true,
+            Scope::Pool(name) => name == pool,
+            Scope::Worker(_) => false,
+        };
+        Ok(self.drains()?.iter().filter(covers).map(Drain::left_ms).collect())
+    }
+
     pub(super) fn drains(&self) -> Result<Vec<Drain>, ApiError> {
         DRAINS.rows(&self.table.records).values().collect::<Result<_, _>>().map_err(unstored)
     }

@@ -1,34 +1,43 @@
-//! Derives the identifier of a server class.
+//! Derives the identifiers of a server class.
 //!
 //! The partition extension holds a hash of the region, pool and class. It keeps the keys of similar classes apart, and
 //! marks the identifier as derived.
 
+use crate::plugins::PoolAttributes;
 use cpi::dictionary::{Dictionary, generic_model};
 use cpi::identifier::{ChipQuantity, Cpi, CpiError, CpiFields, Extension};
 use cpi::ids::ContentDigest;
 use cpi::measures::Precision;
 use cpi::resource::{ChipKind, ComputeClass, GIB, PoolSpec, RegionPlace, ServerClass};
 use node_config::IdentifiersSection;
+use node_registry::identifiers::derived::{
+    CONFIGURED_PREFIX, PRIMARY_EXTENSION, PRIMARY_SERVICE, STORED_PREFIX, is_whole_pool,
+};
 
-/// The start of a derived identifier's partition.
-const PARTITION_PREFIX: &str = "AUTO";
-/// The same for a pool that is defined at run time.
-const STORED_PARTITION_PREFIX: &str = "POOL";
 /// The largest number that the grammar allows before a unit.
 const NUMBER_MAX: u64 = 999_999;
 
 /// Whether a node derived this identifier for a pool that is not defined at run time.
 pub(super) fn is_derived(cpi: &Cpi) -> bool {
-    has_partition(cpi, PARTITION_PREFIX)
+    has_partition(cpi, CONFIGURED_PREFIX)
 }
 
 /// Whether a node derived this identifier for a pool that is defined at run time.
 pub(super) fn is_of_stored_pool(cpi: &Cpi) -> bool {
-    has_partition(cpi, STORED_PARTITION_PREFIX)
+    has_partition(cpi, STORED_PREFIX)
 }
 
+/// A chip that was registered by hand has its pool's partition, but is not derived.
 fn has_partition(cpi: &Cpi, prefix: &str) -> bool {
-    cpi.extension("PN").is_some_and(|partition| partition.len() == 16 && partition.starts_with(prefix))
+    let partition = cpi.extension("PN");
+    is_whole_pool(cpi) && partition.is_some_and(|partition| partition.len() == 16 && partition.starts_with(prefix))
+}
+
+/// The partition of one generation of a class's identifiers.
+pub(super) fn partition(place: &RegionPlace, pool: &str, class: &str, generation: u32, is_stored: bool) -> String {
+    let name = format!("{}\0{pool}\0{class}\0{generation}", place.region);
+    let prefix = if is_stored { STORED_PREFIX } else { CONFIGURED_PREFIX };
+    format!("{prefix}{}", &ContentDigest::of(name.as_bytes()).hex()[..12]).to_ascii_uppercase()
 }
 
 /// What all derived identifiers of a pool have in common.
@@ -39,10 +48,11 @@ pub(super) struct Deriver<'a> {
     pub(super) dictionary: &'a Dictionary,
     /// Whether the pool is defined at run time.
     pub(super) is_stored: bool,
+    pub(super) attributes: &'a PoolAttributes,
 }
 
 impl Deriver<'_> {
-    /// Returns the identifier of `class`. Each `generation` has its own key, because a retired key cannot be reused.
+    /// Returns the primary identifier of `class`. Each `generation` has its own key, because a retired key cannot be reused.
     pub(super) fn derive(&self, pool: &PoolSpec, class: &ServerClass, generation: u32) -> Result<Cpi, CpiError> {
         let servers = u64::from(class.servers);
         let chips = class.chip.as_ref().map(|chip| ChipQuantity {
@@ -60,19 +70,17 @@ impl Deriver<'_> {
             Some(ChipKind::Fpg) => "FP",
             _ => "RS",
         };
-        let name = format!("{}\0{}\0{}\0{generation}", self.place.region, pool.name, class.name);
-        let prefix = if self.is_stored { STORED_PARTITION_PREFIX } else { PARTITION_PREFIX };
-        let partition = format!("{prefix}{}", &ContentDigest::of(name.as_bytes()).hex()[..12]);
+        let partition = partition(self.place, &pool.name, &class.name, generation, self.is_stored);
         let fields = CpiFields {
             enterprise: self.enterprise.to_owned(),
             industry: industry.to_owned(),
             city: self.place.city.clone(),
             zone: self.settings.zone.clone(),
             resource_type: pool.class.code().to_owned(),
-            service_type: "JB".to_owned(),
+            service_type: PRIMARY_SERVICE.to_owned(),
             capacity: chips.as_ref().and_then(|chips| self.capacity(pool.class, chips)).unwrap_or_else(unstated),
             storage: storage(class.per_server.storage_bytes.saturating_mul(servers)),
-            bandwidth: unstated(),
+            bandwidth: self.attributes.bandwidth.clone().unwrap_or_else(unstated),
             chips: chips.into_iter().collect(),
             server_type: server_type.to_owned(),
             cpu_model: self.model(&class.cpu_model, ChipKind::Cpu),
@@ -83,9 +91,33 @@ impl Deriver<'_> {
             },
             server_storage: storage(class.per_server.storage_bytes),
             servers: class.servers,
-            path: None,
-            extensions: vec![Extension { key: "PN".to_owned(), value: partition.to_ascii_uppercase() }],
+            path: self.attributes.path(),
+            extensions: vec![Extension { key: "PN".to_owned(), value: partition }],
         };
+        let cpi = fields.build()?;
+        self.dictionary.check(&cpi, None)?;
+        Ok(cpi)
+    }
+
+    /// Returns the identifier of the same servers as `primary` for another service type.
+    pub(super) fn further(
+        &self,
+        primary: &Cpi,
+        pool: &str,
+        class: &str,
+        service: &str,
+        generation: u32,
+    ) -> Result<Cpi, CpiError> {
+        let mut fields = CpiFields::from(primary);
+        service.clone_into(&mut fields.service_type);
+
+        let own = partition(self.place, pool, class, generation, self.is_stored);
+        let of_primary = primary.extension("PN").filter(|partition| *partition != own);
+        fields.extensions = vec![Extension { key: "PN".to_owned(), value: own }];
+        if let Some(partition) = of_primary {
+            fields.extensions.push(Extension { key: PRIMARY_EXTENSION.to_owned(), value: partition.to_owned() });
+        }
+
         let cpi = fields.build()?;
         self.dictionary.check(&cpi, None)?;
         Ok(cpi)
@@ -149,6 +181,14 @@ mod tests {
     }
 
     fn derive(dictionary: &Dictionary, class: &ServerClass, generation: u32) -> Result<Cpi, CpiError> {
+        with_deriver(dictionary, &PoolAttributes::default(), |deriver, pool| deriver.derive(pool, class, generation))
+    }
+
+    fn with_deriver<T>(
+        dictionary: &Dictionary,
+        attributes: &PoolAttributes,
+        run: impl FnOnce(&Deriver<'_>, &PoolSpec) -> T,
+    ) -> T {
         let place =
             RegionPlace { region: "frankfurt".parse().unwrap(), city: "UDEFRA".to_owned(), country: "DE".to_owned() };
         let pool = PoolSpec {
@@ -163,8 +203,37 @@ mod tests {
             cordoned: false,
         };
         let settings = &IdentifiersSection::default();
-        Deriver { place: &place, enterprise: "PTEST0001", settings, dictionary, is_stored: false }
-            .derive(&pool, class, generation)
+        let enterprise = "PTEST0001";
+        run(&Deriver { place: &place, enterprise, settings, dictionary, is_stored: false, attributes }, &pool)
+    }
+
+    #[test]
+    fn a_bandwidth_and_an_address_keep_the_key() {
+        let (dictionary, class) = (Dictionary::first(), class("INX8480P", None, 1));
+        let attributes = PoolAttributes {
+            bandwidth: Some("400G".to_owned()),
+            address: Some("NHALL3".to_owned()),
+            ..PoolAttributes::default()
+        };
+
+        let cpi = with_deriver(&dictionary, &attributes, |deriver, pool| deriver.derive(pool, &class, 0)).unwrap();
+        assert!(cpi.as_str().contains("-400G-") && cpi.as_str().contains("/NHALL3/ANY/ANY/ANY~PNAUTO"), "{cpi}");
+        assert_eq!(cpi.stable_key(), derive(&dictionary, &class, 0).unwrap().stable_key());
+        assert!(is_derived(&cpi));
+    }
+
+    #[test]
+    fn every_generation_of_a_further_identifier_leads_to_the_primary() {
+        let dictionary = Dictionary::first();
+        let primary = derive(&dictionary, &class("INX8480P", None, 1), 0).unwrap();
+
+        for generation in [0, 1] {
+            let further = with_deriver(&dictionary, &PoolAttributes::default(), |deriver, _| {
+                deriver.further(&primary, "p", "c", "VM", generation).unwrap()
+            });
+            assert_eq!(further.service_type(), "VM");
+            assert_eq!(node_registry::identifiers::derived::primary_key(&further), Some(primary.stable_key()));
+        }
     }
 
     #[test]

@@ -1,11 +1,19 @@
 //! Keeps the registry's identifiers in line with this region's pools: those defined at run time, and with
 //! `identifiers.automatic` all others.
 //!
+//! A pool's definition, its attributes and its backend's reports are the only source of these identifiers, so `guard`
+//! refuses users' changes to them.
+//!
 //! The driver stores nothing: it compares the pools with the local replica. It writes only after a linearizable read
 //! has succeeded, so a stale replica causes no wrong writes, and a lost quorum queues none.
 
 mod derive;
+mod guard;
 mod plan;
+mod successors;
+
+#[doc(hidden)]
+pub use guard::IdentifierGuard;
 
 use crate::plugins::{InventorySource, Plugins};
 use consensus_core::registry::{IdentifierRecord, IdentifierState, MemberRecord, RegistryReader, SearchQuery};
@@ -16,11 +24,14 @@ use derive::{Deriver, is_derived, is_of_stored_pool};
 use node_config::IdentifiersSection;
 use node_registry::dictionary::DictionaryService;
 use node_registry::identifiers::IdentifierService;
+use node_registry::identifiers::derived::{PRIMARY_SERVICE, primary_key};
 use node_registry::interface::Registry;
-use plan::{Desired, Planner, Write};
+use plan::{Desired, Obsolete, Planner, Write};
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use successors::{ClassName, ClassService, Successors};
 
 /// Interval between comparisons of the pools with the replica.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,6 +47,7 @@ pub struct IdentifierDriver {
     registry: Arc<dyn Registry>,
     dictionary: DictionaryService,
     planner: Planner,
+    successors: Successors,
     /// Keys of this member's derived identifiers, including those of earlier configurations.
     derived: BTreeSet<StableKey>,
     /// The pool of each key that was derived for a pool defined at run time, since the node started.
@@ -48,15 +60,32 @@ pub struct IdentifierDriver {
 #[derive(Default)]
 struct Target {
     desired: BTreeMap<StableKey, Desired>,
-    /// Texts of derived identifiers by pool.
+    /// Texts of primary identifiers by pool, in the order of its classes.
     derived: BTreeMap<String, Vec<String>>,
-    /// The keys in `desired` that belong to pools defined at run time, with their pools.
-    stored: BTreeMap<StableKey, String>,
+    /// Texts of further identifiers by pool.
+    further: BTreeMap<String, Vec<String>>,
+    /// What each derived key in `desired` describes.
+    classes: BTreeMap<StableKey, ClassService>,
+    /// The primary identifiers whose further ones are all in `desired`.
+    complete: BTreeSet<StableKey>,
     /// Pools whose classes may be missing from `desired` only for a while.
     uncertain: BTreeSet<String>,
     /// Whether a class may be missing from `desired`, in which case only explicit removals are retired.
     incomplete: bool,
     problems: BTreeSet<String>,
+}
+
+impl Target {
+    fn add(&mut self, class: &ClassName, cpi: &Cpi, volatile: bool) {
+        let key = cpi.stable_key();
+        let service = cpi.service_type().to_owned();
+
+        let texts = if service == PRIMARY_SERVICE { &mut self.derived } else { &mut self.further };
+        texts.entry(class.pool.clone()).or_default().push(cpi.as_str().to_owned());
+
+        self.desired.insert(key, Desired { text: cpi.as_str().to_owned(), volatile });
+        self.classes.insert(key, ClassService { class: class.clone(), service });
+    }
 }
 
 impl IdentifierDriver {
@@ -68,8 +97,8 @@ impl IdentifierDriver {
         dictionary: DictionaryService,
     ) -> Self {
         let planner = Planner::new(Duration::from_millis(settings.settle_ms));
-        let (derived, stored, problems) = Default::default();
-        Self { settings, plugins, registry, dictionary, planner, derived, stored, problems }
+        let (successors, derived, stored, problems) = Default::default();
+        Self { settings, plugins, registry, dictionary, planner, successors, derived, stored, problems }
     }
 
     /// Runs until it is dropped, which is safe at any point.
@@ -123,24 +152,45 @@ impl IdentifierDriver {
         let release = self.dictionary.current().release();
         let is_loaded = reader.summary().is_some_and(|summary| summary.release == release);
         let Some(me) = reader.member(self.registry.me()).filter(|_| is_loaded) else { return Vec::new() };
-        let target = self.target(&reader, &me);
+        let mut target = self.target(&reader, &me);
         for problem in target.problems.difference(&self.problems) {
             tracing::warn!(problem, "cannot register an identifier of a pool");
         }
-        self.problems = target.problems;
-        let derived = target.derived.values().flatten().filter_map(|text| Cpi::parse(text).ok());
-        self.derived.extend(derived.map(|cpi| cpi.stable_key()));
-        self.plugins.set_derived_identifiers(target.derived);
-        self.stored.extend(target.stored);
-        let obsolete = self.derived.iter().filter(|key| !target.desired.contains_key(key)).filter_map(|key| {
-            let is_removed = self.stored.get(key).is_some_and(|pool| !target.uncertain.contains(pool));
-            (is_removed || !target.incomplete).then_some((*key, !is_removed))
-        });
-        let obsolete = obsolete.collect();
+        self.problems = take(&mut target.problems);
+
+        self.derived.extend(target.classes.keys());
+        self.plugins.set_derived_identifiers(take(&mut target.derived), take(&mut target.further));
+        let stored = target.classes.iter().filter(|(_, of)| of.class.is_stored);
+        self.stored.extend(stored.map(|(key, of)| (*key, of.class.pool.clone())));
+        self.successors.observe(take(&mut target.classes));
+
+        let obsolete = self.obsolete(&target, &reader, &me);
         let mut writes = self.planner.plan(&target.desired, &obsolete, |key| reader.identifier(key), Instant::now());
         // The registry client resends a pending write by itself.
         writes.retain(|(key, _)| self.registry.pending_of(key).iter().all(|claim| claim.issuer != me.member));
         writes
+    }
+
+    /// The registered identifiers that are to be retired.
+    fn obsolete(&self, target: &Target, reader: &RegistryReader, me: &MemberRecord) -> BTreeMap<StableKey, Obsolete> {
+        let unwanted = self.derived.iter().filter(|key| !target.desired.contains_key(key));
+        let records = unwanted.filter_map(|key| reader.identifier(key));
+        let registered = records.filter(|record| record.state == IdentifierState::Registered);
+        let unwanted: Vec<Cpi> = registered.filter_map(|record| Cpi::parse(&record.text).ok()).collect();
+        let successors = self.successors.of(&unwanted, &me.place);
+
+        let mut obsolete = BTreeMap::new();
+        for cpi in &unwanted {
+            let key = cpi.stable_key();
+            let lost_class = self.stored.get(&key).is_some_and(|pool| !target.uncertain.contains(pool));
+            let lost_service = primary_key(cpi).is_some_and(|primary| target.complete.contains(&primary));
+
+            let is_removed = lost_class || lost_service;
+            if is_removed || !target.incomplete {
+                obsolete.insert(key, Obsolete { may_return: !is_removed, successor: successors.get(&key).copied() });
+            }
+        }
+        obsolete
     }
 
     fn target(&self, reader: &RegistryReader, me: &MemberRecord) -> Target {
@@ -158,12 +208,14 @@ impl IdentifierDriver {
             }
             // A partner's code is used only if the federation lets this member register under it.
             let of_partner = stored.enterprises.get(&pool.name).filter(|code| me.enterprises.contains(*code));
+            let attributes = self.plugins.attributes(&pool.name);
             let deriver = of_partner.or(enterprise).map(|enterprise| Deriver {
                 place: &me.place,
                 enterprise,
                 settings: &self.settings,
                 dictionary: &dictionary,
                 is_stored,
+                attributes: &attributes,
             });
             if source != InventorySource::Declared {
                 target.uncertain.insert(pool.name.clone());
@@ -185,20 +237,34 @@ impl IdentifierDriver {
                 target.incomplete = true;
                 continue;
             }
-            let derived = target.derived.entry(pool.name.clone()).or_default();
+
+            // A plugin that has not started has no known service types, so its further identifiers must stay.
+            let services = self.plugins.further_services(&pool.backend, &attributes);
+            if services.is_none() {
+                target.incomplete = true;
+                target.uncertain.insert(pool.name.clone());
+            }
+
+            target.derived.entry(pool.name.clone()).or_default();
+            let volatile = source == InventorySource::Reported;
             for class in &pool.classes {
-                match derive_available(deriver.as_ref(), &pool, class, is_available) {
-                    Ok(cpi) => {
-                        let (text, volatile) = (cpi.as_str().to_owned(), source == InventorySource::Reported);
-                        derived.push(text.clone());
-                        target.desired.insert(cpi.stable_key(), Desired { text, volatile });
-                        target.stored.extend(is_stored.then(|| (cpi.stable_key(), pool.name.clone())));
-                    }
+                let mut identifiers = Vec::new();
+                let wanted = services.as_deref().unwrap_or_default();
+                let result = derive_all(deriver.as_ref(), &pool, class, wanted, is_available, &mut identifiers);
+
+                match result {
+                    Ok(()) if services.is_some() => target.complete.extend(identifiers.first().map(Cpi::stable_key)),
+                    Ok(()) => {}
                     Err(problem) => {
                         target.incomplete = true;
                         target.uncertain.insert(pool.name.clone());
                         target.problems.insert(format!("pool {}, class {}: {problem}", pool.name, class.name));
                     }
+                }
+
+                let owner = ClassName { pool: pool.name.clone(), class: class.name.clone(), is_stored };
+                for cpi in &identifiers {
+                    target.add(&owner, cpi, volatile);
                 }
             }
         }
@@ -216,7 +282,7 @@ impl IdentifierDriver {
                     match write {
                         Write::Register { text } => service.register(text, None).await,
                         Write::Revise { revision, text } => service.revise(*key, text, *revision).await,
-                        Write::Retire { revision } => service.retire(*key, *revision, None).await,
+                        Write::Retire { revision, successor } => service.retire(*key, *revision, *successor).await,
                     }
                 });
             }
@@ -248,19 +314,37 @@ enum DeriveError {
     Identifier(#[from] CpiError),
 }
 
-/// Derives the first generation of a class's identifier whose key is neither retired nor another member's.
-fn derive_available(
+/// Appends the primary identifier of `class` to `identifiers`, and then one for each of `services`. Each is the first
+/// generation whose key is neither retired nor another member's.
+fn derive_all(
     deriver: Option<&Deriver<'_>>,
     pool: &PoolSpec,
     class: &ServerClass,
+    services: &[String],
     is_available: impl Fn(&Cpi) -> bool,
-) -> Result<Cpi, DeriveError> {
+    identifiers: &mut Vec<Cpi>,
+) -> Result<(), DeriveError> {
     let deriver = deriver.ok_or(DeriveError::Enterprise)?;
-    let mut generation = 0;
+    let (primary, first) = first_available(0, &is_available, |generation| deriver.derive(pool, class, generation))?;
+    identifiers.push(primary.clone());
+
+    for service in services {
+        let derive = |generation| deriver.further(&primary, &pool.name, &class.name, service, generation);
+        let (further, _) = first_available(first, &is_available, derive)?;
+        identifiers.push(further);
+    }
+    Ok(())
+}
+
+fn first_available(
+    mut generation: u32,
+    is_available: impl Fn(&Cpi) -> bool,
+    derive: impl Fn(u32) -> Result<Cpi, CpiError>,
+) -> Result<(Cpi, u32), CpiError> {
     loop {
-        let cpi = deriver.derive(pool, class, generation)?;
+        let cpi = derive(generation)?;
         if is_available(&cpi) {
-            return Ok(cpi);
+            return Ok((cpi, generation));
         }
         generation += 1;
     }

@@ -1,6 +1,7 @@
 //! Decides which registry writes bring the pools' identifiers up to date, and delays those that may be transient.
 
 use consensus_core::registry::{IdentifierRecord, IdentifierState};
+use cpi::identifier::Cpi;
 use cpi::ids::StableKey;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,12 +14,21 @@ pub(super) struct Desired {
     pub(super) volatile: bool,
 }
 
+/// A derived identifier that no class needs any more.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Obsolete {
+    /// Whether its class may only be missing for a while.
+    pub(super) may_return: bool,
+    /// The identifier that replaces it.
+    pub(super) successor: Option<StableKey>,
+}
+
 /// A write to the registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Write {
     Register { text: String },
     Revise { revision: u64, text: String },
-    Retire { revision: u64 },
+    Retire { revision: u64, successor: Option<StableKey> },
 }
 
 /// Remembers since when each write has been due.
@@ -32,25 +42,29 @@ impl Planner {
         Self { settle, due: BTreeMap::new() }
     }
 
-    /// Returns the writes to make now. `obsolete` are derived identifiers that no class needs any more, each with whether
-    /// the class may return.
+    /// Returns the writes to make now.
     ///
-    /// Such retirements and volatile revisions are returned only once the same write has been due for the settling time.
+    /// A volatile revision, and the retirement of a class that may return, are returned only once the same write has
+    /// been due for the settling time. A retirement also waits until its successor is registered.
     pub(super) fn plan(
         &mut self,
         desired: &BTreeMap<StableKey, Desired>,
-        obsolete: &BTreeMap<StableKey, bool>,
+        obsolete: &BTreeMap<StableKey, Obsolete>,
         registered: impl Fn(&StableKey) -> Option<IdentifierRecord>,
         now: Instant,
     ) -> Vec<(StableKey, Write)> {
         let updates = desired.iter().filter_map(|(key, Desired { text, volatile })| match registered(key) {
             None => Some((*key, Write::Register { text: text.clone() }, false)),
             Some(record) if record.text == *text => None,
-            Some(record) => Some((*key, Write::Revise { revision: record.revision, text: text.clone() }, *volatile)),
+            Some(record) => {
+                let settles = *volatile && !changes_stated_fields(&record.text, text);
+                Some((*key, Write::Revise { revision: record.revision, text: text.clone() }, settles))
+            }
         });
-        let retirements = obsolete.iter().filter_map(|(key, may_return)| {
+        let retirements = obsolete.iter().filter_map(|(key, &Obsolete { may_return, successor })| {
             let record = registered(key).filter(|record| record.state == IdentifierState::Registered)?;
-            Some((*key, Write::Retire { revision: record.revision }, *may_return))
+            let is_ready = successor.is_none_or(|successor| registered(&successor).is_some());
+            is_ready.then_some((*key, Write::Retire { revision: record.revision, successor }, may_return))
         });
         let before = std::mem::take(&mut self.due);
         let mut ready = Vec::new();
@@ -63,6 +77,12 @@ impl Planner {
         }
         ready
     }
+}
+
+/// Whether the texts differ in a field that the operator states. Such a change does not flap.
+fn changes_stated_fields(old: &str, new: &str) -> bool {
+    let (Ok(old), Ok(new)) = (Cpi::parse(old), Cpi::parse(new)) else { return false };
+    old.bandwidth() != new.bandwidth() || old.path() != new.path()
 }
 
 #[cfg(test)]
@@ -90,7 +110,8 @@ mod tests {
         let (mut planner, start, mut writes) = (Planner::new(Duration::from_secs(60)), Instant::now(), Vec::new());
         for &(second, text) in moments {
             let desired = text.map(|text| (KEY, Desired { text: text.to_owned(), volatile })).into_iter().collect();
-            let obsolete = text.is_none().then_some((KEY, true)).into_iter().collect();
+            let obsolete =
+                text.is_none().then_some((KEY, Obsolete { may_return: true, successor: None })).into_iter().collect();
             let ready = planner.plan(&desired, &obsolete, |_| record.clone(), start + Duration::from_secs(second));
             writes.extend(ready.into_iter().map(|(_, write)| (second, write)));
         }
@@ -115,6 +136,18 @@ mod tests {
     fn a_change_that_lasts_is_written() {
         let revised = plan(Some("a"), true, &[(0, Some("b")), (60, Some("b"))]);
         assert_eq!(revised, [(60, Write::Revise { revision: 3, text: "b".to_owned() })]);
-        assert_eq!(plan(Some("a"), false, &[(0, None), (60, None)]), [(60, Write::Retire { revision: 3 })]);
+        assert_eq!(
+            plan(Some("a"), false, &[(0, None), (60, None)]),
+            [(60, Write::Retire { revision: 3, successor: None })]
+        );
+    }
+
+    #[test]
+    fn a_stated_bandwidth_is_written_at_once_in_the_pool_of_a_plugin() {
+        let text = |bandwidth: &str| {
+            let text = format!("cpi:1:PTEST0001-GI6450-G210200-B01.GC-JB-U-U-{bandwidth}-0.RS-INX8480P-8-8G-U-1");
+            Cpi::seal(&text).unwrap().as_str().to_owned()
+        };
+        assert_eq!(plan(Some(&text("U")), true, &[(0, Some(&text("400G")))]).len(), 1);
     }
 }

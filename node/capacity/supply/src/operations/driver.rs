@@ -81,7 +81,11 @@ pub struct OperationHandle {
     callbacks: Shared<Arc<Callbacks>>,
     /// All operations, ordered by start time.
     index: Arc<Mutex<BTreeSet<(Timestamp, TaskId)>>>,
+    refusals: Refusals,
 }
+
+/// For each open operation, the error of its last call if that will be repeated.
+type Refusals = Arc<Mutex<BTreeMap<TaskId, Reason>>>;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -111,6 +115,12 @@ impl OperationHandle {
     /// Reads an operation.
     pub fn get(&self, id: TaskId) -> Result<Option<OperationRecord>, OperationRowsError> {
         self.rows.get(id)
+    }
+
+    /// Why the platform has not accepted an open operation so far.
+    #[doc(hidden)]
+    pub fn refusal(&self, id: TaskId) -> Option<Reason> {
+        lock(&self.refusals).get(&id).cloned()
     }
 
     /// The project of a machine or reservation.
@@ -155,6 +165,7 @@ struct Driver {
     queue: mpsc::Sender<DriverMessage>,
     events: broadcast::Sender<Arc<OperationRecord>>,
     index: Arc<Mutex<BTreeSet<(Timestamp, TaskId)>>>,
+    refusals: Refusals,
     /// Requests waiting for their operation to become durable, by id.
     waiting: BTreeMap<TaskId, Vec<(OperationRecord, oneshot::Sender<Answer>)>>,
     webhooks: Webhooks,
@@ -188,6 +199,7 @@ pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::Joi
         rows: rows.clone(),
         callbacks: Shared::new(Arc::clone(&callbacks)),
         index: Arc::clone(&index),
+        refusals: Refusals::default(),
     };
     let mut driver = Driver {
         machine: Operations::new(config, rand::random::<u64>() >> 1),
@@ -197,6 +209,7 @@ pub fn start(parts: OperationParts) -> Result<(OperationHandle, tokio::task::Joi
         queue,
         events,
         index,
+        refusals: Arc::clone(&handle.refusals),
         waiting: BTreeMap::new(),
         webhooks,
         ended,
@@ -234,6 +247,7 @@ impl Driver {
                         if let Input::Called(_, request_id, _) | Input::Looked(_, request_id, _) = &input {
                             self.asked.remove(request_id);
                         }
+                        self.note_refusal(&input);
                         let now = self.now();
                         self.machine.handle(now, input);
                     }
@@ -252,6 +266,19 @@ impl Driver {
                 () = self.rounds.due() => self.follow_callbacks(),
             }
             self.perform();
+        }
+    }
+
+    fn note_refusal(&self, input: &Input) {
+        let is_open = |id: &TaskId| self.machine.open().any(|record| record.id == *id);
+        match input {
+            Input::Called(id, _, Err((true, reason))) | Input::Looked(id, _, Err((true, reason))) if is_open(id) => {
+                lock(&self.refusals).insert(*id, reason.clone());
+            }
+            Input::Called(id, _, Ok(_)) | Input::Looked(id, _, Ok(Some(_))) => {
+                lock(&self.refusals).remove(id);
+            }
+            _ => {}
         }
     }
 
@@ -321,6 +348,7 @@ impl Driver {
         }
         lock(&self.index).insert((record.begun, record.id));
         if let Some(at) = record.ended {
+            lock(&self.refusals).remove(&record.id);
             self.ended.insert(at, record.id);
             self.forget_oldest();
         }

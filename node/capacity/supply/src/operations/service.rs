@@ -33,6 +33,15 @@ pub struct OperationService {
     pub plugins: Arc<Plugins>,
 }
 
+/// Admits and records the operations on machines that users begin. `node-machines` depends on this crate, and
+/// implements it.
+#[doc(hidden)]
+#[async_trait]
+pub trait MachineGate: Send + Sync {
+    /// Begins a valid operation that is no repetition, unless the machine's pool, quota or owner forbids it.
+    async fn begin(&self, operation: OperationRecord) -> Result<OperationRecord, ApiError>;
+}
+
 fn wrong(field: &str, message: impl Into<String>) -> ApiError {
     ApiError::field(FieldError::new(field, message.into()))
 }
@@ -81,10 +90,26 @@ impl OperationService {
         found.truncate(page.limit);
         let place = |record: &OperationRecord| [&record.begun.0.to_be_bytes()[..], &record.id.0].concat();
         let next_page_token = found.last().filter(|_| more).map(|last| page.token(&place(last)));
-        Ok(Page { items: found.iter().map(Into::into).collect(), next_page_token, total: None })
+        Ok(Page { items: found.iter().map(|record| self.view(record)).collect(), next_page_token, total: None })
     }
 
-    fn record(&self, principal: &str, key: Option<&str>, request: BeginOperation) -> Result<OperationRecord, ApiError> {
+    /// With the reason for which an open operation waits.
+    pub(crate) fn view(&self, record: &OperationRecord) -> OperationView {
+        let mut view = OperationView::from(record);
+        if record.ended.is_none() {
+            view.reason = self.handle.refusal(record.id).as_ref().map(Into::into);
+        }
+        view
+    }
+
+    /// Validates `request`, and returns the operation that it would begin.
+    #[doc(hidden)]
+    pub fn record(
+        &self,
+        principal: &str,
+        key: Option<&str>,
+        request: BeginOperation,
+    ) -> Result<OperationRecord, ApiError> {
         let BeginOperation { adapter, verb, resource, pool, class, need, ttl_s, image, user_data, volumes, webhook } =
             request;
         short("adapter", &adapter)?;
@@ -232,12 +257,12 @@ impl OperationPort for OperationService {
     ) -> Result<OperationView, ApiError> {
         let record = self.record(principal, idempotency_key.as_deref(), request)?;
         let begun = self.handle.begin(record).await?;
-        Ok(OperationView::from(&begun))
+        Ok(self.view(&begun))
     }
 
     async fn get(&self, id: TaskId) -> Result<OperationView, ApiError> {
         let found = self.handle.get(id)?;
-        found.as_ref().map(Into::into).ok_or_else(|| ApiError::not_found(format!("operation {id}")))
+        found.map(|record| self.view(&record)).ok_or_else(|| ApiError::not_found(format!("operation {id}")))
     }
 
     async fn list(&self, page: &PageRequest) -> Result<Page<OperationView>, ApiError> {
@@ -251,7 +276,7 @@ impl OperationPort for OperationService {
     async fn look(&self, id: TaskId) -> Result<OperationView, ApiError> {
         let found = self.handle.get(id)?.ok_or_else(|| ApiError::not_found(format!("operation {id}")))?;
         self.handle.hint(found.resource).await;
-        Ok((&found).into())
+        Ok(self.view(&found))
     }
 
     fn subscribe(&self) -> broadcast::Receiver<Arc<OperationRecord>> {

@@ -53,6 +53,7 @@ impl Builtin {
             self.local = Some(local);
         }
         if let Some(local) = &self.local {
+            local.set_networks(config.pool_networks.clone());
             let before = std::mem::take(&mut self.own_only_pools);
             for pool in pools.iter().filter(|_| config.adapters.local.require_isolation) {
                 let gaps = local.unenforced(&pool.name).join("; ");

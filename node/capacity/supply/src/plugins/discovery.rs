@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// The latest report of a pool's plugin.
 #[derive(Debug, Clone)]
 pub struct Discovered {
-    /// The server classes, as reported.
+    /// The server classes, as its servers make them up or else as reported.
     pub classes: Vec<ServerClass>,
     /// When the plugin last reported.
     pub at: jiff::Timestamp,
@@ -74,6 +74,28 @@ impl Plugins {
             }));
         }
         pools
+    }
+
+    /// Why a plugin's pool offers nothing, or less than the plugin lists, by pool. Omits pools without a current report.
+    #[doc(hidden)]
+    pub fn inventory_problems(&self) -> BTreeMap<String, Vec<String>> {
+        let plugins = self.plugin_names();
+        let seen = lock(&self.seen);
+        let mut by_pool = BTreeMap::new();
+
+        for (pool, offer) in &seen.offers {
+            // A pool of workers is empty until one joins.
+            let backend = seen.reported_pools.get(pool).map(|spec| &spec.backend);
+            let is_current = backend.is_some_and(|name| plugins.contains(name) && seen.confirmed.contains(name));
+            let mut problems = offer.problems.clone();
+            if offer.classes.is_empty() {
+                problems.insert(0, "it offers nothing, because its plugin reports no server in it".to_owned());
+            }
+            if is_current && !problems.is_empty() {
+                by_pool.insert(pool.clone(), problems);
+            }
+        }
+        by_pool
     }
 
     /// What the catalogue states about each pool's definition.

@@ -1,7 +1,10 @@
 //! Pool inventories as reported by plugins, and the pool state last sent to the negotiator.
 
 use super::inventories::Inventories;
+use super::observed::Offer;
+use super::platform::Platform;
 use adapter_contract::limits::PoolLimits;
+use adapter_contract::resources::Server;
 use consensus_core::negotiation::{OwnPool, PlatformLimits, Restrictions};
 use cpi::resource::{Firmness, PoolSpec, ServerClass, VolumePlace};
 use cpi::task::job::JobFeatures;
@@ -9,6 +12,7 @@ use node_api::collection::ClassField;
 use node_config::NodeConfig;
 use node_runs::backends::Backends;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 /// Maximum servers that a plugin may report for one pool.
 const SERVERS_MAX: u64 = 1_000_000;
@@ -20,8 +24,10 @@ pub(super) struct InventoryState {
     pub(super) pools: Vec<OwnPool>,
     pub(super) restrictions: Restrictions,
     pub(super) details: BTreeMap<String, consensus_core::catalogue::PoolDetails>,
-    /// The server classes that plugins reported, by pool.
+    /// The pools that plugins reported, with the classes of `offers`.
     pub(super) reported_pools: BTreeMap<String, PoolSpec>,
+    /// What each pool's listed servers make of its reported classes.
+    pub(super) offers: BTreeMap<String, Offer>,
     /// The limits that each plugin reported, by pool.
     pub(super) limits: BTreeMap<String, BTreeMap<String, PoolLimits>>,
     /// When each plugin last reported.
@@ -33,6 +39,10 @@ pub(super) struct InventoryState {
     pub(super) inventories: Inventories,
     /// Derived identifiers by pool, for pools that declare none. Empty if none could be derived.
     pub(super) derived: BTreeMap<String, Vec<String>>,
+    /// The same for the service types other than `JB`.
+    pub(super) further_derived: BTreeMap<String, Vec<String>>,
+    /// What the operator has stated, by pool.
+    pub(super) attributes: BTreeMap<String, super::PoolAttributes>,
     /// The classes of worker pools as the negotiator needs them: `servers` includes the numbers of removed workers.
     pub(super) worker_slots: BTreeMap<String, Vec<ServerClass>>,
 }
@@ -50,7 +60,20 @@ pub(crate) enum InventorySource {
 
 impl InventoryState {
     /// Stores plugin `name`'s inventory of its `own` pools. Ignores other plugins' pools and undeclared ones.
-    pub(super) fn take(&mut self, name: &str, own: &[String], pools: Vec<PoolSpec>) {
+    /// `platform` has its servers, if it listed them; `provisions` is whether it creates machines.
+    pub(super) fn take(
+        &mut self,
+        name: &str,
+        own: &[String],
+        pools: Vec<PoolSpec>,
+        platform: Option<&Platform>,
+        provisions: bool,
+    ) {
+        let mut listed: BTreeMap<&str, Vec<&Server>> = BTreeMap::new();
+        for server in platform.iter().flat_map(|platform| platform.servers.values()) {
+            listed.entry(&server.pool).or_default().push(server);
+        }
+
         self.reported_at.insert(name.to_owned(), jiff::Timestamp::now());
         self.confirmed.insert(name.to_owned());
         let own: BTreeSet<&String> = own.iter().collect();
@@ -66,6 +89,11 @@ impl InventoryState {
                 continue;
             }
             pool.classes.retain(|class| class.servers > 0);
+
+            let servers = platform.map(|_| listed.remove(pool.name.as_str()).unwrap_or_default());
+            let offer = self.offers.entry(pool.name.clone()).or_default();
+            offer.update(pool.classes, servers.as_deref(), provisions, Instant::now());
+            pool.classes = offer.classes.clone();
             self.reported_pools.insert(pool.name.clone(), pool);
         }
     }
@@ -125,6 +153,7 @@ pub(super) fn own_pools(declared: &[PoolSpec], backends: &Backends, seen: &Inven
         }
         if spec.identifiers.is_empty() {
             spec.identifiers = seen.derived.get(&spec.name).cloned().unwrap_or_default();
+            spec.identifiers.extend(seen.further_derived.get(&spec.name).into_iter().flatten().cloned());
         }
         let about = backends.get(&spec.backend).map(|adapter| (adapter.describe(), adapter.capabilities()));
         // Assume that a plugin that has never started supports everything; its pools are down until it starts.
@@ -206,7 +235,7 @@ mod tests {
     fn a_plugin_reports_only_its_own_pools() {
         let mut seen = InventoryState::default();
         let pools = ["mine", "theirs", "nobodys"].map(|name| pool(name, Firmness::Held));
-        seen.take("a", &["mine".to_owned()], pools.into());
+        seen.take("a", &["mine".to_owned()], pools.into(), None, false);
         assert_eq!(seen.reported_pools.keys().collect::<Vec<_>>(), ["mine"]);
     }
 
@@ -215,9 +244,9 @@ mod tests {
         let cordoned = |name| PoolSpec { cordoned: true, ..pool(name, Firmness::Estimate) };
         let declared = [pool("down", Firmness::Estimate), cordoned("declared")];
         let (mut seen, own) = (InventoryState::default(), ["down", "declared"].map(str::to_owned));
-        seen.take("a", &own, vec![cordoned("down"), cordoned("declared")]);
+        seen.take("a", &own, vec![cordoned("down"), cordoned("declared")], None, false);
         assert_eq!(Vec::from_iter(seen.closed_pools(&declared)), ["down"]);
-        seen.take("a", &own, declared.to_vec());
+        seen.take("a", &own, declared.to_vec(), None, false);
         assert!(seen.closed_pools(&declared).is_empty());
     }
 
@@ -228,7 +257,7 @@ mod tests {
         let class = ServerClass { name, cpu_model, chip: None, per_server: Quantity::default(), servers: 1 };
         let pools = declared.iter().map(|pool| PoolSpec { classes: vec![class.clone()], ..pool.clone() }).collect();
         let mut seen = InventoryState::default();
-        seen.take("a", &["shared".to_owned(), "held".to_owned()], pools);
+        seen.take("a", &["shared".to_owned(), "held".to_owned()], pools, None, false);
         // The negotiator has not been updated yet.
         assert!(seen.pools.is_empty());
         let shared = shared_pools(&declared, &Backends::new(declared.clone()), &seen, "a");

@@ -277,10 +277,15 @@ impl Plugins {
     }
 
     /// Sets the identifiers of the pools that declare none, so that capacity digests list them.
-    pub(crate) fn set_derived_identifiers(&self, derived: BTreeMap<String, Vec<String>>) {
+    pub(crate) fn set_derived_identifiers(
+        &self,
+        derived: BTreeMap<String, Vec<String>>,
+        further: BTreeMap<String, Vec<String>>,
+    ) {
         let mut seen = lock(&self.seen);
-        if seen.derived != derived {
+        if seen.derived != derived || seen.further_derived != further {
             seen.derived = derived;
+            seen.further_derived = further;
             self.registered.notify_one();
         }
     }

@@ -6,14 +6,17 @@
 //! - `registering` adds and removes plugins, and `rows` persists them.
 //! - `added` and `added_gateway` keep what `causeway adapter add` creates.
 //! - `builtin` starts the built-in backends, and `stored` applies the pools that are defined at run time.
+//! - `attributes` has what the operator states about a pool, and the service types of each backend.
 //! - `manual` connects the backend of work orders, whose machines download the `runner_program`.
 //! - `worker_pools` connects the backend of plain machines that dial in.
+//! - `observed` derives the classes that a pool offers from the servers that its plugin lists.
 //! - `discovery` exposes what plugins report, for comparison with what was declared.
 //! - `market` stores spot terms, and series of prices and carbon intensity.
 //! - `platform` reads a backend's servers, and `others` computes how much of them other users occupy.
 
 mod added;
 mod added_gateway;
+mod attributes;
 mod builtin;
 mod dependants;
 mod discovery;
@@ -22,6 +25,7 @@ mod inventory_state;
 mod manager;
 mod manual;
 mod market;
+mod observed;
 mod others;
 mod platform;
 mod registering;
@@ -36,6 +40,8 @@ mod worker_pools;
 pub(crate) use added::installed_program;
 pub use added_gateway::serve_added_gateway_at;
 pub(crate) use added_gateway::{OpenGateway, check_address};
+#[doc(hidden)]
+pub use attributes::PoolAttributes;
 pub use discovery::{Discovered, ObservedPool};
 pub(crate) use inventory_state::InventorySource;
 pub use manager::{Plugins, PluginsError};

@@ -111,6 +111,7 @@ impl Plugins {
             (config.clone(), self.stored())
         };
         config.pools.retain(|pool| !stored.pools.contains_key(&pool.name));
+        config.pool_networks.retain(|pool, _| !stored.pools.contains_key(pool));
         config.pools.extend(pools.into_iter().cloned());
         config
     }
@@ -145,7 +146,8 @@ impl Plugins {
         let mut pools: Vec<&PoolSpec> = stored.pools.values().collect();
         pools.sort_by_key(|pool| stored.restrictions.closed_pools.contains(&pool.name));
         let before = lock(&self.config).clone();
-        let after = self.config_with(pools);
+        let mut after = self.config_with(pools);
+        after.pool_networks.extend(self.stated_networks(&stored));
         let mut restarted = Vec::new();
         let mut applied = self.restart_plugins(&before, &after, &mut restarted).await;
         if applied.is_ok() {
@@ -166,6 +168,7 @@ impl Plugins {
             let kept: BTreeSet<&String> = kept.map(|pool| &pool.name).collect();
             let mut seen = lock(&self.seen);
             seen.reported_pools.retain(|pool, _| kept.contains(pool));
+            seen.offers.retain(|pool, _| kept.contains(pool));
             // The negotiator forgets that a removed pool was down.
             let names: BTreeSet<&String> = after.pools.iter().map(|pool| &pool.name).collect();
             seen.down.retain(|pool, _| names.contains(pool));

@@ -117,10 +117,17 @@ impl Plugins {
         let reported = adapter.inventory().await.inspect_err(|_| drop(lock(&self.seen).confirmed.take(name)))?;
         let own = self.backends.pools_of(name);
         let limits = adapter.limits().await;
+
+        let capabilities = adapter.capabilities();
+        let listed = if capabilities.streams_inventory { Platform::of(&adapter).await.map(Some) } else { Ok(None) };
         {
             // Stored together, so that discovered servers are never offered without their limits.
             let mut seen = lock(&self.seen);
-            seen.take(name, &own, reported);
+            let platform = listed.as_ref().ok().and_then(Option::as_ref);
+            seen.take(name, &own, reported, platform, capabilities.provisions);
+            if listed.is_err() {
+                seen.confirmed.remove(name);
+            }
             match limits {
                 Ok(limits) => drop(seen.limits.insert(name.to_owned(), limits)),
                 Err(error) => {
@@ -128,12 +135,18 @@ impl Plugins {
                 }
             }
         }
+        let Some(mut platform) = listed? else { return Ok(()) };
+
         let declared = lock(&self.config).pools.clone();
         let pools = shared_pools(&declared, &self.backends, &lock(&self.seen), name);
-        if pools.is_empty() || !adapter.capabilities().streams_inventory {
+        if pools.is_empty() {
             return Ok(());
         }
-        let platform = Platform::of(&adapter).await?;
+        {
+            let offers = &lock(&self.seen).offers;
+            platform.servers.retain(|id, server| offers.get(&server.pool).is_none_or(|it| !it.left_out.contains(id)));
+        }
+
         // Read our runs after the platform, so that every run of ours that it shows is recognized.
         let Ok(runs) = negotiation.runs().await else { return Ok(()) };
         let changes = lock(&self.others).update(name, &pools, &platform, runs);

@@ -68,7 +68,7 @@ impl Plugins {
             seen.limits.entry(WORKERS_BACKEND.to_owned()).or_default().insert(pool.name.clone(), limits);
             let enrolled = classes.iter().map(|class| class.enrolled.clone()).collect();
             let reported = PoolSpec { classes: enrolled, ..pool.clone() };
-            seen.take(WORKERS_BACKEND, std::slice::from_ref(&pool.name), vec![reported]);
+            seen.take(WORKERS_BACKEND, std::slice::from_ref(&pool.name), vec![reported], None, false);
             closed.extend(classes.into_iter().map(|class| ((pool.name.clone(), class.enrolled.name), class.closed)));
         }
         closed

@@ -2,7 +2,7 @@
 //! a backend. `/v1/callbacks`: change notifications from platforms.
 
 use crate::operations::TOKEN_BYTES_MIN;
-use crate::operations::service::OperationService;
+use crate::operations::service::{MachineGate, OperationService};
 use crate::pools::PoolService;
 use axum::body::Bytes;
 use axum::extract::{FromRequest as _, Request, State};
@@ -70,7 +70,15 @@ pub async fn begin(
     }
 
     let mut reservation = super::spending::reserve(&state, &owner, key.as_deref(), &request).await?;
-    let operation = state.services().operations()?.begin(&owner, key, request).await?;
+    let operation = match (state.extension::<Arc<OperationService>>(), state.extension::<Arc<dyn MachineGate>>()) {
+        (Some(service), Some(gate)) => {
+            let record = service.record(&owner, key.as_deref(), request)?;
+            let is_repetition = service.handle.get(record.id)?.is_some();
+            let begun = if is_repetition { service.handle.begin(record).await? } else { gate.begin(record).await? };
+            service.view(&begun)
+        }
+        _ => state.services().operations()?.begin(&owner, key, request).await?,
+    };
     reservation.confirm();
     Ok((StatusCode::ACCEPTED, Json(operation)))
 }

@@ -1,5 +1,7 @@
 //! Resolves, searches and counts identifiers on the local replica. Writes are in `writes`.
 
+#[doc(hidden)]
+pub mod derived;
 mod error;
 mod json;
 mod render;
@@ -23,6 +25,7 @@ pub use error::IdentifierError;
 use node_api::disputes::IdentifierDispute;
 pub use node_api::identifiers::RegistrationAck;
 use node_api::identifiers::{IdentifierView, ResolvedView, RevisionView, StatisticsRow};
+use node_api::problem::ApiError;
 use node_api::time::rfc3339;
 use render::{pending_view, refused_view, region_of, view};
 use std::sync::Arc;
@@ -81,6 +84,20 @@ fn statuses(pools: &[ReportedPool]) -> Statuses<'_> {
 /// Returns the open disputes of an identifier.
 type DisputeLookup = dyn Fn(&IdentifierRecord) -> Vec<IdentifierDispute> + Send + Sync;
 
+/// A write that a user requests for one of this member's identifiers.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub enum RequestedChange<'a> {
+    /// The registration of an identifier whose partition marks it as derived.
+    Register(&'a Cpi),
+    /// The revision of an active identifier to a text.
+    Revise(&'a IdentifierRecord, &'a str),
+    /// The retirement of an active identifier.
+    Retire(&'a IdentifierRecord),
+}
+
+type ChangeGuard = dyn Fn(RequestedChange<'_>) -> Result<(), ApiError> + Send + Sync;
+
 /// Reads and writes identifiers.
 #[derive(Clone)]
 pub struct IdentifierService {
@@ -88,6 +105,7 @@ pub struct IdentifierService {
     pub(crate) dictionary: DictionaryService,
     status: Option<Arc<dyn StatusSource>>,
     disputes: Option<Arc<DisputeLookup>>,
+    guard: Option<Arc<ChangeGuard>>,
     encoded_pools: Arc<json::EncodedPools>,
 }
 
@@ -98,7 +116,7 @@ impl IdentifierService {
         dictionary: DictionaryService,
         status: Option<Arc<dyn StatusSource>>,
     ) -> Self {
-        Self { registry, dictionary, status, disputes: None, encoded_pools: Arc::default() }
+        Self { registry, dictionary, status, disputes: None, guard: None, encoded_pools: Arc::default() }
     }
 
     /// Makes reads of the present show the disputes that `lookup` returns.
@@ -110,10 +128,56 @@ impl IdentifierService {
         Self { disputes: Some(Arc::new(lookup)), ..self }
     }
 
+    /// Lets `guard` refuse the writes that users request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_guard(
+        self,
+        guard: impl Fn(RequestedChange<'_>) -> Result<(), ApiError> + Send + Sync + 'static,
+    ) -> Self {
+        Self { guard: Some(Arc::new(guard)), ..self }
+    }
+
+    /// Fails if a user may not revise `key` to `text`, or retire it if there is no text.
+    pub(crate) fn check_change(&self, key: StableKey, text: Option<&str>) -> Result<(), ApiError> {
+        let record = self.registry.reader().identifier(&key);
+        let own = record.filter(|it| it.owner == self.registry.me() && it.state == IdentifierState::Registered);
+
+        let (Some(guard), Some(record)) = (&self.guard, own) else { return Ok(()) };
+
+        match text {
+            Some(text) => guard(RequestedChange::Revise(&record, text)),
+            None => guard(RequestedChange::Retire(&record)),
+        }
+    }
+
+    /// Fails if a user may not register `text`.
+    pub(crate) fn check_registration(&self, text: &str) -> Result<(), ApiError> {
+        // Most texts have no such partition, and need not be parsed twice.
+        let is_marked = [derived::CONFIGURED_PREFIX, derived::STORED_PREFIX].iter().any(|mark| text.contains(mark));
+        let Some(guard) = self.guard.as_ref().filter(|_| is_marked) else { return Ok(()) };
+
+        // The registry itself responds to an invalid text, and to a key that exists.
+        match Cpi::parse(text) {
+            Ok(cpi) if self.registry.reader().identifier(&cpi.stable_key()).is_none() => {
+                guard(RequestedChange::Register(&cpi))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The view of a record that was read as of `at_ms`, or now.
     fn view_at(&self, reader: &RegistryReader, record: &IdentifierRecord, at_ms: Option<u64>) -> IdentifierView {
         let lookup = self.disputes.as_ref().filter(|_| at_ms.is_none());
-        let disputes = lookup.map(|lookup| lookup(record)).unwrap_or_default();
+        let mut disputes = lookup.map(|lookup| lookup(record)).unwrap_or_default();
+
+        // A further identifier describes the same servers as its primary, so it shares the primary's disputes.
+        if let Some(lookup) = lookup.filter(|_| disputes.is_empty())
+            && let Some(primary) = primary_of(reader, record)
+        {
+            disputes = lookup(&primary);
+        }
+
         IdentifierView { disputed: disputes.iter().any(|dispute| dispute.upheld), disputes, ..view(reader, record) }
     }
 
@@ -191,7 +255,7 @@ impl IdentifierService {
         let (identifier, known) = self.find_asked(key, asked, at_ms)?;
         let Some((cpi, key_of_text)) = known else { return Ok(ResolvedView { identifier, description: None }) };
         let mut description = describe_keyed(&cpi, key_of_text, &self.dictionary.current())?;
-        description.status = self.status_at(&key, at_ms);
+        description.status = self.status_at(&key, &cpi, at_ms);
         Ok(ResolvedView { identifier, description: Some(description) })
     }
 
@@ -206,7 +270,7 @@ impl IdentifierService {
         let Some((cpi, key_of_text)) = known else {
             return Ok(json::encode(&ResolvedView { identifier, description: None }));
         };
-        let (status, dictionary) = (self.status_at(&key, at_ms), self.dictionary.current());
+        let (status, dictionary) = (self.status_at(&key, &cpi, at_ms), self.dictionary.current());
         Ok(self.encoded_pools.resolved(&identifier, (&cpi, key_of_text), status, &dictionary)?)
     }
 
@@ -233,9 +297,10 @@ impl IdentifierService {
         Ok((self.view_at(&reader, &record, at_ms), known))
     }
 
-    /// Status is always current, so historical reads have none.
-    fn status_at(&self, key: &StableKey, at_ms: Option<u64>) -> Option<Status> {
-        self.status.as_ref().filter(|_| at_ms.is_none())?.status_of(key)
+    /// Status is always current, so historical reads have none. A chip has the status of its pool.
+    fn status_at(&self, key: &StableKey, cpi: &Cpi, at_ms: Option<u64>) -> Option<Status> {
+        let source = self.status.as_ref().filter(|_| at_ms.is_none())?;
+        source.status_of(key).or_else(|| crate::chips::parent_keys(cpi).find_map(|parent| source.status_of(&parent)))
     }
 
     /// Derives the key of `text`. If the text cannot be decoded, looks up the key registered for exactly this text.
@@ -356,12 +421,23 @@ impl IdentifierService {
         }
         let reader = self.registry.reader();
         if filter.is_none() && group_by.len() < 2 {
-            return Ok(sums::over_all(&reader, group_by.first().map(String::as_str), dimension));
+            return sums::over_all(&reader, &self.dictionary.current(), group_by, dimension);
         }
         let filter = filter.map(Filter::parse).transpose()?;
         let pools = self.pools_for(filter.as_ref());
         sums::over_filter(&reader, &self.dictionary.current(), group_by, filter, &statuses(&pools))
     }
+}
+
+/// The primary identifier of an active further one.
+fn primary_of(reader: &RegistryReader, record: &IdentifierRecord) -> Option<IdentifierRecord> {
+    // Most texts have no partition, and need not be parsed.
+    if record.state != IdentifierState::Registered || !record.text.contains("~PN") {
+        return None;
+    }
+
+    let key = derived::primary_key(&Cpi::parse(&record.text).ok()?)?;
+    reader.identifier(&key).filter(|primary| primary.owner == record.owner)
 }
 
 /// Collects the retired identifiers from the results of `query`, which includes them and is therefore ordered by key.

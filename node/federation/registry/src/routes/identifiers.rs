@@ -230,7 +230,7 @@ pub async fn get(
     Ok(response)
 }
 
-/// Writes a new revision with the same key and changed attributes.
+/// Writes a new revision with the same key and changed attributes. 409 if the node maintains it for a pool.
 #[utoipa::path(put, path = "/v1/identifiers/{key}", tag = "identifiers", request_body = IdentifierText,
     params(("key" = String, Path, description = "The stable key"),
         ("If-Match" = String, Header, description = "ETag of the revision that is replaced"),

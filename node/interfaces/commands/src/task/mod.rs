@@ -481,6 +481,7 @@ fn show_status(output: &Output, task: &Reply<TaskView>) -> Result<(), CliError> 
     overview::print(output, task)?;
     if matches!(output.format, Format::Table | Format::Wide) && output.columns.is_empty() {
         print(&runs_text(task))?;
+        print(&crate::chip::runs_text(&task.json["chips"]))?;
         print(&checkpoint::status_line(task))?;
     }
     warn_of_missing(output, task);

@@ -14,7 +14,7 @@ use consensus_billing::commitment::{Commitment, Obligation};
 use consensus_billing::money::Currency;
 use consensus_billing::period::Calendar;
 use consensus_billing::prepaid::{Holder, Position};
-use consensus_billing::rental::is_volume;
+use consensus_billing::rental::is_rental;
 use consensus_billing::spending::Spending;
 use consensus_billing::store::ReadError;
 use consensus_billing::{Billing, SettleError};
@@ -67,7 +67,7 @@ impl Committed {
             committed.add(Holder::Region(*buyer), period.rest(now));
         }
         for ((buyer, currency), position) in positions {
-            for rental in position.runs.iter().filter(|sale| is_volume(sale.run)) {
+            for rental in position.runs.iter().filter(|sale| is_rental(sale.run)) {
                 committed.add(buyer.clone(), Commitment::storage(currency.as_str(), rental.price_hour_micro, now));
             }
         }

@@ -88,7 +88,8 @@ impl Limit {
                 self.title
             );
             let next_step =
-                "They are kept, and charged beyond the limit. Raise it, or delete and release what you do not need.";
+                "They are kept, and charged beyond the limit, at which rented machines are stopped. Raise it, or delete \
+                and release what you do not need.";
             Fault::new(&self.title, summary, next_step, Vec::new()).owned_by(project, None)
         })
     }
@@ -111,6 +112,19 @@ fn limits(stored: &StoredBudgets, spending: &Spending) -> Vec<Limit> {
     let mut all: Vec<Limit> = budgets.chain(balances).collect();
     all.sort_by(|a, b| a.budget.project.cmp(&b.budget.project));
     all
+}
+
+/// Those who have spent all of a hard limit, with its currency.
+fn exhausted(stored: &StoredBudgets, snapshot: &Snapshot) -> BTreeSet<(Holder, String)> {
+    let budgets = stored.budgets.values().filter(|it| it.is_hard && it.spent(&snapshot.spending) >= it.limit.micro());
+    let budgets = budgets.map(|budget| (Holder::Project(budget.project.clone()), budget.limit.currency().to_string()));
+
+    // What is available already lacks the commitments.
+    let balances = stored
+        .prepaid
+        .limits()
+        .filter(|(key, status)| status.available_micro.saturating_add_unsigned(total(snapshot.committed.of(key))) <= 0);
+    budgets.chain(balances.map(|((holder, currency), _)| (holder.clone(), currency.to_string()))).collect()
 }
 
 fn title_of(limits: &[Limit], budget: &Budget) -> String {
@@ -312,6 +326,7 @@ impl Budgets {
             self.alerts.raise(currency_alert(project, currency));
         }
         stored.uncovered = uncovered;
+        stored.exhausted = exhausted(stored, snapshot);
 
         let faults = limits.iter().filter_map(|limit| limit.uncovered_rent(snapshot)).collect();
         self.alerts.observe("rent_uncovered", (Duration::ZERO, Duration::ZERO), CHECK_EVERY, faults);

@@ -57,6 +57,8 @@ pub struct StoredBudgets {
     allowances: BTreeMap<String, Allowance>,
     /// The projects and currencies with open runs that no budget covers. An alert was raised for each.
     uncovered: BTreeSet<(String, String)>,
+    /// Those who have spent all of a hard budget or of a prepaid balance, with its currency.
+    exhausted: BTreeSet<(Holder, String)>,
     prepaid: prepaid::Prepaid,
     estimates: Estimates,
     /// The runs whose tallies were last stored, each with whether it had ended, and when.
@@ -85,6 +87,7 @@ impl StoredBudgets {
             budgets,
             allowances,
             uncovered,
+            exhausted: BTreeSet::new(),
             prepaid,
             estimates,
             stored_tallies,
@@ -218,6 +221,13 @@ impl Budgets {
         let gate: Arc<dyn SpendingGate> = Arc::new(self.clone());
         self.negotiation.spend_through(&gate);
         gate
+    }
+
+    /// Those who had spent all of a hard budget or of a prepaid balance at the last check, with its currency. Money
+    /// that is only committed does not count.
+    #[doc(hidden)]
+    pub async fn exhausted(&self) -> BTreeSet<(Holder, String)> {
+        self.stored.lock().await.exhausted.clone()
     }
 
     pub(crate) fn require_project(&self, project: &str) -> Result<(), ApiError> {

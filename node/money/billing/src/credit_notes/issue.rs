@@ -7,6 +7,7 @@ use crate::service::internal;
 use consensus_billing::allocation::Subject;
 use consensus_billing::money::Money;
 use consensus_billing::receipt::{BATCH_MAX, Kind};
+use consensus_billing::rental::is_rental;
 use consensus_billing::run::{Run, Side};
 use consensus_billing::store;
 use futures::future::try_join_all;
@@ -69,7 +70,7 @@ impl CreditNotes {
     fn next_step(&self, note: &mut Note) -> Result<Step, ApiError> {
         let sale = store::run(&self.accounts.store, (note.run, Side::Provider)).map_err(internal)?;
         let (Approved, Some(Run::Sale(sale))) = (note.state, sale) else { return Ok(Step::Wait) };
-        if !sale.is_ended() && Subject::of(note.run) == Subject::Machine {
+        if !sale.is_ended() && Subject::of(note.run) == Subject::Machine && !is_rental(note.run) {
             let is_over = note.incident.is_none_or(|incident| sale.metered_until(now()) >= incident.until);
             return Ok(if is_over { Step::EndPeriod } else { Step::Wait });
         }

@@ -4,7 +4,7 @@ pub(crate) mod app_proxy;
 mod apps;
 mod files;
 mod pools;
-mod socket;
+pub(crate) mod socket;
 
 use crate::{Streams, describe};
 use adapter_contract::attach::{Refusal, RunStream, Target};

@@ -68,6 +68,16 @@ pub(super) async fn stream(
     require_csrf_token(&state, &headers, query.csrf_token.as_deref())?;
     let permit = node_http::stream::permit(&state)?;
     let (run, revoked) = enter(&state, &streams, &caller, &id, query.rank, target).await?;
+    upgrade_to_stream(upgrade, run, revoked, Box::new(permit))
+}
+
+/// Relays a client's WebSocket to `run` until either ends or `revoked` completes, and then drops `permit`.
+pub fn upgrade_to_stream(
+    upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
+    run: RunStream,
+    revoked: BoxFuture<'static, ()>,
+    permit: Box<dyn Send>,
+) -> Result<Response, ApiError> {
     let upgrade = upgrade.map_err(|why| ApiError::parameter("Upgrade", format!("expected a WebSocket: {why}")))?;
     let upgrade =
         upgrade.read_buffer_size(READ_BYTES).max_message_size(MESSAGE_BYTES_MAX).max_frame_size(MESSAGE_BYTES_MAX);

@@ -15,6 +15,7 @@ import { bytes, dateTime, milli, MISSING, money, number } from '@/ui/format';
 import { Facts, Page, Panel } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { PartnerLink, words } from '../shared';
+import { Attributes } from './Attributes';
 import { Notes } from './Changes';
 import { fieldLabel, names, sourceLabel, State, type Definition } from './labels';
 import { valueColumns, valueKey } from './Values';
@@ -118,6 +119,7 @@ function DefinitionPage({ pool }: { pool: Definition }): ReactNode {
           ]}
         />
       </Panel>
+      {pool.state !== 'retired' && <Attributes pool={pool} />}
       <Panel title={t.classes} flush>
         <Rows
           label={t.classes}

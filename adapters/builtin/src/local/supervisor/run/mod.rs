@@ -204,7 +204,7 @@ impl<'a> Supervision<'a> {
         if let Ok(Control::Cancel { .. }) = folder::read_json(&folder.path(folder::CANCEL)) {
             return failed(ReasonCode::Cancelled, "before it began".to_owned());
         }
-        let network = launch.settings.options.network_of(&request.pool);
+        let network = record.pool_network(&launch.settings.options);
         let fetch_secrets = || {
             let fetched = record.has_secrets.then(|| secrets::fetch(name)).transpose().map(Option::unwrap_or_default);
             fetched.map_err(|error| {
@@ -247,7 +247,7 @@ impl<'a> Supervision<'a> {
             Err(reason) => return Ok(Err(reason)),
         };
         let started_ms = clock::boot_ms();
-        let network = own_network::network_of(&launch.settings.options, request);
+        let network = own_network::network_of(record.pool_network(&launch.settings.options), request);
         let namespaces = match launch.sandbox.enter_namespaces(network) {
             Ok(namespaces) => namespaces,
             Err(error) => return failed(ReasonCode::AdapterDown, error.to_string()),
@@ -324,7 +324,7 @@ impl<'a> Supervision<'a> {
             group: self.group.as_ref(),
             sandbox: &self.launch.sandbox,
             processes_max: self.processes_max().saturating_mul(if counted { 2 } else { 1 }),
-            network: own_network::network_of(&settings.options, &self.record.request),
+            network: own_network::network_of(self.record.pool_network(&settings.options), &self.record.request),
             is_command: self.step == Step::Command,
             image: self.image.as_ref().filter(|_| self.step == Step::Command),
             supervisor: self.namespaces.parent_of_run(),
