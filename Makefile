@@ -154,7 +154,7 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh tests/packages/windows/run.sh \
 	$(wildcard scripts/backends/kubelet/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh scripts/ring.sh scripts/ci/busy.sh scripts/deny.sh scripts/syft.sh
-LINTED_PYTHON := tests/marathon scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py tests/counterparts/chat tests/packages/helm
+LINTED_PYTHON := tests/marathon tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py tests/counterparts/chat tests/packages/helm
 
 quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
@@ -178,7 +178,7 @@ check-scripts:
 	modules=$$($(NPM))/node_modules && cd tests/counterparts/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
 	tools=$$(scripts/python.sh) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
 		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples tests/marathon \
-		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ scripts/backends/kubelet scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py tests/packages/helm
+		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ tests/machines scripts/backends/kubelet scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py tests/packages/helm
 	python3 -B -m unittest discover scripts/ci
 check-portal:
 	cd portal && npm run typecheck && npx eslint .
@@ -229,6 +229,10 @@ bench-platforms: release-tools ## 1,000 short jobs through the Slurm and Kuberne
 	export CAUSEWAY_KUBERNETES=$(PLATFORMS)/kubernetes/run; for variables in "" CAUSEWAY_BY_RUNNER=1; do \
 		env $$variables $(CARGO) test --release --workspace --test adapters -- --ignored --nocapture measure_short_jobs || exit; \
 	done
+
+.PHONY: trial-machines
+trial-machines: build ## machines from another region through an outage and a restore, after `make backends KEEP=1 BACKENDS="openstack vmware"`
+	python3 -B tests/machines/run.py --programs $(BIN) --platforms $(PLATFORMS)
 
 trial-slow-link: build ## a region joins a registry of 10,000 identifiers over a link of 500 kbit/s (needs root)
 	@scripts/setup.sh test

@@ -382,6 +382,22 @@ export interface paths {
 		};
 		post: operations["backups_create"];
 	};
+	"/v1/chips": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["chips_list"];
+	};
+	"/v1/chips:history": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["chips_history"];
+	};
 	"/v1/costs": {
 		parameters: {
 			query?: never;
@@ -722,6 +738,30 @@ export interface paths {
 		};
 		post: operations["pools_evict"];
 	};
+	"/v1/hosted-machines": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["machines_list_hosted"];
+	};
+	"/v1/hosted-machines/{id}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		delete: operations["machines_delete_hosted"];
+	};
+	"/v1/hosted-machines/{id}/stop": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["machines_stop_hosted"];
+	};
 	"/v1/hosted-volumes": {
 		parameters: {
 			query?: never;
@@ -939,6 +979,57 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["sessions_methods"];
+	};
+	"/v1/machines": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["machines_list"];
+		post: operations["machines_create"];
+	};
+	"/v1/machines/{machine}": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["machines_get"];
+		delete: operations["machines_delete"];
+		patch: operations["machines_resize"];
+	};
+	"/v1/machines/{machine}/restart": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["machines_restart"];
+	};
+	"/v1/machines/{machine}/start": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["machines_start"];
+	};
+	"/v1/machines/{machine}/stop": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["machines_stop"];
+	};
+	"/v1/machines/{machine}/stream": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["machines_stream"];
 	};
 	"/v1/mail:test": {
 		parameters: {
@@ -1362,6 +1453,15 @@ export interface paths {
 		};
 		post: operations["pools_activate"];
 	};
+	"/v1/pool-definitions/{pool}/attributes": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["pools_attributes"];
+		post: operations["pools_change_attributes"];
+	};
 	"/v1/pool-definitions/{pool}/deactivate": {
 		parameters: {
 			query?: never;
@@ -1486,6 +1586,15 @@ export interface paths {
 		post: operations["pools_set_booking_terms"];
 		delete: operations["pools_remove_booking_terms"];
 	};
+	"/v1/pools/{pool}/chip-privacy": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["chips_privacy"];
+		put: operations["chips_set_privacy"];
+	};
 	"/v1/pools/{pool}/cordon": {
 		parameters: {
 			query?: never;
@@ -1528,6 +1637,15 @@ export interface paths {
 			path?: never;
 		};
 		get: operations["pools_inventory"];
+	};
+	"/v1/pools/{pool}/machines": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["machines_get_terms"];
+		patch: operations["machines_change_terms"];
 	};
 	"/v1/pools/{pool}/series": {
 		parameters: {
@@ -2249,6 +2367,14 @@ export interface paths {
 		};
 		get: operations["tasks_checkpoints"];
 	};
+	"/v1/tasks/{id}/chips": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["chips_of_task"];
+	};
 	"/v1/tasks/{id}/cost": {
 		parameters: {
 			query?: never;
@@ -2946,6 +3072,12 @@ export interface components {
 			size_bytes: number;
 			unpack_into?: string | null;
 		};
+		AssignedChipView: {
+			cpi?: string | null;
+			device: string;
+			model: string;
+			server: string;
+		};
 		AttemptView: {
 			at: string;
 			candidates: components["schemas"]["CandidateView"][];
@@ -3341,10 +3473,24 @@ export interface components {
 			peaks_gflops: components["schemas"]["Measures"];
 			vendor: string;
 		};
+		ChipFaultView: {
+			reason: string;
+			server: string;
+			since: string;
+			state: string;
+			until?: string | null;
+		};
+		ChipHistoryView: {
+			chip: components["schemas"]["ChipView"];
+			faults: components["schemas"]["ChipFaultView"][];
+		};
 		ChipKind: "CPU" | "GPU" | "NPU" | "TPU" | "DCU" | "DPU" | "FPG" | "ASC" | "QPU";
 		ChipModel: {
 			kind: components["schemas"]["ChipKind"];
 			model: string;
+		};
+		ChipPrivacy: {
+			private: boolean;
 		};
 		ChipQuantity: {
 			count: number;
@@ -3361,6 +3507,18 @@ export interface components {
 			memory_bytes?: number | null;
 			memory_total_bytes?: number | null;
 			power_mw?: number | null;
+		};
+		ChipView: {
+			chip_uid: string;
+			cpi: string;
+			device: string;
+			health: string;
+			in_use: boolean;
+			model: string;
+			pool: string;
+			reason?: string | null;
+			region: string;
+			server: string;
 		};
 		ChunkRange: {
 			from: number;
@@ -3646,6 +3804,7 @@ export interface components {
 			key: string;
 		};
 		DefinePool: {
+			attributes?: components["schemas"]["PoolAttributesChange"] | null;
 			definition: components["schemas"]["PoolDefinition"];
 			revision?: number | null;
 		};
@@ -4337,6 +4496,34 @@ export interface components {
 			private_key?: string | null;
 			user: string;
 		};
+		MachineAction: Record<string, never>;
+		MachineSize: {
+			cpu_milli?: number | null;
+			gpus?: string | null;
+			memory_bytes?: number | null;
+			storage_bytes?: number | null;
+		};
+		MachineState: "creating" | "ready" | "stopped" | "starting" | "stopping" | "resizing" | "deleting" | "deleted" | "failed" | "lost";
+		MachineTerms: {
+			charge_stopped?: boolean;
+			default_image?: string | null;
+			guests?: boolean;
+			images?: {
+				[key: string]: string;
+			};
+			login?: string;
+			networks?: string[];
+		};
+		MachineTermsChange: {
+			charge_stopped?: boolean | null;
+			default_image?: string | null;
+			guests?: boolean | null;
+			images?: {
+				[key: string]: string | null;
+			};
+			login?: string | null;
+			networks?: string[] | null;
+		};
 		MachineView: {
 			addresses: string[];
 			handle: string;
@@ -4505,6 +4692,17 @@ export interface components {
 		};
 		NewLoginLink: {
 			ttl_s?: number | null;
+		};
+		NewMachine: {
+			cpu_milli?: number | null;
+			gpus?: string | null;
+			image?: string | null;
+			memory_bytes?: number | null;
+			name: string;
+			pool?: string | null;
+			region?: string | null;
+			ssh_keys?: string[];
+			storage_bytes?: number | null;
 		};
 		NewOrderComment: {
 			text: string;
@@ -4983,6 +5181,22 @@ export interface components {
 		};
 		Page_ChargeView: {
 			items: components["schemas"]["ChargeView"][];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_ChipView: {
+			items: {
+				chip_uid: string;
+				cpi: string;
+				device: string;
+				health: string;
+				in_use: boolean;
+				model: string;
+				pool: string;
+				reason?: string | null;
+				region: string;
+				server: string;
+			}[];
 			next_page_token?: string | null;
 			total?: number | null;
 		};
@@ -5713,6 +5927,38 @@ export interface components {
 			next_page_token?: string | null;
 			total?: number | null;
 		};
+		Page_RentedMachine: {
+			items: {
+				addresses: string[];
+				chip_model?: string | null;
+				class: string;
+				created_at: string;
+				created_by: string;
+				currency: string;
+				handle: string;
+				has?: components["schemas"]["QuantityView"] | null;
+				id: string;
+				image?: string | null;
+				last_change_failed: boolean;
+				lead_time_s?: number | null;
+				login?: string | null;
+				name: string;
+				notice?: string | null;
+				origin: string;
+				pool: string;
+				price_hour_micro: number;
+				project: string;
+				reason?: string | null;
+				reason_code?: string | null;
+				region: string;
+				size: components["schemas"]["QuantityView"];
+				state: components["schemas"]["MachineState"];
+				stopped_hour_micro: number;
+				unreachable_since?: string | null;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
 		Page_ResolvedView: {
 			items: {
 				description?: components["schemas"]["Description"];
@@ -5739,6 +5985,17 @@ export interface components {
 				description: string;
 				name: string;
 				permissions: components["schemas"]["Permission"][];
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_RunChipsView: {
+			items: {
+				chips: components["schemas"]["AssignedChipView"][];
+				fence: string;
+				problem?: string | null;
+				region: string;
+				run: number;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -6392,6 +6649,19 @@ export interface components {
 			revision: number;
 			voters: number;
 		};
+		PoolAttributesChange: {
+			address?: string | null;
+			bandwidth?: string | null;
+			network?: string | null;
+			services?: string[] | null;
+		};
+		PoolAttributesView: {
+			address?: string | null;
+			bandwidth?: string | null;
+			network?: string | null;
+			services: string[];
+			stated_services: string[];
+		};
 		PoolDefinition: {
 			backend: string;
 			carbon_g_per_kwh?: number | null;
@@ -6882,6 +7152,34 @@ export interface components {
 			sha256?: string | null;
 			state: string;
 		};
+		RentedMachine: {
+			addresses: string[];
+			chip_model?: string | null;
+			class: string;
+			created_at: string;
+			created_by: string;
+			currency: string;
+			handle: string;
+			has?: components["schemas"]["QuantityView"] | null;
+			id: string;
+			image?: string | null;
+			last_change_failed: boolean;
+			lead_time_s?: number | null;
+			login?: string | null;
+			name: string;
+			notice?: string | null;
+			origin: string;
+			pool: string;
+			price_hour_micro: number;
+			project: string;
+			reason?: string | null;
+			reason_code?: string | null;
+			region: string;
+			size: components["schemas"]["QuantityView"];
+			state: components["schemas"]["MachineState"];
+			stopped_hour_micro: number;
+			unreachable_since?: string | null;
+		};
 		RepeatedOrValid: components["schemas"]["TaskView"] | {
 			valid: boolean;
 		};
@@ -7041,6 +7339,13 @@ export interface components {
 			notice_period_s?: number | null;
 		};
 		RunApp: "jupyterlab" | "tensorboard";
+		RunChipsView: {
+			chips: components["schemas"]["AssignedChipView"][];
+			fence: string;
+			problem?: string | null;
+			region: string;
+			run: number;
+		};
 		RunFileView: {
 			is_folder: boolean;
 			modified_at: string;
@@ -10059,6 +10364,62 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	chips_list: {
+		parameters: {
+			query?: {
+				region?: string;
+				pool?: string;
+				filter?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_ChipView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	chips_history: {
+		parameters: {
+			query: {
+				cpi: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ChipHistoryView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	billing_spending: {
 		parameters: {
 			query?: {
@@ -11722,6 +12083,100 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	machines_list_hosted: {
+		parameters: {
+			query?: {
+				pool?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	machines_delete_hosted: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	machines_stop_hosted: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["MachineAction"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	volumes_list_hosted: {
 		parameters: {
 			query?: {
@@ -12671,6 +13126,317 @@ export interface operations {
 			};
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
+		};
+	};
+	machines_list: {
+		parameters: {
+			query?: {
+				all_projects?: boolean;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	machines_create: {
+		parameters: {
+			query?: {
+				dry_run?: boolean;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewMachine"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			201: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	machines_get: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				machine: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	machines_delete: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				machine: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			202: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	machines_resize: {
+		parameters: {
+			query?: {
+				dry_run?: boolean;
+			};
+			header?: never;
+			path: {
+				machine: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["MachineSize"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	machines_restart: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				machine: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["MachineAction"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	machines_start: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				machine: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["MachineAction"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	machines_stop: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				machine: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["MachineAction"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["RentedMachine"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	machines_stream: {
+		parameters: {
+			query?: {
+				target?: string;
+				csrf_token?: string;
+			};
+			header?: never;
+			path: {
+				machine: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			101: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
 		};
 	};
 	mail_test: {
@@ -14823,6 +15589,72 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	pools_attributes: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PoolAttributesView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	pools_change_attributes: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["PoolAttributesChange"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PoolDefinitionView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	pools_deactivate: {
 		parameters: {
 			query?: never;
@@ -15488,6 +16320,72 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	chips_privacy: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ChipPrivacy"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	chips_set_privacy: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["ChipPrivacy"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ChipPrivacy"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
 	pools_cordon: {
 		parameters: {
 			query?: never;
@@ -15750,6 +16648,72 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	machines_get_terms: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["MachineTerms"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	machines_change_terms: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				pool: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["MachineTermsChange"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["MachineTerms"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	pools_series: {
@@ -19252,6 +20216,35 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["TaskCheckpointList"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	chips_of_task: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_RunChipsView"];
 				};
 			};
 			400: components["responses"]["E400"];

@@ -58,7 +58,7 @@ class ProcessDriver(fake.FakeDriver):
         return os.path.join(CONF.state_path, "guests", uuid)
 
     def _boot(self, instance):
-        if not instance.user_data:
+        if not instance.user_data or base64.b64decode(instance.user_data).startswith(b"#cloud-config"):
             return
         folder = self._folder(instance.uuid)
         os.makedirs(folder, mode=0o700, exist_ok=True)

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"crypto/tls"
 	"encoding/base64"
 	"flag"
@@ -145,7 +146,7 @@ func syncGuests(folder string, guests map[string]*guest, begun map[string]bool) 
 		case on && running == nil && !begun[id] && data != "":
 			begun[id] = true
 			script, err := base64.StdEncoding.DecodeString(data)
-			if err == nil {
+			if err == nil && !bytes.HasPrefix(script, []byte("#cloud-config")) {
 				guests[id], err = start(folder, id, script)
 			}
 			if err != nil {

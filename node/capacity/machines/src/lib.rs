@@ -92,7 +92,9 @@ fn words(reason: &Reason) -> String {
 
 fn refused(reason: Reason) -> ApiError {
     let (code, hint) = match reason.code {
-        ReasonCode::QuotaExceeded => (Code::Refused, "See `causeway quota show`. Stopped machines count too."),
+        ReasonCode::QuotaExceeded => {
+            (Code::Refused, "Stopped machines count too. `causeway quota show` has the project's quota.")
+        }
         ReasonCode::Contended => (Code::Conflict, "`causeway machine list` shows the states."),
         ReasonCode::BudgetExceeded => (Code::Refused, "See `causeway budget list` and `causeway balance list`."),
         _ => (ApiError::from(reason.clone()).code, "`causeway pool list` shows the pools and what is free."),

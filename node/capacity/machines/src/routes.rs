@@ -249,8 +249,9 @@ fn not_connected(name: &str, error: AttachError) -> ApiError {
         Refusal::NotRunning | Refusal::NotFound => Code::Conflict,
         _ => Code::Unavailable,
     };
-    let error = ApiError::new(code, format!("cannot connect to machine {name}: {}", error.message));
-    error.hint(format!("See `causeway machine status {name}`. A new machine may need a minute to boot."))
+    let problem = ApiError::new(code, format!("cannot connect to machine {name}: {}", error.message));
+    let boot = if error.refusal == Refusal::NotFound { " A new machine may need a minute to boot." } else { "" };
+    problem.hint(format!("See `causeway machine status {name}`.{boot}"))
 }
 
 /// Opens a WebSocket to a machine's SSH server or to another of its ports.

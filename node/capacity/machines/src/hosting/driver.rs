@@ -60,7 +60,9 @@ impl Hosted {
                 "provision"
             }
             Action::Resize(price) => {
-                request.need = Some(price.size);
+                // The order may have left the disk to the platform, which must not take that for a size.
+                let storage_bytes = price.size.storage_bytes.max(self.has.map_or(0, |has| has.storage_bytes));
+                request.need = Some(Quantity { storage_bytes, ..price.size });
                 "modify"
             }
             Action::Start => "start",

@@ -59,7 +59,10 @@ impl<'a> Candidate<'a> {
 
         let running_micro = price_of(size);
         let storage_micro = price_of(Quantity { storage_bytes: size.storage_bytes, ..Quantity::default() });
-        let stopped_micro = if self.terms.charge_stopped { running_micro } else { storage_micro.min(running_micro) };
+
+        // A bare server from a work order cannot be stopped.
+        let is_always_charged = self.terms.charge_stopped || provider.ready_in_ms(&self.pool.name).is_some();
+        let stopped_micro = if is_always_charged { running_micro } else { storage_micro.min(running_micro) };
         Price { size, running_micro, stopped_micro, currency: self.pool.price.currency.clone() }
     }
 

@@ -14,17 +14,19 @@ pub(crate) use record::Owned;
 use crate::hosting::{Hosted, Hosting};
 use crate::protocol::{Action, Price, QUOTE, growth};
 use crate::store::{Store, Turn, Turns};
-use crate::{MachineParts, busy, refused, terms, words};
+use crate::{MachineParts, busy, failed, refused, terms, words};
 use consensus_core::internal::Shared;
 use cpi::ids::TaskId;
 use cpi::reason::Reason;
 use cpi::resource::Quantity;
+use cpi::units::ByteSize;
 use futures::FutureExt as _;
 use node_api::access::Owner;
 use node_api::machines::{MachineSize, MachineState, RentedMachine};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::spending::{CostEstimate, SpendKind};
 use node_api::time::{now, rfc3339};
+use node_storage::internal::restore;
 use node_storage::{Table, tables};
 use node_supply::operations::service::MachineGate;
 use node_tasks::places::Policy;
@@ -81,9 +83,15 @@ impl Machines {
             terms::introduce(&machines.parts.records, &earlier).await?;
         }
 
+        let was_restored = restore::last(&machines.parts.records).map_err(failed)?.is_some();
         for mut owned in machines.owned.select(|owned| Some(owned.clone())) {
             owned.rent.repeat(usize::MAX);
             machines.owned.save(owned.id, &owned).await?;
+
+            // The escrow returns a machine's record, but not the name that billing has for it.
+            if was_restored && owned.is_rented() {
+                machines.label(&owned).await.map_err(|error| failed(error.detail))?;
+            }
         }
         machines.count().await?;
         hosting.start(stop).await?;
@@ -158,6 +166,9 @@ impl Machines {
         if let Some(reason) = owned.progress.failure.as_ref().or(owned.refusal.as_ref()) {
             view.reason = Some(words(reason));
             view.reason_code = Some(reason.code.to_string());
+        }
+        if view.reason.is_none() && owned.is_awaiting_response() {
+            view.reason = Some(format!("{} is slow to respond, so this is the last known state", view.region));
         }
         view.last_change_failed |= owned.refusal.is_some();
         view.notice = owned.stopped_because.clone().or(view.notice);
@@ -276,8 +287,9 @@ impl Machines {
             storage_bytes: change.storage_bytes.unwrap_or(before.storage_bytes),
             chip_milli: before.chip_milli,
         };
-        if size.storage_bytes < before.storage_bytes {
-            return Err(invalid("storage_bytes", "a machine's disk can only grow"));
+        let disk_bytes = before.storage_bytes.max(owned.status.has.map_or(0, |has| has.storage_bytes));
+        if change.storage_bytes.is_some_and(|bytes| bytes < disk_bytes) {
+            return Err(invalid("storage_bytes", format!("its disk has {}, and can only grow", ByteSize(disk_bytes))));
         }
 
         if let Some(gpus) = &change.gpus {

@@ -60,6 +60,8 @@ pub(crate) struct Owned {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Progress {
     pub synced_at: Option<Instant>,
+    /// When the order that is in flight was sent.
+    pub sent_at: Option<Instant>,
     /// Why the last order got no response.
     pub failure: Option<Reason>,
     /// Keeps a day of rent set aside until billing counts the machine itself.
@@ -146,7 +148,11 @@ impl Owned {
         received_at: Timestamp,
     ) {
         let was_deletion = self.take_request(order).is_some_and(|request| request.action == Action::Delete);
+        let was_stopped = self.status.state == MachineState::Stopped;
         self.status = report.status;
+        if !self.status.state.exists() || (was_stopped && self.state() == MachineState::Ready) {
+            self.stopped_because = None;
+        }
         if was_deletion && self.status.state == MachineState::Deleted {
             self.status.reason = None;
         }

@@ -25,12 +25,18 @@ const SYNCS_AT_ONCE: usize = 32;
 /// A reader gets a report of at most this age, or waits this long for a newer one.
 const FRESH_FOR: Duration = Duration::from_millis(500);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this long without a response, a view says that its state may be outdated.
+const SLOW_AFTER: Duration = Duration::from_millis(2_500);
 /// How long a user waits for the provider's response to a change.
 const SEND_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Owned {
     fn is_older_than(&self, age: Duration) -> bool {
         self.progress.synced_at.is_none_or(|at| at.elapsed() >= age)
+    }
+
+    pub(super) fn is_awaiting_response(&self) -> bool {
+        self.progress.sent_at.is_some_and(|at| at.elapsed() >= SLOW_AFTER)
     }
 
     fn is_expired(&self) -> bool {
@@ -124,12 +130,11 @@ impl Machines {
     /// It holds no turn during the call, so that a user can delete a machine whose region is stalled.
     async fn sync(&self, id: TaskId, fresh_for: Duration) -> Result<(), Reason> {
         let _call = self.calls.take(id).await;
-        let before = {
-            // With the turn, the request is on disk.
-            let _turn = self.owned.turn(id).await;
-            self.owned.get(id).filter(|owned| owned.is_older_than(fresh_for))
-        };
-        let Some(before) = before else { return Ok(()) };
+        let turn = self.owned.turn(id).await;
+        let Some(mut before) = self.owned.get(id).filter(|owned| owned.is_older_than(fresh_for)) else { return Ok(()) };
+        before.progress.sent_at = Some(Instant::now());
+        self.owned.save(id, &before).await?;
+        drop(turn);
 
         let asked_at = now();
         let order = before.order(asked_at);
@@ -155,6 +160,7 @@ impl Machines {
             None => {}
         }
 
+        owned.progress.sent_at = None;
         owned.progress.synced_at = Some(Instant::now());
         self.save(&mut owned).await
     }

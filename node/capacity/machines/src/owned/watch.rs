@@ -101,8 +101,7 @@ impl Machines {
         tracing::info!(machine = %id, project = owned.project, "stopping a machine whose budget is spent");
 
         owned.ask(Action::Stop, now());
-        owned.stopped_because =
-            Some("it is being stopped, or was: its project's hard budget or balance is spent".into());
+        owned.stopped_because = Some("its project's hard budget or balance was spent, which stops it".into());
         owned.progress.stopped_at = Some(Instant::now());
         self.save(&mut owned).await
     }

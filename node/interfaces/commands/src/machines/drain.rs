@@ -45,8 +45,8 @@ impl DrainedMachines {
         if !awaited.is_empty() && !self.has_advised {
             self.has_advised = true;
             output.say(
-                "a machine runs until its owner stops it; to stop it yourself, run `causeway machine stop ID --hosted`, or \
-                 drain with --deadline. Both keep its disk",
+                "a machine runs until its owner, `causeway machine stop ID --hosted` or the drain's --deadline stops it; \
+                 its disk is kept",
             );
         }
         Ok(awaited)

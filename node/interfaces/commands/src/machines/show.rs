@@ -172,7 +172,8 @@ fn chips_text(machine: &RentedMachine) -> Option<String> {
 fn size_text(machine: &RentedMachine) -> String {
     let size = &machine.size;
     let mut parts = Vec::from_iter(chips_text(machine));
-    parts.push(format!("{} cores", thousandths(size.cpu_milli)));
+    let noun = if size.cpu_milli == 1000 { "core" } else { "cores" };
+    parts.push(format!("{} {noun}", thousandths(size.cpu_milli)));
     parts.push(format!("{} of memory", bytes(size.memory_bytes)));
 
     if size.storage_bytes > 0 {

@@ -274,7 +274,7 @@ pub(crate) async fn until_running(
                 return Err(refusal(&format!("`causeway machine status {name}` shows when its work order is done")));
             }
             MachineState::Creating | MachineState::Starting => {}
-            MachineState::Stopped | MachineState::Stopping => {
+            MachineState::Stopped => {
                 return Err(refusal(&format!("run `causeway machine start {name}`")));
             }
             _ => return Err(refusal(&format!("see `causeway machine status {name}`"))),
