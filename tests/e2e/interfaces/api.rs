@@ -343,6 +343,10 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
     .into()
 }
 
+/// The manual's example of a chip's identifier.
+const CHIP: &str = "cpi:1:C91210231MA00CP027A-GI6450-G210200-B01.IC-CT-1010PF16-8P-800G-NVH800S80_1024.GP-INX8480P-112-2048G-\
+    30T-128/N0A1C2D3/GPU/NVH800S80/U5F0C8E1A9B3D4C7E8A1B2C3D4E5F6071~36GEFEP";
+
 /// Operations whose examples refer to resources that this node lacks. They parse, but are then rejected.
 const NAMES_OTHERS: &[&str] = &[
     "volumes_create",
@@ -381,6 +385,7 @@ async fn examples_are_accepted_and_responses_match_the_schema() {
         }
         let target = match (operation.method.as_str(), operation.path.as_str()) {
             ("GET", "/v1/dependants") => format!("{target}?kind=pool&name=main"),
+            ("GET", "/v1/chips:history") => format!("{target}?cpi={}", node_cli::encode(CHIP)),
             ("POST", CHUNKS) => format!("{target}?size_bytes=6"),
             ("PUT", CHUNKS) => format!("{target}?from=0&to=1"),
             _ => target,

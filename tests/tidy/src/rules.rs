@@ -63,6 +63,7 @@ const CONFINED: &[(&str, &[&str])] = &[
             "/routes/",
             "/routes.rs",
             "node/federation/access/src/sso/tests/",
+            "node/interfaces/commands/src/machines/tests.rs",
             "node/interfaces/commands/src/tests/",
             "node/workloads/tasks/src/negotiation/tests/",
         ],

@@ -227,6 +227,8 @@ fn a_repeated_announcement_reaches_a_member_that_has_connected_meanwhile() {
     machine.set_capabilities(idle, crate::capability::Capabilities::current());
     machine.announce_stop(now, 1_800_000);
 
-    let recipients: Vec<_> = std::iter::from_fn(|| machine.poll_notice()).map(|(to, _)| to).collect();
-    assert_eq!(recipients, [idle], "this node has responded already");
+    // This node has responded to itself. The test's network has lost the first notice to the provider.
+    let recipients: std::collections::BTreeSet<_> =
+        std::iter::from_fn(|| machine.poll_notice()).map(|(to, _)| to).collect();
+    assert_eq!(recipients, [idle, net.nodes[provider].member].into());
 }

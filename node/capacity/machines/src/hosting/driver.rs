@@ -128,6 +128,7 @@ impl Hosting {
                 Ok(record) => match &record.phase {
                     OperationPhase::Done => {
                         hosted.finish(Ok(record.sight.as_ref()), now());
+                        hosted.progress.polled_at = Some(Instant::now());
                         self.note_delivery(hosted);
                     }
                     OperationPhase::Failed(reason) => match self.smaller_price(hosted, reason).await {

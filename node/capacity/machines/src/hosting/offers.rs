@@ -4,7 +4,7 @@ use super::{Hosted, Hosting};
 use crate::busy;
 use crate::protocol::{Offer, Offers, Order, Place, Price, Query, growth};
 use crate::terms::{self, Image};
-use consensus_core::negotiation::{MachineNeed, Negotiator, price_in_words};
+use consensus_core::negotiation::{MachineNeed, Negotiator, Target, in_words, price_in_words};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::{PoolSpec, Quantity, ServerClass};
@@ -66,6 +66,25 @@ impl<'a> Candidate<'a> {
         Price { size, running_micro, stopped_micro, currency: self.pool.price.currency.clone() }
     }
 
+    /// A manual pool is down without the runner gateway, which only its tasks need. Its backend checks the order again.
+    fn check_room(&self, size: &Quantity) -> Result<(), Reason> {
+        let provider = self.negotiator.provider();
+        let checked = provider.check_machine_room(self.names(), size, size);
+        let is_manual = provider.ready_in_ms(&self.pool.name).is_some();
+        if !is_manual || !checked.as_ref().is_err_and(|reason| reason.code == ReasonCode::AdapterDown) {
+            return checked;
+        }
+
+        let target =
+            Target { variant: 0, pool: self.pool.name.as_str().into(), class: self.class.name.as_str().into() };
+        let capacity = provider.capacity();
+        if capacity.find(&target).and_then(|(pool, class)| capacity.would_take(pool, class, size)).is_some() {
+            return Ok(());
+        }
+        let detail = format!("no server of pool {} has {} free", self.pool.name, in_words(size));
+        Err(Reason::new(ReasonCode::NoCapacityNow, detail))
+    }
+
     fn admit(&self, need: &MachineNeed, image: Option<&str>) -> Result<Admitted, Reason> {
         let provider = self.negotiator.provider();
         let pool = &self.pool.name;
@@ -84,7 +103,7 @@ impl<'a> Candidate<'a> {
         }
 
         provider.check_machine(self.buyer, self.names(), &size, now())?;
-        provider.check_machine_room(self.names(), &size, &size)?;
+        self.check_room(&size)?;
         let image = terms::image(self.terms, pool, image, is_guest)?;
         let price = self.price(size);
         provider.check_machine_funds(self.buyer, &price.currency, price.running_micro)?;
