@@ -110,8 +110,14 @@ impl Suite<'_> {
     /// Starts a short run and waits until its lease has expired.
     async fn frozen_run(&self) -> Result<RunKey, String> {
         // On a busy machine, the first run may end before its backend notices the expiry.
-        for ms in [700, 5000] {
-            let key = self.submit(RunRequest { lease_ttl_ms: 250, ..self.request(&Behaviour::Sleep(ms)) }).await?;
+        self.frozen_among([(250, 700), (2_000, 7_000)]).await
+    }
+
+    /// Tries runs with these leases and lengths, in ms, until one is frozen. A backend may drop a run whose lease
+    /// expires before it has started.
+    async fn frozen_among(&self, attempts: [(u64, u64); 2]) -> Result<RunKey, String> {
+        for (lease_ttl_ms, ms) in attempts {
+            let key = self.submit(RunRequest { lease_ttl_ms, ..self.request(&Behaviour::Sleep(ms)) }).await?;
             let is_frozen = |state: &RunState| match state {
                 RunState::Frozen => Some(true),
                 RunState::Ended(_) => Some(false),
@@ -137,10 +143,7 @@ impl Suite<'_> {
         self.adapter.renew(key, 60_000).await.map_err(text)?;
         self.remove(key).await?;
         // A frozen run can be cancelled.
-        let mut request = self.request(&Behaviour::Sleep(60_000));
-        request.lease_ttl_ms = 1;
-        let key = self.submit(request).await?;
-        self.wait_for(key, RunState::Frozen).await?;
+        let key = self.frozen_among([(250, 60_000), (2_000, 60_000)]).await?;
         self.cancel(key, 100).await?;
         let end = self.end(key).await?;
         let code = end.reason.as_ref().map(|reason| reason.code);
