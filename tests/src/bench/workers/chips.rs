@@ -41,8 +41,9 @@ pub async fn run(workers: u64) -> anyhow::Result<Value> {
     let before = registered(&owner).await?;
 
     let enrolments = futures::stream::iter(0..workers).map(|number| enrolled(&owner, ring.folder(), number));
-    let mut enrolments = enrolments.buffer_unordered(REQUESTS_AT_ONCE);
-    while let Some(dial) = enrolments.try_next().await? {
+    // All are enrolled first. The node limits concurrent handshakes, and only a worker's dial is repeated.
+    let dials: Vec<_> = enrolments.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await?;
+    for dial in dials {
         let (stand_in, stop) = (StandIn::new(pool.clone(), Arc::default()), stop.clone());
         tokio::spawn(async move { serve_dialled(stand_in, &dial, stop).await });
     }
