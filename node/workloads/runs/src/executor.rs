@@ -228,6 +228,7 @@ impl RunExecutor {
                 }
                 Err(error) => self.fail_start(key, error),
             },
+            Done::Renewed(keys, until) => self.restore_extensions(keys, until),
             Done::Found(key, found) => match found {
                 Ok(Some(RunState::Starting)) | Err(AdapterError { retryable: true, .. }) => {}
                 Ok(Some(state)) => self.apply_state(key, state),

@@ -131,6 +131,8 @@ pub(super) enum Done {
     Submitted(RunKey, Result<RunStatus, AdapterError>),
     /// `Adapter::status`, for a reattached or polled run.
     Found(RunKey, Result<Option<RunState>, AdapterError>),
+    /// `Adapter::renew_all`, with the end of the leases.
+    Renewed(Vec<RunKey>, tokio::time::Instant),
     /// `Adapter::progress` and `Adapter::waiting`.
     Activity(RunKey, crate::activity::Observation),
     /// What a run has written, if that could be found out.

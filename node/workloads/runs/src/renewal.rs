@@ -42,13 +42,31 @@ impl RunExecutor {
                 .chunk_by(|one, next| Arc::ptr_eq(&one.1, &next.1))
                 .map(|runs| (Arc::clone(&runs[0].1), runs.iter().map(|run| run.0).collect()))
                 .collect();
+            let done = self.done.clone();
             spawn_task(async move {
                 for (adapter, keys) in backends {
-                    for (key, error) in adapter.renew_all(keys, until).await {
+                    for (key, error) in adapter.renew_all(keys.clone(), until).await {
                         tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to renew the lease of a run");
                     }
+                    let _ = done.send(Done::Renewed(keys, until));
                 }
             });
+        }
+    }
+
+    /// Renewals run concurrently, so one that has just ended may have overwritten the extension for a planned stop.
+    /// No later renewal would correct that, so the extension is repeated.
+    pub(super) fn restore_extensions(&mut self, keys: Vec<RunKey>, renewed_until: Instant) {
+        let mut extended: BTreeMap<Instant, Vec<RunKey>> = BTreeMap::new();
+        for key in keys {
+            let Some(job) = self.jobs.get(&key) else { continue };
+            if job.lease_until > renewed_until + Duration::from_millis(job.lease.lease_ttl_ms) {
+                extended.entry(job.lease_until).or_default().push(key);
+            }
+        }
+
+        for (until, keys) in extended {
+            self.renew(keys, until);
         }
     }
 
@@ -71,6 +89,7 @@ impl RunExecutor {
             for (_, error) in adapter.renew_all(vec![key], until).await {
                 tracing::warn!(task_id = %key.task, fence = %key.fence, %error, "failed to renew the lease of a run");
             }
+            let _ = done.send(Done::Renewed(vec![key], until));
         });
         true
     }

@@ -16,10 +16,11 @@ impl NegotiationHandle {
     /// Announces that this node stops for at most `length`. Returns the runs that continue meanwhile, each with the end
     /// of its lease. The node accepts no work afterwards.
     pub async fn announce_stop(&self, length: Duration) -> Result<Vec<(Attempt, Timestamp)>, HandleError> {
-        for pause_ms in PAUSES_MS {
+        for (round, pause_ms) in PAUSES_MS.into_iter().enumerate() {
             self.update(move |machine, now| machine.announce_stop(now, length.as_millis() as u64)).await?;
             sleep(Duration::from_millis(pause_ms)).await;
-            if self.inspect(Negotiator::is_stop_noted).await? {
+            // The second round also reaches a member whose capabilities were still on their way.
+            if round > 0 && self.inspect(Negotiator::is_stop_noted).await? {
                 break;
             }
         }
