@@ -20,7 +20,8 @@ fn key(identifier: &Value) -> &str {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn identifiers_follow_the_attributes_and_the_pool_counts_once() {
     let ring = ring(1, String::new()).await;
-    let (cli, client) = (Cli(&ring, None), ring.client(0).unwrap());
+    let cli = Cli(&ring, None);
+    let client = ring.client(0).unwrap();
     cli.fails(&format!("pool add cloud --backend fake {SERVERS} --bandwidth fast"), 1, "not a bandwidth");
     cli.fails(&format!("pool add cloud --backend fake {SERVERS} --network none"), 1, "cannot enforce");
 

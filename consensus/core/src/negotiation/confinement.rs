@@ -87,7 +87,9 @@ mod tests {
     #[test]
     fn a_confinement_survives_its_filter() {
         for (others, chips) in [(None, vec![]), (Some("city = G110100"), vec!["S1".to_owned(), "S2".to_owned()])] {
-            let (pool, class, worker) = ("gpu".to_owned(), "8c-30g".to_owned(), "gpu-3".to_owned());
+            let pool = "gpu".to_owned();
+            let class = "8c-30g".to_owned();
+            let worker = "gpu-3".to_owned();
             let confinement = Confinement { member: MemberId(7), pool, class, worker, chips };
 
             let filter = confinement.to_filter(others);

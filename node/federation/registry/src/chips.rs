@@ -24,7 +24,8 @@ pub fn as_chip(text: &str) -> Option<Cpi> {
 /// Empty unless the path is more specific than `ANY/ANY/ANY`.
 pub fn parent_keys(cpi: &Cpi) -> impl Iterator<Item = StableKey> {
     let paths = cpi.path().filter(|path| !path.is_whole_pool()).into_iter().flat_map(|path| {
-        let (kind, model) = (path.chip_type, path.chip_model);
+        let kind = path.chip_type;
+        let model = path.chip_model;
         [None, Some((kind, ANY)), Some((kind, model)), Some((ANY, model))]
     });
 

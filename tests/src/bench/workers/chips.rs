@@ -30,7 +30,8 @@ pub async fn run(workers: u64) -> anyhow::Result<Value> {
     let pools = vec![Some(POOL.to_owned())];
     let options = RingOptions { nodes: 2, each: vec![own], pools, rtt: ROUND_TRIP, ..RingOptions::production() };
     let ring = Ring::start(options).await?;
-    let (owner, other) = (ring.client(0)?, ring.client(1)?);
+    let owner = ring.client(0)?;
+    let other = ring.client(1)?;
 
     let mut pool = pool_of(64)?;
     pool.classes[0].chip = Some(ChipModel { model: "NVH800S80".to_owned(), kind: ChipKind::Gpu });
@@ -44,7 +45,8 @@ pub async fn run(workers: u64) -> anyhow::Result<Value> {
     // All are enrolled first. The node limits concurrent handshakes, and only a worker's dial is repeated.
     let dials: Vec<_> = enrolments.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await?;
     for dial in dials {
-        let (stand_in, stop) = (StandIn::new(pool.clone(), Arc::default()), stop.clone());
+        let stand_in = StandIn::new(pool.clone(), Arc::default());
+        let stop = stop.clone();
         tokio::spawn(async move { serve_dialled(stand_in, &dial, stop).await });
     }
 

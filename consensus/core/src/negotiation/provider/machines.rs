@@ -171,7 +171,8 @@ impl Provider {
 
         let servers = &self.capacity.pool(pool_index).classes[usize::from(class_index)];
         if !servers.per_server.fits(size) {
-            let (cores_and_more, disk_gib) = (in_words(&servers.per_server), servers.per_server.storage_bytes / GIB);
+            let cores_and_more = in_words(&servers.per_server);
+            let disk_gib = servers.per_server.storage_bytes / GIB;
             let detail = format!("the servers of pool {pool} have {cores_and_more}, and {disk_gib} GiB storage");
             return refuse(ReasonCode::ShapeTooLarge, detail);
         }

@@ -109,7 +109,7 @@ impl PathRequest {
         (names_server || request.names_chips || request.has_prefix).then_some(request)
     }
 
-    /// A task that is submitted again asks anew, because its worker's class or its pool's privacy may have changed.
+    /// A task that is submitted again asks again, because its worker's class or its pool's privacy may have changed.
     fn of_confined(others: Option<&str>, confinement: &Confinement) -> Self {
         let names_chips = !confinement.chips.is_empty();
         let mut clauses = vec![format!("address = {:?}", confinement.worker)];

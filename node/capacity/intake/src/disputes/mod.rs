@@ -177,7 +177,8 @@ impl Disputes {
     }
 
     fn alert(&self, key: StableKey, summary: String) {
-        let (subject, next_step) = (key.to_string(), next_step(key));
+        let subject = key.to_string();
+        let next_step = next_step(key);
         self.parts.alerts.raise(NewAlert { kind: ALERT_KIND, subject, summary, next_step, ..NewAlert::default() });
     }
 

@@ -83,7 +83,8 @@ pub(crate) fn check_networks(state: &State) -> Result<(), ApiError> {
         let Some(network) = attributes.network.filter(|network| *network != Network::Host) else { continue };
         let Some(pool) = state.current_pool(name).filter(|pool| pool.definition.backend != "local") else { continue };
 
-        let (backend, network) = (&pool.definition.backend, network.as_str());
+        let backend = &pool.definition.backend;
+        let network = network.as_str();
         let message = format!("the `{backend}` backend of pool {name} cannot enforce \"{network}\"");
         let hint = "Only `local` pools can. Use `--network host`, and restrict the network on the platform.";
         return Err(wrong("network", message).hint(hint));

@@ -209,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_bandwidth_and_an_address_keep_the_key() {
-        let (dictionary, class) = (Dictionary::first(), class("INX8480P", None, 1));
+        let dictionary = Dictionary::first();
+        let class = class("INX8480P", None, 1);
         let attributes = PoolAttributes {
             bandwidth: Some("400G".to_owned()),
             address: Some("NHALL3".to_owned()),

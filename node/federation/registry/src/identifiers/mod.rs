@@ -270,7 +270,8 @@ impl IdentifierService {
         let Some((cpi, key_of_text)) = known else {
             return Ok(json::encode(&ResolvedView { identifier, description: None }));
         };
-        let (status, dictionary) = (self.status_at(&key, &cpi, at_ms), self.dictionary.current());
+        let status = self.status_at(&key, &cpi, at_ms);
+        let dictionary = self.dictionary.current();
         Ok(self.encoded_pools.resolved(&identifier, (&cpi, key_of_text), status, &dictionary)?)
     }
 
