@@ -4,6 +4,7 @@
 mod cipher;
 mod entry;
 mod manifest;
+mod read_error;
 mod reader;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ pub use crate::folder::Hasher;
 pub use cipher::{ChunkKey, OBJECT_OVERHEAD_BYTES};
 pub use entry::{Content, Entry};
 pub use manifest::{FolderManifest, MANIFEST_BYTES_MAX};
+pub use read_error::{ReadError, ReadFault};
 pub use reader::read_archive;
 pub use writer::{Cutter, FolderWriter, cut};
 

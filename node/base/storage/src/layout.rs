@@ -49,6 +49,9 @@ const fn entry(path: &'static str, backup: Backup, mirror: Mirror) -> Entry {
     Entry { path, backup, mirror }
 }
 
+/// Present from a restore until the node owns its storage engine.
+pub const RESTORED_MARKER: &str = "artifacts/restored";
+
 /// A file that the operator has put into the data folder, such as a certificate.
 const UNDECLARED: Entry = entry("", Backup::Always, Mirror::Never);
 
@@ -56,6 +59,7 @@ const ENTRIES: &[Entry] = &[
     // The region's identity and databases.
     entry("api.key", Backup::Always, Mirror::Rewritten),
     entry("audit.*", Backup::Always, Mirror::Appended),
+    entry("clock.json", Backup::Never, Mirror::Rewritten),
     entry("keys", Backup::Always, Mirror::Rewritten),
     entry("last-backup.json", Backup::Never, Mirror::Rewritten),
     entry("membership.json", Backup::Always, Mirror::Rewritten),
@@ -68,10 +72,14 @@ const ENTRIES: &[Entry] = &[
     entry("artifacts", Backup::Always, Mirror::Appended),
     entry("artifacts/*", Backup::WithArtifacts, Mirror::Appended),
     entry("artifacts/chunks", Backup::Never, Mirror::Appended),
+    entry("artifacts/damage", Backup::WithArtifacts, Mirror::Appended),
     entry("artifacts/engines.json", Backup::Always, Mirror::Rewritten),
     entry("artifacts/inputs", Backup::Never, Mirror::Background),
+    entry("artifacts/ownership.json", Backup::Never, Mirror::Rewritten),
     entry("artifacts/partial", Backup::Never, Mirror::Background),
     entry("artifacts/pins", Backup::WithArtifacts, Mirror::Rewritten),
+    entry(RESTORED_MARKER, Backup::Never, Mirror::Rewritten),
+    entry("artifacts/waiting", Backup::Never, Mirror::Appended),
     // Backends. A run's folder holds its state, and files in transit that are not encrypted.
     entry("plugins", Backup::Always, Mirror::Appended),
     entry("plugins/desk/*/checkpoint*", Backup::Never, Mirror::Appended),

@@ -6,6 +6,8 @@ pub mod disk;
 pub mod encrypted;
 pub mod folder;
 #[doc(hidden)]
+pub mod gate;
+#[doc(hidden)]
 pub mod layout;
 #[doc(hidden)]
 pub mod restore;
@@ -17,5 +19,5 @@ pub use table::{AsKey, DecodeError, Key, Rows, Table};
 /// Plumbing between the node's crates. This is no API: any release may change it.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::{layout, restore};
+    pub use crate::{gate, layout, restore};
 }
