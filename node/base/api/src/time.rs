@@ -9,7 +9,7 @@ use consensus_core::time::Timestamp;
 /// No API: it may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    use consensus_core::freshness::Moment;
+    use consensus_core::freshness::moment::Moment;
     use std::sync::{OnceLock, PoisonError, RwLock};
     use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
