@@ -53,6 +53,7 @@ use node_tasks::port::Tasks;
 use node_tasks::records::{TaskRecords, TaskRecordsError};
 use node_tasks::run_peers::RunPeers;
 use node_tasks::service::arrivals::Arrivals;
+use node_tasks::service::holdings::is_excluded;
 use node_tasks::service::retention::{TaskRetention, keep_swept};
 use node_tasks::service::storage::{chunk_project, delete_copies};
 use node_tasks::service::{TaskParts, TaskService};
@@ -169,7 +170,7 @@ pub struct Placement {
 
 /// The owner label for this node's work on platforms shared by several nodes. It is stable across key rotation,
 /// renaming and registry recovery.
-fn owner_of(federation: Federation, me: MemberId) -> String {
+pub(crate) fn owner_of(federation: Federation, me: MemberId) -> String {
     let mut owner = ContentDigest::of(&[&federation.id[..], &me.0.to_be_bytes()[..]].concat()).hex();
     owner.truncate(32);
     owner
@@ -221,7 +222,9 @@ impl Placement {
             .map_err(|source| OpenStoreError::Folder { path: config.artifacts_dir(), source })?;
         if let Some(engine) = &engine {
             store.set_engine(engine.clone());
+            store.set_keep_deleted_ms(config.storage.keep_deleted_s * 1000);
         }
+        node_storage::gate::set_owner(engine.as_ref().is_none_or(|engine| engine.is_owner()));
         let fetcher =
             ArtifactFetcher::new(*me, store.clone(), Arc::new(mesh.clone())).bounded(config.artifacts.total_bytes_max);
         store.set_transfers(config.transfers.clone());
@@ -402,7 +405,10 @@ impl Placement {
         let (known, copied) = (Arc::clone(negotiation.read_model()), store.clone());
         let (projects, own) = (Arc::clone(negotiation.read_model()), *me);
         store.set_task_projects(move |task| chunk_project(&projects, own, task));
+        let policies = Arc::clone(negotiation.read_model());
+        let regions = members.clone();
         let bulk = ArtifactServer::new(store.clone(), move |member, task| read_model.takes_part(member, task))
+            .excluding(move |member, task| is_excluded(&policies, &regions, own, member, task))
             .with_deciders(move |member, run| leases.decides(member, run))
             .noting_copies(move |member, task| copies.note_copy(member, task))
             .deleting_copies(move |member, task| delete_copies(&known, &copied, member, task))

@@ -48,6 +48,13 @@ async fn change_setting(gang: &mut Gang, from: &str, to: &str) {
     gang.wait("the move", async || gang.engine().await["moving_from"] == json!([])).await.unwrap();
 }
 
+async fn empty_earlier_store(gang: &Gang) {
+    let output = causeway(&gang.ring.nodes[0].data_dir, &["storage", "empty", "--yes"]).unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    gang.wait("an empty store", async || gang.engine().await["earlier"] == json!([])).await.unwrap();
+}
+
 /// An address is good for one object, one method and one length.
 async fn assert_addresses_are_narrow(server: &S3Server) {
     let bucket = S3Bucket::new(&BucketSettings {
@@ -112,6 +119,7 @@ async fn a_gang_saves_and_resumes_while_its_store_is_slow_full_down_or_replaced(
     let shared = tempfile::tempdir().unwrap();
     let in_folder = format!("[storage]\nurl = '{}'\n", shared.path().display());
     change_setting(&mut gang, &in_s3, &in_folder).await;
+    empty_earlier_store(&gang).await;
     drop(server);
     gang.resume_elsewhere().await.unwrap();
     assert_saves_directly(&gang).await;

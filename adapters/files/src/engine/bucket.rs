@@ -66,6 +66,29 @@ impl S3Bucket {
     fn get_url(&self, name: &str) -> Url {
         self.bucket.get_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR)
     }
+
+    /// The names that begin with `start`.
+    fn names_from(&self, start: &str) -> io::Result<Vec<String>> {
+        let prefix = self.key(start);
+        let mut names = Vec::new();
+        let mut cursor: Option<Cursor> = None;
+
+        loop {
+            let url = list_url(&self.bucket, Some(&self.credentials), &prefix, cursor.as_ref());
+            let body = send(Method::GET, url, Vec::new())?;
+            let page = parse_page(&String::from_utf8_lossy(&body))
+                .ok_or_else(|| io::Error::other("the response is not that of an S3 server"))?;
+
+            let keys = page.listing.contents.iter().filter_map(|object| object.key.strip_prefix(&self.prefix));
+            names.extend(keys.filter(|name| !name.ends_with('/')).map(str::to_owned));
+
+            match page.next {
+                None => return Ok(names),
+                next if next == cursor => return Err(io::Error::other("the server repeats a page of the listing")),
+                next => cursor = next,
+            }
+        }
+    }
 }
 
 fn parse_credentials(text: &str) -> BTreeMap<String, String> {
@@ -85,7 +108,15 @@ impl Backend for S3Bucket {
     }
 
     fn get(&self, name: &str) -> io::Result<Vec<u8>> {
-        send(Method::GET, self.get_url(name), Vec::new())
+        match send(Method::GET, self.get_url(name), Vec::new()) {
+            // Ceph and AWS refuse the request for an absent object if the key may list only below its prefix.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => match self.names_from(name) {
+                Ok(names) if !names.iter().any(|listed| listed == name) => Err(io::ErrorKind::NotFound.into()),
+                Ok(_) => Err(error),
+                Err(_) => Err(io::Error::new(error.kind(), format!("{error}; the key needs GetObject and ListBucket"))),
+            },
+            other => other,
+        }
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
@@ -97,25 +128,7 @@ impl Backend for S3Bucket {
     }
 
     fn list(&self, folder: &str) -> io::Result<Vec<String>> {
-        let prefix = self.key(&format!("{folder}/"));
-        let mut names = Vec::new();
-        let mut cursor: Option<Cursor> = None;
-
-        loop {
-            let url = list_url(&self.bucket, Some(&self.credentials), &prefix, cursor.as_ref());
-            let body = send(Method::GET, url, Vec::new())?;
-            let page = parse_page(&String::from_utf8_lossy(&body))
-                .ok_or_else(|| io::Error::other("the response is not that of an S3 server"))?;
-
-            let keys = page.listing.contents.iter().filter_map(|object| object.key.strip_prefix(&self.prefix));
-            names.extend(keys.filter(|name| !name.ends_with('/')).map(str::to_owned));
-
-            match page.next {
-                None => return Ok(names),
-                next if next == cursor => return Err(io::Error::other("the server repeats a page of the listing")),
-                next => cursor = next,
-            }
-        }
+        self.names_from(&format!("{folder}/"))
     }
 
     fn upload_address(&self, name: &str, object_bytes: u64) -> Option<String> {

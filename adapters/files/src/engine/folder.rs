@@ -14,6 +14,8 @@ use std::time::Duration;
 const ROOT_MODE: u32 = 0o711;
 /// Sticky, so that only its writer and the node can replace a file.
 const FOLDER_MODE: u32 = 0o1733;
+/// Gives new files the group of their folder, and so counts them in that group's quota.
+const SET_GROUP_ID: u32 = 0o2000;
 const OBJECT_MODE: u32 = 0o444;
 const DRAFT_PREFIX: &str = ".draft-";
 /// A draft of this age has lost its writer.
@@ -93,7 +95,8 @@ fn create_folder(path: &Path, mode: u32) -> io::Result<()> {
     }
 
     // Some file systems have no modes.
-    let _ = fs::set_permissions(path, Permissions::from_mode(mode));
+    let inherited = fs::metadata(path)?.permissions().mode() & SET_GROUP_ID;
+    let _ = fs::set_permissions(path, Permissions::from_mode(mode | inherited));
     sync_parent(path)
 }
 
@@ -135,4 +138,22 @@ pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut object = Vec::with_capacity(file.metadata()?.len().min(OBJECT_BYTES_MAX) as usize);
     file.take(OBJECT_BYTES_MAX).read_to_end(&mut object)?;
     Ok(object)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_folders_of_chunks_pass_on_the_group_of_the_shared_folder() {
+        let shared = tempfile::tempdir().unwrap();
+        fs::set_permissions(shared.path(), Permissions::from_mode(0o2770)).unwrap();
+
+        let store = SharedFolder { root: shared.path().join("region") };
+        store.put(MARKER, Vec::new()).unwrap();
+        store.put("ab/chunk", Vec::new()).unwrap();
+
+        let mode = fs::metadata(store.root.join("ab")).unwrap().permissions().mode();
+        assert_eq!(mode & 0o7777, 0o3733);
+    }
 }

@@ -12,6 +12,11 @@ pub const FULL_STORE_ADVICE: &str = "Delete results that are no longer needed (`
 pub const ENGINE_ADVICE: &str = "Bring the store back, give it more space, or correct `[storage]` or its credentials. \
     New data waits on the node's disk meanwhile. If a store is gone for good, add its id to `storage.lost`.";
 
+/// What to do if another node owns the storage engine.
+#[doc(hidden)]
+pub const NOT_OWNER_ADVICE: &str = "If this node replaces the region's earlier node, make sure that the earlier one cannot \
+    run again, and run `causeway storage claim`. If it is only a copy, stop it: `causeway restore --drill` tests a backup.";
+
 /// The S3 bucket or shared file system that holds the region's chunks.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -19,12 +24,93 @@ pub struct EngineView {
     /// `storage.url`. Empty if the chunks return to the node's disk.
     #[schema(example = "s3://causeway/chunks")]
     pub url: String,
-    /// Earlier stores that still hold chunks.
+    /// Earlier stores whose chunks are still being copied.
     #[schema(example = json!(["/mnt/lustre/causeway"]))]
     pub moving_from: Vec<String>,
     /// Why it takes no chunks, or why an earlier store cannot be emptied. Null if it works.
     #[schema(example = "the storage engine does not respond")]
     pub problem: Option<String>,
+    /// Present while this node is not the owner. It then deletes nothing in the engine, and nothing expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_owner: Option<OtherOwner>,
+    /// Whether the store may have lost chunks. None is reused until all have been listed.
+    #[serde(default)]
+    pub needs_check: bool,
+    /// The chunks of deleted data that stay for `keep_deleted_s`.
+    #[serde(default)]
+    pub waiting_chunks: u64,
+    /// `storage.keep_deleted_s`.
+    #[serde(default)]
+    pub keep_deleted_s: u64,
+    /// Where the chunks were before `[storage]` changed, until that is emptied.
+    #[serde(default)]
+    pub earlier: Vec<EarlierStore>,
+}
+
+/// The node that a storage engine records as its owner.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OtherOwner {
+    /// Its machine's name. Null before the store has been read, or if its release is older than 0.5.0.
+    #[schema(example = "node-1")]
+    pub host: Option<String>,
+    /// For how long this node has watched it stay silent.
+    pub silent_s: u64,
+    /// The silence after which this node becomes the owner by itself.
+    pub replaced_after_s: u64,
+}
+
+impl std::fmt::Display for OtherOwner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.host {
+            Some(host) => write!(f, "the storage engine belongs to another node, on {host:?}")?,
+            None => f.write_str("this node was restored, and does not own the storage engine")?,
+        }
+        f.write_str("; this node reads and writes, but deletes nothing there, lets nothing expire and closes no month")
+    }
+}
+
+/// A place that held the chunks before `[storage]` changed.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct EarlierStore {
+    /// Null for the node's disk.
+    #[schema(example = "/mnt/lustre/causeway")]
+    pub url: Option<String>,
+    /// How far the change has got.
+    pub state: EarlierStoreState,
+}
+
+/// How far a change of `[storage]` has got.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum EarlierStoreState {
+    /// It has chunks that the new place lacks.
+    Copying,
+    /// It is no longer needed, and keeps its chunks.
+    Copied,
+    /// Its chunks are being deleted.
+    Emptying,
+}
+
+/// What emptying the earlier stores deletes.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct EmptyingPlan {
+    /// Empty if there is nothing to do.
+    pub stores: Vec<EmptiedStore>,
+}
+
+/// One part of an [`EmptyingPlan`].
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct EmptiedStore {
+    /// Null for the node's disk.
+    #[schema(example = "/mnt/lustre/causeway")]
+    pub url: Option<String>,
+    /// The number of this region's chunks there.
+    pub chunks: u64,
 }
 
 /// This node's artifact store.
@@ -102,4 +188,19 @@ pub struct DeletedResults {
     pub shared_bytes: u64,
     /// Uploads that stay because `inputs` was not set.
     pub input_bytes: u64,
+    /// With `purge`: the regions that have not purged their copies yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub purge: Option<PurgeView>,
+}
+
+/// The regions with a copy that a purge cannot reach at once.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct PurgeView {
+    /// The regions that are asked again until they respond, such as `dalian`.
+    pub unreachable: Vec<String>,
+    /// The regions whose release only deletes, and cannot confirm a purge, such as `dalian`.
+    pub too_old: Vec<String>,
 }

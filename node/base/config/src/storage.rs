@@ -10,7 +10,7 @@ section! {
     #[derive(Eq)]
     pub struct StorageSection {
         /// `s3://BUCKET/PREFIX`, or the absolute path of a folder on a shared file system. Empty: the node's disk.
-        /// After a change, the stored chunks move in the background.
+        /// After a change, the chunks are copied in the background; `causeway storage empty` deletes the earlier ones.
         pub url: String = String::new(),
         /// The URL of the S3 server, as the node and the region's machines reach it.
         pub endpoint: String = String::new(),
@@ -22,6 +22,9 @@ section! {
         pub credentials: String = "storage/s3".to_owned(),
         /// Ids of stores that will never return, as `causeway doctor` prints them. Their chunks count as lost.
         pub lost: Vec<String> = Vec::new(),
+        /// Seconds for which the chunks of deleted data stay in the store, so that backups of that age can be restored
+        /// whole. A full store gives them up earlier. At most a year.
+        pub keep_deleted_s: u64 = 7 * 24 * 3600,
     }
 }
 
@@ -32,6 +35,8 @@ fn is_name(text: &str) -> bool {
 
 impl Check {
     pub(super) fn storage(&mut self, section: &StorageSection, data_dir: &Path) {
+        self.require("storage.keep_deleted_s", section.keep_deleted_s <= 366 * 24 * 3600, "at most a year");
+
         let Some(path) = section.url.strip_prefix("s3://") else {
             let folder = Path::new(&section.url);
             let is_valid = section.url.is_empty() || (folder.is_absolute() && !folder.starts_with(data_dir));

@@ -3,6 +3,7 @@
 use crate::pins::{PinOwner, ms_of};
 use crate::store::{ArtifactStore, digest_at, stored_files};
 use adapter_contract::contract::RunKey;
+use node_storage::gate::{self, Action};
 use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -36,6 +37,10 @@ impl ArtifactStore {
         retention: Retention,
         is_awaited: impl Fn(RunKey) -> bool,
     ) -> io::Result<usize> {
+        if !gate::allows(Action::ExpireFiles) {
+            return Ok(0);
+        }
+
         let before = |kept: Duration| now.checked_sub(kept).unwrap_or(UNIX_EPOCH);
         // Collect before the loop, which would otherwise hold the lock that `unpin` also takes.
         let waited_too_long = self.pins().runs_before(ms_of(before(retention.results)));

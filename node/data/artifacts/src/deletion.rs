@@ -97,6 +97,14 @@ impl ArtifactStore {
         self.change_pin(task, |pin| pin.abandoned.extend(digests))
     }
 
+    /// Like [`Self::release`], for content that nothing has replaced: its chunks wait in an engine. Blocking.
+    #[doc(hidden)]
+    pub fn discard(&self, owner: PinOwner, digest: &ContentDigest) -> io::Result<()> {
+        let mut pins = self.pins();
+        self.unpin_one(&mut pins, owner, digest)?;
+        self.remove_unused(pins, digest).map(drop)
+    }
+
     /// The artifacts that `task` and its ended runs have pinned.
     pub fn artifacts_of(&self, task: TaskId) -> BTreeSet<ContentDigest> {
         self.pins().of_task(task).filter(|pin| is_settled(pin)).flat_map(|pin| pin.into_owned().digests).collect()

@@ -29,5 +29,4 @@ pub(crate) fn prune(records: &Records, store: &crate::ArtifactStore) -> Result<(
     Ok(())
 }
 
-#[cfg(test)]
-golden::tables!(binary: DOWNLOADS);
+node_storage::stored_tables!(binary: DOWNLOADS);

@@ -169,7 +169,7 @@ impl Draft {
         }
         let stored = Stored { digest, size_bytes: self.size };
         // If the artifact is already stored, just restart its grace period.
-        if store.touch(&digest) {
+        if store.touch_verified(&digest) {
             store.await_standby(&digest).map_err(PutError::Disk)?;
             return Ok(stored);
         }

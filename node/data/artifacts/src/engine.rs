@@ -2,49 +2,114 @@
 //!
 //! Each store has a marker object with a random id, and `artifacts/engines.json` lists the stores in use. The id
 //! distinguishes a store that has a new address from a new store, and an unmounted or emptied one from lost objects.
+//!
+//! Several nodes may use one store, such as the real one and a restored copy, but only its owner deletes (`tenure`).
 
+mod moving;
+mod ownership;
+mod probe;
+pub(crate) mod routes;
+mod tenure;
 #[cfg(test)]
 mod tests;
-mod upkeep;
 
 use crate::internal::ObjectStore;
+use crate::upkeep::Proceed;
 use adapter_contract::sync::lock;
 use adapter_contract::vault::{Vault, replace_file};
 use adapter_files::engine::{Backend, BucketSettings, MARKER, S3Bucket, SharedFolder};
+use moving::KEPT_ON_DISK;
 use node_config::internal::StorageSection;
+use node_storage::gate::Closed;
+use ownership::Ownership;
+use probe::Health;
 use prometheus_client::metrics::counter::Counter;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
-use upkeep::Health;
+
+const STORES_FILE: &str = "engines.json";
+
+/// How to reach a store: the keys of `[storage]` that `engines.json` keeps.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Location {
+    url: String,
+    endpoint: String,
+    region: String,
+    addressing_style: String,
+    credentials: String,
+}
+
+impl From<&StorageSection> for Location {
+    fn from(section: &StorageSection) -> Self {
+        let StorageSection { url, endpoint, region, addressing_style, credentials, .. } = section.clone();
+        Self { url, endpoint, region, addressing_style, credentials }
+    }
+}
 
 /// A store that holds objects of this region.
 #[derive(Clone, Serialize, Deserialize)]
 struct Store {
     id: String,
-    settings: StorageSection,
+    settings: Location,
+    /// Set once the objects of an earlier store have been copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    progress: Option<Progress>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Progress {
+    to: Destination,
+    stage: Stage,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Destination {
+    Disk,
+    /// With its id.
+    Store(String),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Stage {
+    Copied,
+    Emptying,
 }
 
 impl Store {
-    fn is_at(&self, settings: &StorageSection) -> bool {
+    fn is_at(&self, settings: &Location) -> bool {
         let ours = &self.settings;
         Path::new(&ours.url) == Path::new(&settings.url)
             && (ours.url.starts_with('/') || ours.endpoint == settings.endpoint)
+    }
+
+    /// Whether the region no longer depends on it.
+    fn is_copied(&self) -> bool {
+        self.progress.as_ref().is_some_and(|progress| progress.stage == Stage::Copied)
     }
 }
 
 /// See the module's description. All methods but [`Self::status`] block.
 pub struct Engine {
-    settings: StorageSection,
+    settings: Location,
+    keep_deleted_s: u64,
     /// The region's own folder in every store.
     prefix: String,
     vault: Arc<Vault>,
-    file: PathBuf,
+    /// `artifacts`.
+    folder: PathBuf,
     stores: Mutex<Vec<Store>>,
-    /// Held while `stores` and `file` change.
+    /// Held while `stores` and their file change.
     saving: Mutex<()>,
     health: Mutex<Health>,
+    ownership: Ownership,
+    is_read_only: bool,
+    /// Whether the current store has all the chunks that the disk keeps.
+    is_disk_copied: AtomicBool,
     /// The bytes of objects that this node itself has read or written.
     pub(crate) transferred_bytes: Counter,
 }
@@ -56,10 +121,15 @@ impl fmt::Debug for Engine {
 }
 
 /// Names the store in an error, which then says nothing about the object.
-fn unavailable(settings: &StorageSection, error: &io::Error) -> io::Error {
+fn unavailable(settings: &Location, error: &io::Error) -> io::Error {
     let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let kind = if is_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
     io::Error::new(kind, format!("{}: {error}", settings.url))
+}
+
+fn absent(settings: &Location) -> io::Error {
+    let cause = "the region's data is not there: it is not mounted, or was emptied or replaced";
+    unavailable(settings, &io::Error::other(cause))
 }
 
 fn get_if_present(backend: &dyn Backend, name: &str) -> io::Result<Option<Vec<u8>>> {
@@ -82,39 +152,88 @@ impl Engine {
         owner: &str,
         vault: Arc<Vault>,
     ) -> io::Result<Option<Arc<Self>>> {
-        let file = artifacts_dir.join("engines.json");
-        let stores: Vec<Store> = match std::fs::read(&file) {
+        let Some(engine) = Self::load(artifacts_dir, settings, owner, vault)? else { return Ok(None) };
+
+        let is_on_disk = |store: &Store| store.progress.as_ref().is_some_and(|it| it.to == Destination::Disk);
+        let stores = engine.all();
+        let was_on_disk = stores.is_empty() || stores.iter().any(is_on_disk);
+        if !engine.is_retiring() && was_on_disk && moving::count_on_disk(artifacts_dir)? > 0 {
+            replace_file(&artifacts_dir.join(KEPT_ON_DISK), &[])?;
+        }
+
+        // A full disk must not keep the node from starting. The next start makes the same changes.
+        if let Err(error) = engine.change_stores(|_| {}) {
+            tracing::warn!(%error, "failed to store the list of storage engines");
+        }
+        Ok(Some(Arc::new(engine)))
+    }
+
+    /// Like [`Self::open`], for a copy of a node that must leave the stores as they are. Do not probe it.
+    pub fn open_read_only(
+        artifacts_dir: &Path,
+        settings: &StorageSection,
+        owner: &str,
+        vault: Arc<Vault>,
+    ) -> io::Result<Option<Arc<Self>>> {
+        let Some(mut engine) = Self::load(artifacts_dir, settings, owner, vault)? else { return Ok(None) };
+        engine.is_read_only = true;
+
+        if engine.check_all_known().is_err() {
+            match engine.with(&engine.settings, read_marker) {
+                Ok(Some(id)) => engine.record(&id)?,
+                // It has none of the region's objects.
+                Ok(None) => engine.settings.url.clear(),
+                // Reads report that it cannot be reached.
+                Err(_) => {}
+            }
+        }
+        Ok(Some(Arc::new(engine)))
+    }
+
+    fn load(
+        artifacts_dir: &Path,
+        section: &StorageSection,
+        owner: &str,
+        vault: Arc<Vault>,
+    ) -> io::Result<Option<Self>> {
+        let mut stores: Vec<Store> = match std::fs::read(artifacts_dir.join(STORES_FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => {
-                serde_json::from_slice(&other?).map_err(|error| io::Error::other(format!("engines.json: {error}")))?
+                serde_json::from_slice(&other?).map_err(|error| io::Error::other(format!("{STORES_FILE}: {error}")))?
             }
         };
-        if stores.is_empty() && settings.url.is_empty() {
+        if stores.is_empty() && section.url.is_empty() {
             return Ok(None);
         }
 
-        let engine = Self {
-            settings: settings.clone(),
+        let settings = Location::from(section);
+        stores.retain(|store| !section.lost.contains(&store.id));
+        for store in stores.iter_mut().filter(|store| store.is_at(&settings)) {
+            store.settings = settings.clone();
+        }
+
+        Ok(Some(Self {
+            settings,
+            keep_deleted_s: section.keep_deleted_s,
             prefix: format!("causeway-{owner}"),
             vault,
-            file,
+            folder: artifacts_dir.to_owned(),
+            ownership: Ownership::load(artifacts_dir, &stores)?,
             stores: Mutex::new(stores),
             saving: Mutex::default(),
             health: Mutex::default(),
+            is_read_only: false,
+            is_disk_copied: AtomicBool::new(false),
             transferred_bytes: Counter::default(),
-        };
+        }))
+    }
 
-        let is_outdated =
-            |store: &Store| settings.lost.contains(&store.id) || (store.is_at(settings) && store.settings != *settings);
-        if engine.all().iter().any(is_outdated) {
-            engine.change_stores(|stores| {
-                stores.retain(|store| !settings.lost.contains(&store.id));
-                for store in stores.iter_mut().filter(|store| store.is_at(settings)) {
-                    store.settings = settings.clone();
-                }
-            })?;
-        }
-        Ok(Some(Arc::new(engine)))
+    /// Records the configured store: a new one, or a known one at its new address.
+    fn record(&self, id: &str) -> io::Result<()> {
+        self.change_stores(|stores| {
+            stores.retain(|store| store.id != id);
+            stores.push(Store { id: id.to_owned(), settings: self.settings.clone(), progress: None });
+        })
     }
 
     /// The change takes effect once it is durable.
@@ -123,7 +242,15 @@ impl Engine {
         let mut stores = self.all();
         change(&mut stores);
 
-        replace_file(&self.file, &serde_json::to_vec_pretty(&stores)?)?;
+        // A copy counts only while its destination is the configured place.
+        let current = stores.iter().find(|store| store.is_at(&self.settings));
+        let current = current.map(|store| Destination::Store(store.id.clone()));
+        let destination = if self.is_retiring() { Some(Destination::Disk) } else { current };
+        for store in &mut stores {
+            store.progress.take_if(|progress| Some(&progress.to) != destination.as_ref());
+        }
+
+        replace_file(&self.folder.join(STORES_FILE), &serde_json::to_vec_pretty(&stores)?)?;
         *lock(&self.stores) = stores;
         Ok(())
     }
@@ -151,7 +278,7 @@ impl Engine {
     }
 
     /// Reads the credentials each time, so that they can be replaced without a restart.
-    fn backend(&self, settings: &StorageSection) -> io::Result<Box<dyn Backend>> {
+    fn backend(&self, settings: &Location) -> io::Result<Box<dyn Backend>> {
         let url = format!("{}/{}", settings.url.trim_end_matches('/'), self.prefix);
         if url.starts_with('/') {
             return Ok(Box::new(SharedFolder { root: url.into() }));
@@ -170,15 +297,16 @@ impl Engine {
         Ok(Box::new(bucket))
     }
 
-    fn with<T>(&self, settings: &StorageSection, call: impl FnOnce(&dyn Backend) -> io::Result<T>) -> io::Result<T> {
+    fn with<T>(&self, settings: &Location, call: impl FnOnce(&dyn Backend) -> io::Result<T>) -> io::Result<T> {
         self.backend(settings).and_then(|backend| call(&*backend)).map_err(|error| unavailable(settings, &error))
     }
 
+    fn has_marker(&self, store: &Store) -> io::Result<bool> {
+        Ok(self.with(&store.settings, read_marker)?.is_some_and(|id| id == store.id))
+    }
+
     fn check_marker(&self, store: &Store) -> io::Result<()> {
-        self.with(&store.settings, |backend| match read_marker(backend)? {
-            Some(id) if id == store.id => Ok(()),
-            _ => Err(io::Error::other("the region's data is not there: it is not mounted, or was emptied or replaced")),
-        })
+        if self.has_marker(store)? { Ok(()) } else { Err(absent(&store.settings)) }
     }
 
     /// `None` if the object is surely not in this store.
@@ -206,6 +334,9 @@ impl Engine {
 
     /// Fails at once between a failed write and the next successful probe.
     fn writable(&self) -> io::Result<Store> {
+        if self.is_read_only {
+            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+        }
         lock(&self.health).check_writable()?;
         self.current()
     }
@@ -225,6 +356,7 @@ impl ObjectStore for Engine {
     fn get(&self, name: &str) -> io::Result<Vec<u8>> {
         let mut failure = self.check_all_known().err();
         let mut stores = self.all();
+        stores.retain(|store| !(store.is_copied() && self.ownership.is_unreadable(&store.id)));
 
         // The current store also comes first: it has the repaired copy of an object that is damaged in an earlier one.
         if stores.len() > 1
@@ -237,6 +369,7 @@ impl ObjectStore for Engine {
             match self.get_from(store, name) {
                 Ok(Some(object)) => return Ok(object),
                 Ok(None) => {}
+                Err(_) if store.is_copied() => {}
                 Err(error) => failure = Some(error),
             }
         }
@@ -244,19 +377,26 @@ impl ObjectStore for Engine {
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
-        // An unreachable earlier store must not keep the current one full. If it returns, a survey finds what it has left.
-        let is_stuck = !self.is_retiring() && lock(&self.health).has_failed_to_move();
-        let stores = if is_stuck { vec![self.current()?] } else { self.all() };
+        for store in self.all().iter().rev() {
+            let deleted = match self.ownership.may_delete_in(&store.id) {
+                true => self.with(&store.settings, |backend| backend.delete(name)),
+                false => Err(io::Error::other(Closed::NotOwner)),
+            };
 
-        stores.iter().rev().try_for_each(|store| self.with(&store.settings, |backend| backend.delete(name)))
+            // An unreachable earlier store must not keep the current one full. It is emptied as a whole.
+            if store.is_at(&self.settings) {
+                deleted?;
+            }
+        }
+        Ok(())
     }
 
     fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         self.check_all_known()?;
 
         let mut names = Vec::new();
-        for store in self.all() {
-            names.extend(self.list_in(&store, folder)?);
+        for store in self.all().iter().filter(|store| !store.is_copied()) {
+            names.extend(self.list_in(store, folder)?);
         }
 
         names.sort_unstable();
@@ -276,7 +416,45 @@ impl ObjectStore for Engine {
         self.settings.url.is_empty()
     }
 
-    fn retire(&self) -> io::Result<()> {
-        if self.all().is_empty() { Ok(()) } else { self.change_stores(Vec::clear) }
+    fn is_needed(&self) -> bool {
+        !self.all().iter().all(Store::is_copied)
+    }
+
+    fn retire(&self, proceed: Proceed<'_>) -> io::Result<()> {
+        let mut unfinished = self.all().into_iter().filter(|store| !store.is_copied());
+        unfinished.try_for_each(|store| self.finish(&store, &|| proceed().is_err()))
+    }
+
+    fn keeps_disk(&self) -> bool {
+        !self.is_retiring() && self.folder.join(KEPT_ON_DISK).exists()
+    }
+
+    fn note_disk_copied(&self) {
+        self.is_disk_copied.store(true, Ordering::SeqCst);
+    }
+
+    fn is_foreign(&self) -> bool {
+        self.ownership.other_owner().is_some()
+    }
+
+    fn may_delete(&self) -> bool {
+        let is_confirmed = |store: &Store| self.ownership.may_delete_in(&store.id);
+        self.all().last().is_some_and(is_confirmed) && self.check_all_known().is_ok()
+    }
+
+    fn is_readable(&self) -> bool {
+        self.all().iter().all(|store| store.is_copied() || !self.ownership.is_unreadable(&store.id))
+    }
+
+    fn take_shortage(&self) -> bool {
+        lock(&self.health).take_shortage()
+    }
+
+    fn doubts(&self) -> u64 {
+        self.ownership.doubts()
+    }
+
+    fn checked(&self, doubts: u64) {
+        self.ownership.checked(doubts);
     }
 }

@@ -2,13 +2,14 @@
 
 use crate::chunked::partial::Journal;
 use crate::objects::Hold;
+use crate::release::Disposal;
 use crate::store::{ArtifactStore, Inner};
 use adapter_files::space::Occupant;
 use consensus_core::internal::{Shared, WeakShared};
 use cpi::ids::ContentDigest;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// The chunks of an interrupted transfer are expendable after this long.
 const TRANSFER_IDLE_MIN: Duration = Duration::from_secs(600);
@@ -46,7 +47,7 @@ impl Evictor {
 
     fn store(&self) -> Option<ArtifactStore> {
         let inner = self.store.upgrade()?;
-        Some(ArtifactStore { free_bytes_min: inner.ledger.floor(), inner })
+        Some(ArtifactStore { free_bytes_min: inner.ledger.floor(), disposal: Disposal::Wait, inner })
     }
 
     /// Leaves out what is in an engine.
@@ -62,7 +63,7 @@ impl Evictor {
         if self.class == Class::Cached || store.objects().active_engine().is_some() {
             return Vec::new();
         }
-        store.idle_journals(SystemTime::now() - TRANSFER_IDLE_MIN)
+        store.idle_journals(node_api::time::internal::system_time() - TRANSFER_IDLE_MIN)
     }
 }
 

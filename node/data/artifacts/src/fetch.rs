@@ -455,7 +455,7 @@ impl ArtifactFetcher {
                         (tries, wait) = (0, BACK_OFF);
                     }
                     tries += 1;
-                    if tries >= TRIES {
+                    if tries >= TRIES || crate::reads::outage(&error).is_some() {
                         return Err(FetchError::Unreachable { member, digest, source: error });
                     }
                     tracing::debug!(%member, %digest, came_bytes, %error, "artifact transfer interrupted; will resume");

@@ -1,5 +1,6 @@
 //! Reads the artifact of a folder input, which is either a manifest or a single tar archive.
 
+use crate::reads;
 use crate::store::ArtifactStore;
 use adapter_files::folder::{ArchivePart, FileIndex, MANIFEST_BYTES_MAX, Manifest, ManifestError};
 use cpi::reason::{Reason, ReasonCode};
@@ -33,7 +34,7 @@ impl FolderError {
     pub fn reason(&self, folder: &FolderInput) -> Reason {
         let code = match self {
             Self::Missing => ReasonCode::InputLost,
-            Self::Read(_) => ReasonCode::InputCorrupt,
+            Self::Read(error) => reads::reason(&reads::classify(error)).code,
             Self::Manifest(ManifestError::UnsafePath(_)) => ReasonCode::UnsafePath,
             Self::Manifest(ManifestError::Invalid(_)) | Self::Size { .. } => ReasonCode::InvalidTask,
         };
@@ -51,7 +52,8 @@ impl ArtifactStore {
     /// Returns the validated parts of a stored folder input. A tar archive is its own only part. The parts need not be
     /// stored, and together are no longer than the input's `size_bytes`. Blocking.
     pub fn folder_parts(&self, folder: &FolderInput) -> Result<Manifest, FolderError> {
-        let source = self.source(&folder.digest)?.ok_or(FolderError::Missing)?;
+        let source = self.source(&folder.digest).inspect_err(|error| self.note_failure(&folder.digest, error))?;
+        let source = source.ok_or(FolderError::Missing)?;
         let read = |at: usize| source.read(at as u64).inspect_err(|error| self.note_failure(&folder.digest, error));
         let size_bytes = source.size_bytes();
         let mut bytes = read(0)?.to_vec();

@@ -56,7 +56,8 @@ impl ArtifactStore {
 
     fn lay_out_one(&self, folder: &Path, digest: &ContentDigest, copies: &PlainCopies) -> Result<(), PutError> {
         self.check_space()?;
-        let content = self.source(digest).map_err(PutError::Source)?;
+        let content = self.source(digest).inspect_err(|error| self.note_failure(digest, error));
+        let content = content.map_err(PutError::Source)?;
         let content = content.ok_or_else(|| PutError::Source(io::ErrorKind::NotFound.into()))?;
         let (draft, begun) = (folder.join(".draft"), copies.take(digest));
         let begun = begun.filter(|copy| std::fs::rename(&copy.path, &draft).is_ok());

@@ -77,7 +77,7 @@ impl ArtifactStore {
     pub fn put_file(&self, path: &Path, expected: ContentDigest) -> Result<Stored, PutError> {
         let mut file = File::open(path).map_err(PutError::Source)?;
         // Restart the grace period of an existing copy, because the caller pins it only later.
-        if self.touch(&expected) {
+        if self.touch_verified(&expected) {
             // The digest comes from a backend or a runner. Verify it, or a run could claim any stored content.
             let (mut hash, mut size_bytes) = (Hasher::default(), 0);
             each_chunk(&mut file, |chunk| {
@@ -132,6 +132,8 @@ impl ArtifactStore {
             std::fs::create_dir_all(folder)?;
             sync_path(&self.root().join("sha256"))?;
         }
+        // The collector compares this with the node's time, which the kernel's clock may differ from.
+        File::open(from)?.set_modified(node_api::time::internal::system_time())?;
         std::fs::set_permissions(from, std::fs::Permissions::from_mode(0o400))?;
 
         // Under the lock, only the first of two concurrent writers counts the artifact, and the collector cannot delete
@@ -141,13 +143,21 @@ impl ArtifactStore {
         let previous = self.find(digest);
         std::fs::rename(from, &to)?;
         // The previous layout keeps its objects until this one is durable.
-        let _replaced = self.catalog().replace(digest, summary);
-        self.altered().remove(digest);
+        let replaced = self.catalog().replace(digest, summary);
+        let was_altered = self.altered().remove(digest);
         if previous.is_none() {
             self.inner.count.fetch_add(1, Ordering::Relaxed);
             self.inner.bytes.fetch_add(size_bytes, Ordering::Relaxed);
         }
         drop(pins);
+
+        // A backup may have the previous layout.
+        if let Some(replaced) = &replaced {
+            self.objects().keep_waiting(&replaced.hold);
+        }
+        if was_altered || replaced.is_some() {
+            self.note_damage();
+        }
 
         self.note_refusal(None, *digest, None);
         sync_path(folder)?;

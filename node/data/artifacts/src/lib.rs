@@ -48,6 +48,9 @@ mod progress;
 pub mod projects;
 mod proof;
 mod protocol;
+mod readback;
+#[doc(hidden)]
+pub mod reads;
 mod release;
 mod room;
 pub mod routes;
@@ -78,6 +81,7 @@ pub use store::{ArtifactStore, StoreStats};
 pub mod internal {
     pub use crate::engine::Engine;
     pub use crate::objects::ObjectStore;
+    pub use crate::readback::{PinnedArtifacts, Readback};
     pub use crate::upkeep::Upkeep;
 }
 

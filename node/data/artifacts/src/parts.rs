@@ -4,7 +4,7 @@
 //! the run pins: a [`Label`], and one file for each chunk. The pins are the only record, and a restart reads the labels.
 
 use crate::error::PutError;
-use crate::pins::{PinOwner, ms_of};
+use crate::pins::PinOwner;
 use crate::store::ArtifactStore;
 use adapter_contract::chunks::{Part, PartName, StoreLink, StoreMessage};
 use adapter_contract::contract::RunKey;
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// No folder that a run saves has a link of this name.
 const LABEL_PATH: &str = ".";
@@ -83,7 +83,7 @@ impl ArtifactStore {
         let known = lock(&known);
         let labels = known.pages.values().filter(|label| parts.contains(&label.part));
         let written_ms = labels.map(|label| label.written_ms).max()?;
-        Some(Duration::from_millis(ms_of(SystemTime::now()).saturating_sub(written_ms)))
+        Some(Duration::from_millis(node_api::time::now_ms().saturating_sub(written_ms)))
     }
 
     /// Frees the space of those of these parts that were not delivered in full. Blocking.
@@ -159,7 +159,7 @@ impl RankService {
             Request::Put { digest } => run.put(&Chunk::new(digest, body.len() as u64), body)?,
             Request::Confirm => run.confirm(&decode_chunks(body)?)?,
             Request::Keep { part, page, pages, age_ms } => {
-                let written_ms = ms_of(SystemTime::now()).saturating_sub(age_ms);
+                let written_ms = node_api::time::now_ms().saturating_sub(age_ms);
                 self.keep(&parts, Label { part, page, pages, written_ms }, &decode_chunks(body)?)?;
             }
             Request::Manifest { digest, offset } => response.body = self.manifest_piece(&parts, &digest, offset)?,

@@ -49,7 +49,10 @@ impl ArtifactPort for Artifacts {
     }
 
     async fn open(&self, digest: &ContentDigest) -> Result<Option<Content>, ApiError> {
-        let failed = |error: std::io::Error| ApiError::new(Code::Internal, format!("failed to read {digest}: {error}"));
+        let failed = |error: std::io::Error| {
+            self.store.note_failure(digest, &error);
+            crate::reads::problem(&digest.to_string(), &crate::reads::classify(&error))
+        };
         self.store.open_content(digest).await.map_err(failed)
     }
 }

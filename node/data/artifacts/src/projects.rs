@@ -132,5 +132,4 @@ fn reads_from(held: Permissions, task: &TaskView, digest: &str) -> bool {
     (is_output && outputs) || (is_log && logs) || (outputs && logs)
 }
 
-#[cfg(test)]
-golden::tables!(binary: UPLOADS);
+node_storage::stored_tables!(binary: UPLOADS);

@@ -1,6 +1,7 @@
 //! Wire protocol for artifact transfers: a request header, a 9-byte response, then the remaining content. After a large
 //! transfer the receiver sends back one byte so the sender can time it; neither side depends on that byte.
 
+use adapter_files::store::{ReadError, ReadFault};
 use consensus_core::codec;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use serde::{Deserialize, Serialize};
@@ -165,7 +166,19 @@ pub(super) enum Answer {
     Denied,
 }
 
+/// The status of a member whose store is unavailable. Earlier releases do not know it, and retry as after a broken stream.
+const UNAVAILABLE: u8 = 3;
+
 impl Answer {
+    /// Reports a failed read. [`Self::read`] returns an outage as a [`ReadError`], and a loss as `Missing`.
+    pub async fn write_failure(error: &std::io::Error, to: &mut (impl AsyncWrite + Unpin)) -> std::io::Result<()> {
+        match crate::reads::classify(error).fault {
+            ReadFault::Unavailable => to.write_all(&[UNAVAILABLE, 0, 0, 0, 0, 0, 0, 0, 0]).await?,
+            ReadFault::Lost | ReadFault::Malformed => Self::Missing.write(to).await?,
+        }
+        to.shutdown().await
+    }
+
     pub async fn write(self, to: &mut (impl AsyncWrite + Unpin + ?Sized)) -> std::io::Result<()> {
         let (code, size) = match self {
             Self::Here { size_bytes } => (0, size_bytes),
@@ -185,12 +198,29 @@ impl Answer {
             0 => Ok(Self::Here { size_bytes: u64::from_be_bytes(size) }),
             1 => Ok(Self::Missing),
             2 => Ok(Self::Denied),
+            UNAVAILABLE => {
+                Err(ReadError::new(ReadFault::Unavailable, "the region that has the data cannot read its store").into())
+            }
             other => Err(std::io::Error::new(
                 std::io::ErrorKind::InvalidData,
-                format!("unknown response code {other}: expected 0, 1 or 2"),
+                format!("unknown response code {other}: expected 0 to 3"),
             )),
         }
     }
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn a_peer_learns_whether_a_copy_is_unavailable_or_lost() {
+    let mut sent = Vec::new();
+    for fault in [ReadFault::Unavailable, ReadFault::Lost] {
+        Answer::write_failure(&ReadError::new(fault, "the cause").into(), &mut sent).await.unwrap();
+    }
+
+    let mut received = sent.as_slice();
+    let outage = Answer::read(&mut received).await.unwrap_err();
+    assert_eq!(ReadError::fault_of(&outage), Some(ReadFault::Unavailable));
+    assert_eq!(Answer::read(&mut received).await.unwrap(), Answer::Missing);
 }
 
 #[test]

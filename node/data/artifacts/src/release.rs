@@ -1,7 +1,8 @@
-//! Releases one artifact of a pin, for content that is replaced too often to wait for the collector.
+//! Removes single artifacts without waiting for the collector, and decides what becomes of their chunks in an engine.
 
 use crate::objects::{remove_file, sync_path};
 use crate::pins::{PinOwner, Pins};
+use crate::projects::ProjectArtifacts;
 use crate::store::ArtifactStore;
 use cpi::ids::ContentDigest;
 use std::borrow::Cow;
@@ -9,18 +10,53 @@ use std::io;
 use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// What becomes of a removed artifact's chunks in an engine. Those that other artifacts hold stay in any case.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Disposal {
+    /// They wait, so that a backup can still be restored.
+    Wait,
+    /// They go at once, unless they wait for another artifact.
+    Superseded,
+    /// They go at once.
+    Purge,
+}
+
+impl ProjectArtifacts {
+    /// See [`ArtifactStore::purging`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn purging(&self) -> Self {
+        Self { store: self.store.purging(), ..self.clone() }
+    }
+}
+
 impl ArtifactStore {
+    /// A handle whose removals leave no chunk waiting in an engine.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn purging(&self) -> Self {
+        Self { disposal: Disposal::Purge, ..self.clone() }
+    }
+
+    /// Deletes an artifact unless a pin names it or a writer is about to pin it, and returns its size. Blocking.
+    #[doc(hidden)]
+    pub fn remove_if_unused(&self, digest: &ContentDigest) -> io::Result<u64> {
+        self.remove_unused(self.pins(), digest)
+    }
+
     /// Whether `owner`'s pin names `digest`.
     pub fn is_pinned_by(&self, owner: PinOwner, digest: &ContentDigest) -> bool {
         self.pins().get(&owner).is_some_and(|pin| pin.digests.contains(digest))
     }
 
-    /// Removes `digest` from `owner`'s pin, and deletes the artifact unless another pin names it. Transfers in flight
-    /// continue on their open streams. Blocking.
+    /// Removes `digest` from `owner`'s pin, and deletes the artifact unless another pin names it. Its chunks do not wait
+    /// in an engine. Transfers in flight continue on their open streams. Blocking.
     pub fn release(&self, owner: PinOwner, digest: &ContentDigest) -> io::Result<()> {
         let mut pins = self.pins();
         self.unpin_one(&mut pins, owner, digest)?;
-        self.remove_unpinned(pins, digest).map(drop)
+
+        let disposal = if self.disposal == Disposal::Wait { Disposal::Superseded } else { self.disposal };
+        Self { disposal, ..self.clone() }.remove_unpinned(pins, digest).map(drop)
     }
 
     pub(super) fn unpin_one(&self, pins: &mut Pins, owner: PinOwner, digest: &ContentDigest) -> io::Result<()> {
@@ -44,6 +80,7 @@ impl ArtifactStore {
         self.paths(digest).iter().try_for_each(|path| remove_file(path))?;
         let summary = self.catalog().replace(digest, None);
         let archive = self.catalog().take_archive(digest);
+        self.altered().remove(digest);
 
         subtract(&self.inner.count, 1);
         subtract(&self.inner.bytes, size_bytes);
@@ -52,6 +89,12 @@ impl ArtifactStore {
         drop(pins);
 
         if let Some(summary) = summary {
+            match self.disposal {
+                Disposal::Wait => self.objects().keep_waiting(&summary.hold),
+                Disposal::Superseded => {}
+                Disposal::Purge => self.objects().waiting.unmark(&summary.hold.ids()),
+            }
+
             // Otherwise a power cut could bring the layout back without its objects.
             path.parent().map_or(Ok(()), sync_path)?;
             drop(summary);

@@ -3,6 +3,8 @@
 mod chunks;
 
 use crate::projects::{ProjectArtifacts, may_read};
+use crate::reads;
+use crate::verify::ReadBudget;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header};
@@ -12,11 +14,14 @@ use cpi::ids::ContentDigest;
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_api::access::Permission;
 use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts, StoredView};
-use node_api::problem::ApiError;
+use node_api::problem::{ApiError, Code};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path};
 use node_http::state::AppState;
 use utoipa_axum::router::OpenApiRouter;
+
+/// A failed read ends the connection this much later, so that the bytes before it still reach the client.
+const FLUSH_TIME: std::time::Duration = std::time::Duration::from_millis(200);
 
 fn digest_of(text: &str) -> Result<ContentDigest, ApiError> {
     text.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("digest", error.to_string()))
@@ -47,8 +52,28 @@ async fn readable_size(state: &AppState, caller: &Caller, digest: &ContentDigest
     Ok(if may_read(state, caller, digest).await? { port.size(digest) } else { None })
 }
 
+/// Like [`readable_size`], if the stored bytes are good enough that the caller need not send them.
+async fn reusable_size(
+    state: &AppState,
+    caller: &Caller,
+    digest: ContentDigest,
+    budget: &mut ReadBudget,
+) -> Result<Option<u64>, ApiError> {
+    let size = readable_size(state, caller, &digest).await?;
+    let Some(artifacts) = state.extension::<ProjectArtifacts>().filter(|_| size.is_some()) else { return Ok(size) };
+
+    let store = artifacts.store.clone();
+    let mut left = *budget;
+    let verify = move || (store.verify_for_reuse(&digest, &mut left), left);
+    let verified = node_telemetry::internal::spawn_blocking(verify).await;
+    let (is_intact, left) = verified.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
+
+    *budget = left;
+    Ok(size.filter(|_| is_intact))
+}
+
 /// Uploads an artifact under its digest. Content that does not match the digest is refused. Idempotent; a stored
-/// copy that is known to be corrupt is replaced.
+/// copy that is corrupt is replaced.
 #[utoipa::path(put, path = "/v1/artifacts/{digest}", tag = "artifacts",
     request_body(content = String, content_type = "application/octet-stream"),
     params(("digest" = String, Path, description = "`sha256:` and 64 hexadecimal digits")),
@@ -64,7 +89,7 @@ pub async fn put(
     let expected = digest_of(&digest)?;
     let project = creator.owner(&state, Permission::Submit)?.project;
     // Anyone else must send the content, even if another project has stored it.
-    if let Some(size_bytes) = readable_size(&state, &creator.caller, &expected).await? {
+    if let Some(size_bytes) = reusable_size(&state, &creator.caller, expected, &mut ReadBudget::unlimited()).await? {
         return Ok((StatusCode::OK, Json(StoredView { digest, size_bytes })));
     }
     let (_, size_bytes) = store(&state, project, body, Some(expected)).await?;
@@ -109,9 +134,10 @@ pub async fn missing(
         return Err(ApiError::parameter("digests", format!("expected at most {DIGESTS_MAX}")));
     }
     let mut missing = Vec::new();
+    let mut budget = ReadBudget::default();
     for digest in digests {
         tokio::task::coop::consume_budget().await;
-        if readable_size(&state, &caller, &digest_of(&digest)?).await?.is_none() {
+        if reusable_size(&state, &caller, digest_of(&digest)?, &mut budget).await?.is_none() {
             missing.push(digest);
         }
     }
@@ -128,7 +154,7 @@ pub async fn head(
     Path(digest): Path<String>,
 ) -> Result<Response, ApiError> {
     let digest = digest_of(&digest)?;
-    let size = readable_size(&state, &caller, &digest).await?;
+    let size = reusable_size(&state, &caller, digest, &mut ReadBudget::default()).await?;
     let size = size.ok_or_else(|| ApiError::not_found(format!("artifact {digest}")))?;
     let mut response = StatusCode::OK.into_response();
     response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(size));
@@ -161,7 +187,18 @@ pub async fn get(
     let (from, end) = range_of(&headers, size)?;
     content.skip_to(from);
     let mut records = state.extension::<ProjectArtifacts>().filter(|_| end == size).map(|it| it.records.clone());
-    let pieces = content.into_stream().scan(end - from, move |left, piece| {
+    let store = state.extension::<ProjectArtifacts>().map(|it| it.store.clone());
+    let note_failure = move |error: &std::io::Error| store.iter().for_each(|store| store.note_failure(&digest, error));
+
+    // Only a failure before the headers can be described. A client whose body breaks resumes, and then gets this one.
+    let first = content.read().await.inspect_err(&note_failure);
+    let first = first.map_err(|error| reads::problem(&digest.to_string(), &reads::classify(&error)))?;
+    let rest = content.into_stream().inspect_err(note_failure).or_else(|error| async move {
+        tokio::time::sleep(FLUSH_TIME).await;
+        Err::<bytes::Bytes, _>(error)
+    });
+
+    let pieces = futures::stream::iter(first.map(Ok)).chain(rest).scan(end - from, move |left, piece| {
         let is_wanted = *left > 0;
         let piece = piece.map(|mut piece| {
             piece.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
@@ -237,5 +274,9 @@ pub fn router() -> OpenApiRouter<AppState> {
     ]
     .layer(axum::middleware::from_fn(announce_close))
     .layer(axum::extract::DefaultBodyLimit::disable())
-    .merge(node_http::routes![missing => AnyProject(Submit)])
+    .merge(node_http::routes![
+        missing => AnyProject(Submit),
+        crate::engine::routes::claim => Region(Adapters),
+        crate::engine::routes::empty => Region(Adapters),
+    ])
 }

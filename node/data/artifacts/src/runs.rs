@@ -12,6 +12,7 @@ use adapter_contract::sync::lock;
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use adapter_files::store::{Chunk, ChunkKey, ChunkSink, ChunkSource, Direct, FolderManifest, Naming, RunStore};
 use cpi::ids::ContentDigest;
+use node_api::time::internal::system_time;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -103,7 +104,7 @@ impl ArtifactStore {
             let resumed = Arc::new(Mutex::new(self.resume_session(key)));
             Arc::clone(lock(sessions).entry(key).or_insert(resumed))
         });
-        lock(&session).used = SystemTime::now();
+        lock(&session).used = system_time();
         session
     }
 
@@ -123,7 +124,7 @@ impl ArtifactStore {
             hold: self.objects().hold(),
             awaited: HashMap::new(),
             committed,
-            used: SystemTime::now(),
+            used: system_time(),
         }
     }
 

@@ -29,6 +29,7 @@ type DeleteCopy = dyn Fn(MemberId, TaskId) -> bool + Send + Sync;
 pub struct ArtifactServer {
     pub(super) store: ArtifactStore,
     takes_part: Arc<TakesPart>,
+    is_excluded: Arc<TakesPart>,
     decides: Arc<Decides>,
     note_copy: Arc<NoteCopy>,
     delete_copy: Arc<DeleteCopy>,
@@ -44,6 +45,7 @@ impl ArtifactServer {
         Self {
             store,
             takes_part: Arc::new(takes_part),
+            is_excluded: Arc::new(|_, _| false),
             decides: Arc::new(|_, _| false),
             note_copy: Arc::new(|_, _| false),
             delete_copy: Arc::new(|_, _| false),
@@ -57,6 +59,13 @@ impl ArtifactServer {
     #[must_use]
     pub fn with_deciders(self, decides: impl Fn(MemberId, RunKey) -> bool + Send + Sync + 'static) -> Self {
         Self { decides: Arc::new(decides), ..self }
+    }
+
+    /// Sends nothing of a task to a member for which `is_excluded` returns true, whatever the pins allow.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn excluding(self, is_excluded: impl Fn(MemberId, TaskId) -> bool + Send + Sync + 'static) -> Self {
+        Self { is_excluded: Arc::new(is_excluded), ..self }
     }
 
     /// Calls `note` when a member confirms that it holds a task's inputs. `note` returns whether the confirmation was
@@ -131,6 +140,10 @@ impl ArtifactServer {
 
     /// Whether `member` may read `digest` for `task`.
     pub(super) async fn allows(&self, member: MemberId, task: TaskId, digest: ContentDigest) -> std::io::Result<bool> {
+        if (self.is_excluded)(member, task) {
+            return Ok(false);
+        }
+
         // Use a blocking thread: the pins lock is held while a pin is written to disk.
         let store = self.store.clone();
         let find = move || {
@@ -180,6 +193,14 @@ impl ArtifactServer {
         stream.shutdown().await
     }
 
+    /// Also reads the first piece, so that a receiver that resumes after a failed read learns its cause.
+    async fn open_at(&self, ask: Ask) -> std::io::Result<Option<(crate::Content, Option<Bytes>)>> {
+        let Some(mut content) = self.store.open_content(&ask.digest).await? else { return Ok(None) };
+        content.skip_to(ask.offset);
+        let first = content.read().await?;
+        Ok(Some((content, first)))
+    }
+
     async fn send(
         &self,
         from: MemberId,
@@ -187,8 +208,14 @@ impl ArtifactServer {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin + Send),
     ) -> std::io::Result<u64> {
         let allowed = self.allows(from, ask.task, ask.digest).await?;
-        let content = if allowed { self.store.open_content(&ask.digest).await? } else { None };
-        let Some(mut content) = content else {
+        let opened = match if allowed { self.open_at(ask).await } else { Ok(None) } {
+            Ok(opened) => opened,
+            Err(error) => {
+                self.store.note_failure(&ask.digest, &error);
+                return Answer::write_failure(&error, stream).await.map(|()| 0);
+            }
+        };
+        let Some((mut content, mut next)) = opened else {
             if !allowed {
                 tracing::warn!(member = %from, task_id = %ask.task, digest = %ask.digest, "denied unauthorized artifact request");
             }
@@ -198,13 +225,13 @@ impl ArtifactServer {
             return Ok(0);
         };
         Answer::Here { size_bytes: content.size_bytes() }.write(stream).await?;
-        content.skip_to(ask.offset);
         let run = self.run_with(ask.task, ask.digest).await?;
         let (mut sent, begun, limits) = (0, Instant::now(), self.store.limits());
-        while let Some(piece) = content.read().await.inspect_err(|error| self.store.note_failure(&ask.digest, error))? {
+        while let Some(piece) = next {
             limits.send.write(stream, &piece).await?;
             sent += piece.len() as u64;
             run.into_iter().for_each(|run| (self.note_egress)(run, piece.len() as u64));
+            next = content.read().await.inspect_err(|error| self.store.note_failure(&ask.digest, error))?;
         }
         stream.shutdown().await?;
         // The data may still be buffered, so only the receiver's acknowledgement marks the end of the transfer.

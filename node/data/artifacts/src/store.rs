@@ -4,8 +4,9 @@
 use crate::chunked::partial::{JOURNAL, Journals};
 use crate::eviction::Evictor;
 use crate::layout::Catalog;
-use crate::objects::{ChunkLost, ObjectStore, Objects, if_found};
+use crate::objects::{ObjectStore, Objects, SavedDamage, if_found, is_chunk_lost};
 use crate::pins::{Pin, PinOwner, Pins, now_ms, read_pins};
+use crate::release::Disposal;
 use crate::room::Refusals;
 use crate::usage::ProjectBytes;
 use adapter_contract::contract::RunKey;
@@ -24,7 +25,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
-use std::time::SystemTime;
 
 /// Extension of encrypted files. Files without it are plaintext, written by a release without encryption.
 const SEALED: &str = "sealed";
@@ -50,6 +50,8 @@ pub struct ArtifactStore {
     pub(super) inner: Shared<Inner>,
     /// Writes through this handle are refused below this much free disk space.
     pub(super) free_bytes_min: u64,
+    /// What becomes of the chunks of the artifacts that are removed through this handle.
+    pub(super) disposal: Disposal,
 }
 
 #[derive(Debug)]
@@ -59,6 +61,7 @@ pub(super) struct Inner {
     pins: Mutex<Pins>,
     /// Artifacts found to be corrupt. The next upload or fetch replaces them.
     altered: Mutex<BTreeSet<ContentDigest>>,
+    pub(super) saved_damage: Mutex<SavedDamage>,
     drafts: AtomicU64,
     /// Number and total size of artifacts, counted at startup and updated incrementally.
     pub(super) count: AtomicU64,
@@ -112,7 +115,7 @@ impl ArtifactStore {
         let inner = Inner {
             ledger: Ledger::of(&root).keeping(free_bytes_min),
             evictors: OnceLock::new(),
-            objects: Arc::new(Objects::new(root.join("objects"), &keys)),
+            objects: Arc::new(Objects::open(&root, &keys).map_err(unusable)?),
             catalog: Catalog::default(),
             journals: Journals::default(),
             parts: Default::default(),
@@ -121,6 +124,7 @@ impl ArtifactStore {
             keys,
             pins: Mutex::new(pins),
             altered: Mutex::default(),
+            saved_damage: Mutex::default(),
             drafts: 0.into(),
             count: 0.into(),
             bytes: 0.into(),
@@ -134,8 +138,8 @@ impl ArtifactStore {
             task_projects: Default::default(),
         };
 
-        let store = Self { inner: Shared::new(inner), free_bytes_min };
-        store.load(&files).and_then(|()| store.load_partials()).map_err(unusable)?;
+        let store = Self { inner: Shared::new(inner), free_bytes_min, disposal: Disposal::Wait };
+        store.load(&files).and_then(|()| store.load_damage()).and_then(|()| store.load_partials()).map_err(unusable)?;
         store.inner.evictors.get_or_init(|| Evictor::register(&store));
         Ok(store)
     }
@@ -180,6 +184,18 @@ impl ArtifactStore {
         self.objects().engine.get_or_init(|| engine);
     }
 
+    /// Sets for how long the chunks of deleted artifacts stay in an engine.
+    #[doc(hidden)]
+    pub fn set_keep_deleted_ms(&self, ms: u64) {
+        self.objects().waiting.set_kept_ms(ms);
+    }
+
+    /// The number of chunks that stay in the engine only for backups. Blocking.
+    #[doc(hidden)]
+    pub fn waiting_chunks(&self) -> u64 {
+        self.objects().waiting_count()
+    }
+
     /// Sets the size limits that [`Self::put_file`] enforces per file and for the whole store.
     #[must_use]
     pub fn bounded(self, object_bytes_max: u64, total_bytes_max: u64) -> Self {
@@ -192,7 +208,7 @@ impl ArtifactStore {
     /// must leave free, because storing them is what allows a run's folder to be deleted.
     #[must_use]
     pub fn for_results(&self) -> Self {
-        Self { inner: self.inner.clone(), free_bytes_min: self.free_bytes_min.min(RESULTS_FREE_BYTES_MIN) }
+        Self { free_bytes_min: self.free_bytes_min.min(RESULTS_FREE_BYTES_MIN), ..self.clone() }
     }
 
     /// Sets [`Self::results_ms`].
@@ -281,9 +297,14 @@ impl ArtifactStore {
 
     /// If a read failed because the artifact is corrupt, marks it so that the next upload or fetch replaces it.
     pub(super) fn note_failure(&self, digest: &ContentDigest, error: &io::Error) {
-        if error.kind() == io::ErrorKind::InvalidData && !ChunkLost::is_cause_of(error) {
+        if error.kind() != io::ErrorKind::InvalidData {
+            return;
+        }
+
+        if !is_chunk_lost(error) {
             self.altered().insert(*digest);
         }
+        self.note_damage();
     }
 
     /// Restarts an artifact's grace period and returns true if it is stored and can be opened. Returns false for one
@@ -296,7 +317,7 @@ impl ArtifactStore {
         let mut pins = self.pins();
         let found = self.find(digest).filter(|_| opens);
         if let Some(Ok(file)) = found.as_ref().map(File::open) {
-            let _ = file.set_modified(SystemTime::now());
+            let _ = file.set_modified(node_api::time::internal::system_time());
             pins.claimed.insert(*digest);
         }
         found.is_some()

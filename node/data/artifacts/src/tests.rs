@@ -2,6 +2,7 @@
 
 mod chunks;
 mod crashes;
+mod custody;
 mod encryption;
 mod folders;
 mod parts;

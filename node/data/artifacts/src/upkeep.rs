@@ -6,13 +6,12 @@ use crate::store::{ArtifactStore, digest_at, stored_files};
 use adapter_contract::sync::lock;
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use cpi::ids::ContentDigest;
+use node_storage::gate::{self, Action};
 use std::io;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 const SURVEY_EVERY: Duration = Duration::from_secs(6 * 3600);
-/// A node that was started on an old backup or by mistake has this long before it deletes the engine's unknown objects.
-const ENGINE_SWEEP_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// An earlier release cannot read chunks, so files stay whole for this long after an upgrade.
 const MIGRATION_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// The file whose time is the start of that period.
@@ -21,7 +20,7 @@ const MIGRATION_MARKER: &str = "upgraded";
 /// Called between steps. An error ends the work.
 pub(crate) type Proceed<'a> = &'a (dyn Fn() -> io::Result<()> + Sync);
 
-/// Where a survey deletes the objects that nothing holds.
+/// Where a survey gives up the objects that nothing holds. In an engine they wait first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sweep {
     Nowhere,
@@ -33,14 +32,30 @@ pub(crate) enum Sweep {
 #[derive(Debug)]
 pub struct Upkeep {
     store: ArtifactStore,
-    started: Instant,
-    surveyed: Mutex<Option<Instant>>,
+    surveyed: Mutex<Option<Survey>>,
+    migrated: Mutex<Option<Instant>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Survey {
+    ended: Instant,
+    /// The engine's count of doubts at its beginning.
+    doubts: u64,
+    sweep: Sweep,
+}
+
+impl Drop for Upkeep {
+    fn drop(&mut self) {
+        if let Err(error) = self.store.save_damage().and(self.store.objects().waiting.save(true)) {
+            tracing::warn!(%error, "failed to store the lists of damaged and waiting chunks");
+        }
+    }
 }
 
 impl Upkeep {
     /// Call this after the store has its engine.
     pub fn new(store: ArtifactStore) -> Self {
-        Self { store, started: Instant::now(), surveyed: Mutex::default() }
+        Self { store, surveyed: Mutex::default(), migrated: Mutex::default() }
     }
 
     /// Deletes the chunks that are no longer used. Call it every few seconds.
@@ -48,35 +63,57 @@ impl Upkeep {
         let store = &self.store;
         store.catalog().drop_cache();
         store.objects().purge();
+        let saved = store.save_damage().and(store.objects().waiting.save(false));
 
         // The standby shares the engine. The flush fails if it has taken over.
         let pins = store.root().join("pins");
-        store.objects().purge_engine(&|| proceed().and_then(|()| adapter_files::mirror::flush(&pins)))
+        store.objects().purge_engine(&|| proceed().and_then(|()| adapter_files::mirror::flush(&pins))).and(saved)
     }
 
     /// Does the rest of what is due, which can take hours. No unknown object is deleted while the node `is_restoring`.
     pub fn maintain(&self, is_restoring: bool, proceed: Proceed<'_>) -> io::Result<()> {
         let store = &self.store;
-        let is_due = lock(&self.surveyed).is_none_or(|at| at.elapsed() >= SURVEY_EVERY);
-        if is_due {
-            let sweep = match self.started.elapsed() {
-                _ if is_restoring => Sweep::Nowhere,
-                uptime if uptime < ENGINE_SWEEP_AFTER => Sweep::Disk,
-                _ => Sweep::Everywhere,
-            };
-            store.survey(sweep, proceed)?;
-            *lock(&self.surveyed) = Some(Instant::now());
+        self.survey_if_due(is_restoring, proceed)?;
 
+        let is_migrating = lock(&self.migrated).is_none_or(|at| at.elapsed() >= SURVEY_EVERY);
+        if is_migrating && gate::allows(Action::MoveChunks) {
             if self.is_migration_due()? {
                 store.migrate(proceed)?;
             }
+            *lock(&self.migrated) = Some(Instant::now());
         }
-        store.objects().relocate(&store.promise_as_needed(), proceed)?;
 
         match store.objects().engine.get() {
-            Some(engine) if engine.is_retiring() && !is_restoring && store.catalog().is_complete() => engine.retire(),
-            _ => Ok(()),
+            Some(engine) if engine.is_retiring() && engine.is_needed() => {
+                store.objects().copy_to_disk(&**engine, &store.promise_as_needed(), proceed)?;
+                if is_restoring || !store.catalog().is_complete() { Ok(()) } else { engine.retire(proceed) }
+            }
+            _ => store.objects().move_to_engine(proceed),
         }
+    }
+
+    fn survey_if_due(&self, is_restoring: bool, proceed: Proceed<'_>) -> io::Result<()> {
+        let objects = self.store.objects();
+        let doubts = objects.apply_doubts();
+        let sweep = match objects.engine.get() {
+            _ if is_restoring => Sweep::Nowhere,
+            Some(engine) if engine.is_foreign() => Sweep::Disk,
+            _ => Sweep::Everywhere,
+        };
+
+        let last = *lock(&self.surveyed);
+        if last.is_some_and(|last| last.ended.elapsed() < SURVEY_EVERY && last.doubts == doubts && last.sweep == sweep)
+        {
+            return Ok(());
+        }
+
+        self.store.survey(sweep, proceed)?;
+        if last.is_none() {
+            self.store.recheck_damage(proceed)?;
+        }
+        objects.note_misplaced();
+        *lock(&self.surveyed) = Some(Survey { ended: Instant::now(), doubts, sweep });
+        self.store.save_damage()
     }
 
     fn is_migration_due(&self) -> io::Result<bool> {
@@ -84,7 +121,8 @@ impl Upkeep {
         if !marker.exists() {
             std::fs::write(&marker, [])?;
         }
-        let age = marker.metadata()?.modified()?.elapsed().unwrap_or_default();
+        let age =
+            node_api::time::internal::system_time().duration_since(marker.metadata()?.modified()?).unwrap_or_default();
         Ok(age >= MIGRATION_AFTER || self.store.objects().active_engine().is_some())
     }
 }

@@ -1,16 +1,66 @@
 //! Checks the local copy of an artifact by reading all of it.
 
-use crate::objects::{ChunkLost, THREADS};
+use crate::objects::{THREADS, is_chunk_lost};
 use crate::store::ArtifactStore;
 use adapter_files::store::{Hasher, for_each};
 use cpi::ids::ContentDigest;
 use node_storage::encrypted::cipher::PIECE_BYTES;
 use node_storage::encrypted::content::Source;
 use std::io;
+use std::time::{Duration, Instant};
 
 type Pace<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
 
+/// How much one request may read to verify what a client wants to reuse without sending it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReadBudget {
+    bytes: u64,
+    until: Option<Instant>,
+}
+
+impl ReadBudget {
+    /// For a client that is sending the bytes anyway.
+    pub fn unlimited() -> Self {
+        Self { bytes: u64::MAX, until: None }
+    }
+}
+
+impl Default for ReadBudget {
+    fn default() -> Self {
+        Self { bytes: 128 << 20, until: Some(Instant::now() + Duration::from_secs(3)) }
+    }
+}
+
 impl ArtifactStore {
+    /// Like [`Self::touch`], for a caller that has the bytes and drops them only if the stored ones are intact.
+    pub(crate) fn touch_verified(&self, digest: &ContentDigest) -> bool {
+        self.touch(digest) && self.verify(digest).unwrap_or(false)
+    }
+
+    /// Whether the artifact can stand in for content that is not sent, as far as is known without reading it.
+    pub(crate) fn is_reusable(&self, digest: &ContentDigest) -> bool {
+        let objects = self.objects();
+        if objects.engine.get().is_none() || self.catalog().get(digest).is_none() {
+            return self.has(digest);
+        }
+
+        let rows = self.read_table(digest).map(|table| table.rows);
+        self.has(digest) && rows.is_ok_and(|rows| rows.iter().all(|(chunk, id)| objects.can_read(*id, chunk)))
+    }
+
+    /// Like [`Self::is_reusable`], and reads the artifact too if `budget` allows. Blocking.
+    pub(crate) fn verify_for_reuse(&self, digest: &ContentDigest, budget: &mut ReadBudget) -> bool {
+        if !self.is_reusable(digest) {
+            return false;
+        }
+        let Some(left) = budget.bytes.checked_sub(self.size(digest).unwrap_or(0)) else { return true };
+        budget.bytes = left;
+
+        let is_late = || budget.until.is_some_and(|until| Instant::now() > until);
+        let mut pace = |_| if is_late() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) };
+        is_late() || self.verify_paced(digest, &mut pace).unwrap_or_else(|_| is_late() && self.has(digest))
+    }
+
     /// Whether the artifact is stored and intact. If it is damaged, it counts as absent until a fetch or an upload has
     /// replaced the damaged chunks. Blocking.
     ///
@@ -30,8 +80,11 @@ impl ArtifactStore {
             pace(bytes)
         };
 
-        match self.read_through(digest, &mut while_stored) {
-            Ok(()) => Ok(self.has(digest)),
+        let verdict = match self.read_through(digest, &mut while_stored) {
+            Ok(()) => {
+                self.altered().remove(digest);
+                Ok(self.has(digest))
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error)
                 if error.kind() == io::ErrorKind::InvalidData || error.raw_os_error() == Some(nix::libc::EIO) =>
@@ -41,7 +94,10 @@ impl ArtifactStore {
                 Ok(false)
             }
             Err(error) => Err(error),
-        }
+        };
+
+        self.note_damage();
+        verdict
     }
 
     /// Lost chunks are recorded and skipped, so that one fetch can replace them all.
@@ -60,8 +116,7 @@ impl ArtifactStore {
         let threads = if self.objects().engine.get().is_some() { THREADS } else { 1 };
         for rows in view.layout.table.rows.chunks(threads) {
             for_each(rows, threads, &|(chunk, id)| match self.objects().read(*id, chunk) {
-                // Whatever its kind, this is no fault of the layout.
-                Err(error) if !ChunkLost::is_cause_of(&error) => Err(io::Error::other(error)),
+                Err(error) if !is_chunk_lost(&error) => Err(error),
                 _ => Ok(()),
             })?;
             pace(rows.iter().map(|(chunk, _)| chunk.size_bytes).sum())?;

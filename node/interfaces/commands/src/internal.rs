@@ -12,6 +12,12 @@ pub mod adapter {
     pub use crate::adapter::{CASES, COLUMNS, SERVERS, VOLUMES, add, show};
 }
 
+/// `causeway storage`.
+#[cfg(target_os = "linux")]
+pub mod storage {
+    pub use crate::storage::{StorageCommand, run};
+}
+
 /// Parts of `causeway worker`.
 #[cfg(target_os = "linux")]
 pub mod worker {

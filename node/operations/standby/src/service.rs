@@ -19,6 +19,7 @@ use futures::future::BoxFuture;
 use node_api::audit::AuditEntry;
 use node_api::problem::{ApiError, Code};
 use node_api::standby::{StandbyInvitation, StandbyPeer, StandbyStatus};
+use node_api::time::internal::timestamp;
 use node_config::{NodeConfig, StandbySection};
 use node_http::audit::AuditLog;
 use node_membership::witness::COPY;
@@ -197,8 +198,7 @@ impl Standby {
 
     pub(crate) fn audit(&self, event: &str, other_node: &str) {
         let Some(log) = self.0.region.get().and_then(|region| region.audit.as_ref()) else { return };
-        let mut entry =
-            AuditEntry { event: Some(event.to_owned()), time: jiff::Timestamp::now(), ..Default::default() };
+        let mut entry = AuditEntry { event: Some(event.to_owned()), time: timestamp(), ..Default::default() };
         let (origin, generation) = self.0.driver.state().tenure();
         entry.detail.insert("other_node".to_owned(), other_node.into());
         entry.detail.insert("generation".to_owned(), generation.into());
@@ -322,6 +322,12 @@ impl Standby {
         let _ = self.0.driver.mode.subscribe().wait_for(|mode| *mode == Mode::Standby).await;
     }
 
+    /// Whether this process began as the standby, and has replaced the other node.
+    #[doc(hidden)]
+    pub fn has_taken_over(&self) -> bool {
+        self.0.has_taken_over.load(Ordering::Relaxed)
+    }
+
     /// Whether this node is the standby, or must become it.
     pub fn is_demoted(&self) -> bool {
         self.0.driver.current_mode() == Mode::Standby
@@ -369,7 +375,7 @@ impl Standby {
         self.listen().map_err(|error| conflict(error.to_string()))?;
         let ip = self.0.region.get().and_then(|region| region.ip);
         let address = driver.local.info(&ip.map_or_else(|| "localhost".to_owned(), host_text)).address;
-        let (secret, expires_at) = (Secret::random(), jiff::Timestamp::now() + ttl);
+        let (secret, expires_at) = (Secret::random(), timestamp() + ttl);
         let token = join::token(&address, &secret);
         driver.drive(|core, _| {
             core.stored.invitation = Some((secret, expires_at));

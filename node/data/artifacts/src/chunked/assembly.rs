@@ -8,7 +8,7 @@ use super::plan::{Place, Plan};
 use crate::draft::DraftLock;
 use crate::error::PutError;
 use crate::layout::{Folder, Layout};
-use crate::objects::{ChunkLost, ObjectId, THREADS};
+use crate::objects::{ObjectId, THREADS, is_chunk_lost};
 use crate::plain::PlainCopy;
 use crate::room::Promise;
 use crate::store::ArtifactStore;
@@ -117,7 +117,7 @@ impl Assembly {
 
             let batch = std::mem::take(&mut self.batch);
             let read = for_each(&batch, THREADS, &|step| match self.read(step) {
-                Err(error) if ChunkLost::is_cause_of(&error) => Ok(()),
+                Err(error) if is_chunk_lost(&error) => Ok(()),
                 other => other,
             });
             read.map_err(PutError::Source)?;

@@ -81,7 +81,7 @@ impl ArtifactFetcher {
                 }
                 Err(ListFailure::Unopened(source) | ListFailure::Broken(source)) => source,
             };
-            if tries >= TRIES {
+            if tries >= TRIES || crate::reads::outage(&source).is_some() {
                 return Err(FetchError::Unreachable { member, digest: wanted.digest, source });
             }
             tokio::time::sleep(BACK_OFF * (1_u32 << (tries - 1))).await;
@@ -108,6 +108,7 @@ impl ArtifactFetcher {
             Ok(Answer::Missing) => return Err(ListFailure::Refused(FetchError::Missing { member, digest })),
             Ok(Answer::Denied) => return Err(ListFailure::Refused(FetchError::Denied { member, digest })),
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(ListFailure::Broken(error)),
+            Err(error) if crate::reads::outage(&error).is_some() => return Err(ListFailure::Broken(error)),
             Err(_) if self.opener.may_lack(member, capability) => return Err(ListFailure::Unanswered),
             Err(error) => return Err(ListFailure::Broken(error)),
         };

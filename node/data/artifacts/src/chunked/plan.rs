@@ -77,7 +77,7 @@ impl Plan {
                 continue;
             }
             self.hold.add(*id, chunk.size_bytes);
-            if store.objects().has(*id, chunk) {
+            if store.objects().can_read(*id, chunk) {
                 lacking.remove(chunk);
                 self.places.insert(*chunk, Place::Object(*id));
             }
@@ -96,7 +96,7 @@ impl Plan {
         let Some(list) = store.read_list(base, Some(scope)) else { return 0 };
         let is_useful = self.bases.len() < BASES_MAX && list.iter().any(|chunk| lacking.contains(&chunk));
         if is_useful
-            && store.has(base)
+            && store.is_reusable(base)
             && let Ok(Some(source)) = store.source(base)
         {
             let mut offset = 0;

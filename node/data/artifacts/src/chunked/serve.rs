@@ -4,6 +4,7 @@ use crate::layout::View;
 use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, Transfer};
 use crate::serve::ArtifactServer;
 use crate::store::ArtifactStore;
+use adapter_contract::sync::lock;
 use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNKED_BYTES_MIN, ChunkList};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_storage::encrypted::cipher::PIECE_BYTES;
@@ -28,13 +29,28 @@ struct Sending {
     begun: Instant,
 }
 
-/// The transfers that are being sent, by receiver and artifact.
+/// The transfers that are being sent.
 #[derive(Default)]
-pub(crate) struct Sendings(Mutex<BTreeMap<(MemberId, ContentDigest), Sending>>);
+pub(crate) struct Sendings {
+    /// By receiver and artifact.
+    open: Mutex<BTreeMap<(MemberId, ContentDigest), Sending>>,
+    /// Where a read of each artifact last failed. A stream has no way to report that, so the next one does.
+    failed_at: Mutex<BTreeMap<ContentDigest, u64>>,
+}
 
 impl Sendings {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(MemberId, ContentDigest), Sending>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Repeats the read that last failed, if one did. Blocking.
+    fn probe(&self, digest: &ContentDigest, source: &Source) -> io::Result<()> {
+        let failed_at = lock(&self.failed_at).get(digest).copied();
+        if let Some(offset) = failed_at.filter(|offset| *offset < source.size_bytes()) {
+            source.read_range(offset, 1)?;
+            lock(&self.failed_at).remove(digest);
+        }
+        Ok(())
     }
 }
 
@@ -82,15 +98,27 @@ impl ArtifactServer {
         | Chunked::Manifest { task, digest }
         | Chunked::FolderRanges { task, digest }) = request;
         let (store, is_allowed) = (self.store.clone(), self.allows(from, task, digest).await?);
+        let sendings = Arc::clone(&self.sendings);
         let open = move || -> io::Result<Option<Source>> {
-            match request {
+            let source = match request {
                 _ if !is_allowed || !store.has(&digest) => Ok(None),
                 Chunked::FolderRanges { .. } if !store.is_named_by_manifest(&digest) => Ok(None),
                 Chunked::FolderRanges { .. } => Ok(store.view(&digest)?.map(View::into_body)),
                 _ => store.source(&digest),
+            }?;
+            if let (Some(source), Chunked::Ranges { .. } | Chunked::FolderRanges { .. }) = (&source, request) {
+                sendings.probe(&digest, source)?;
+            }
+            Ok(source)
+        };
+        let opened = match spawn_blocking(open).await? {
+            Ok(opened) => opened,
+            Err(error) => {
+                self.store.note_failure(&digest, &error);
+                return Answer::write_failure(&error, stream).await;
             }
         };
-        let Some(source) = spawn_blocking(open).await?? else {
+        let Some(source) = opened else {
             if !is_allowed {
                 tracing::warn!(member = %from, task_id = %task, %digest, "denied unauthorized artifact request");
             }
@@ -170,7 +198,10 @@ impl ArtifactServer {
             }
             let source = Arc::clone(&source);
             let read = spawn_blocking(move || source.read_range(offset, length)).await?;
-            let bytes = read.inspect_err(|error| self.store.note_failure(&digest, error))?;
+            let bytes = read.inspect_err(|error| {
+                self.store.note_failure(&digest, error);
+                lock(&self.sendings.failed_at).insert(digest, offset);
+            })?;
             for piece in bytes.chunks(PIECE_BYTES as usize) {
                 limits.send.write(stream, piece).await?;
                 // Votes and lease renewals share this thread.

@@ -92,7 +92,8 @@ impl Streams {
         *shortest_ms = (*shortest_ms).min(took.as_millis() as u64);
     }
 
-    /// Fetches chunks from `member` until it is of no more use. The first member is retried without limit.
+    /// Fetches chunks from `member` until it is of no more use. The first member is retried without limit, unless
+    /// it reports that its store is unavailable.
     pub async fn run(&self, member: MemberId) -> FetchError {
         let mut failures = 0_u32;
         loop {
@@ -103,6 +104,10 @@ impl Streams {
             let source = match ended {
                 Ok(()) => continue,
                 Err(Interruption::Refused(error)) => return error,
+                // Another member may have a copy that it can read.
+                Err(Interruption::Broken(source)) if crate::reads::outage(&source).is_some() => {
+                    return FetchError::Unreachable { member, digest: self.digest, source };
+                }
                 Err(Interruption::Broken(source)) => source,
             };
             tracing::debug!(%member, digest = %self.digest, error = %source, "chunk stream interrupted; will resume");

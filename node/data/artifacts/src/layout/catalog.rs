@@ -66,6 +66,10 @@ impl Catalog {
         }
     }
 
+    pub fn digests(&self) -> Vec<ContentDigest> {
+        lock(&self.summaries).keys().copied().collect()
+    }
+
     pub fn is_complete(&self) -> bool {
         lock(&self.unreadable).is_empty()
     }
@@ -144,7 +148,12 @@ impl ArtifactStore {
     /// Stores a layout under its verified digest, unless that artifact is stored and intact. The caller holds its
     /// objects. Blocking.
     pub(crate) fn add_layout(&self, digest: ContentDigest, layout: &Layout) -> io::Result<Stored> {
-        if self.touch(&digest) {
+        let is_duplicate = match self.has_layout(&digest, layout) {
+            true => self.touch(&digest),
+            false => self.touch_verified(&digest),
+        };
+
+        if is_duplicate {
             // The caller may have repaired some of its objects.
             self.sync_objects(layout)?;
             self.await_standby(&digest)?;
@@ -152,6 +161,12 @@ impl ArtifactStore {
             self.replace_by_layout(digest, layout)?;
         }
         Ok(Stored { digest, size_bytes: layout.table.size_bytes })
+    }
+
+    /// Whether the stored layout can be read whole, and has the same objects.
+    fn has_layout(&self, digest: &ContentDigest, layout: &Layout) -> bool {
+        let stored = self.open_layout(digest).and_then(|source| Layout::read(&source));
+        stored.is_ok_and(|stored| stored.table.rows == layout.table.rows)
     }
 
     /// Like [`Self::add_layout`], in place of whatever is stored.

@@ -15,6 +15,8 @@ pub(super) enum State {
     Unwritten,
     Unsynced,
     Durable,
+    /// It was durable before the engine may have lost objects.
+    Unchecked,
     Lost(Fault),
 }
 
@@ -46,6 +48,9 @@ pub(super) struct Index {
     slots: Mutex<BTreeMap<ObjectId, Slot>>,
     /// Counts the times that a stored object was found to be lost.
     losses: AtomicU64,
+    /// The objects whose state is `Lost`. It changes under the lock of `slots`.
+    faults: Mutex<BTreeMap<ObjectId, Fault>>,
+    faults_revision: AtomicU64,
     /// Objects that have lost their last hold. They may have a new one.
     pub garbage: Mutex<Vec<ObjectId>>,
     /// Those that are deleted from the disk, and not yet from the engine.
@@ -86,18 +91,42 @@ impl Index {
     }
 
     pub fn is_stored(&self, id: ObjectId) -> bool {
-        matches!(self.state(id), Some(State::Unsynced | State::Durable))
+        matches!(self.state(id), Some(State::Unsynced | State::Durable | State::Unchecked))
     }
 
     pub fn set_state(&self, id: ObjectId, state: State) {
         if let Some(slot) = lock(&self.slots).get_mut(&id) {
-            slot.state = state;
+            let before = std::mem::replace(&mut slot.state, state);
+            self.note_change(id, before, state);
         }
     }
 
-    pub fn set_synced(&self, id: ObjectId) {
-        if let Some(slot) = lock(&self.slots).get_mut(&id).filter(|slot| slot.state == State::Unsynced) {
-            slot.state = State::Durable;
+    fn note_change(&self, id: ObjectId, before: State, after: State) {
+        match (before, after) {
+            (_, State::Lost(fault)) => lock(&self.faults).insert(id, fault),
+            (State::Lost(_), _) => lock(&self.faults).remove(&id),
+            _ => return,
+        };
+        self.faults_revision.fetch_add(1, Ordering::SeqCst);
+    }
+
+    pub fn faults(&self) -> BTreeMap<ObjectId, Fault> {
+        lock(&self.faults).clone()
+    }
+
+    pub fn fault_count(&self) -> usize {
+        lock(&self.faults).len()
+    }
+
+    /// Changes whenever [`Self::faults`] does.
+    pub fn faults_revision(&self) -> u64 {
+        self.faults_revision.load(Ordering::SeqCst)
+    }
+
+    /// Changes an object's state, if it is `from`.
+    pub fn advance(&self, id: ObjectId, from: State, to: State) {
+        if let Some(slot) = lock(&self.slots).get_mut(&id).filter(|slot| slot.state == from) {
+            slot.state = to;
         }
     }
 
@@ -117,8 +146,8 @@ impl Index {
     pub fn forget(&self, id: ObjectId) -> bool {
         let mut slots = lock(&self.slots);
         let is_unused = slots.get(&id).is_none_or(|slot| slot.holds == 0);
-        if is_unused {
-            slots.remove(&id);
+        if is_unused && let Some(slot) = slots.remove(&id) {
+            self.note_change(id, slot.state, State::Unwritten);
         }
         is_unused
     }
@@ -190,6 +219,10 @@ impl Hold {
         if lock(&self.ids).remove(&id) {
             self.index.release(id);
         }
+    }
+
+    pub fn ids(&self) -> Vec<ObjectId> {
+        lock(&self.ids).iter().copied().collect()
     }
 
     /// Whether no object is known to be lost. Only the first call after a loss or a repair checks them all.

@@ -4,15 +4,19 @@
 //! Layouts, transfers and runs keep objects with a [`Hold`]. The counts are in memory, and are rebuilt from the layouts
 //! at startup. An object that no layout names may be torn by a crash, so it counts as absent until it is read or written.
 
+mod damage;
 mod index;
 mod names;
 mod upkeep;
+mod waiting;
 
+pub(crate) use damage::SavedDamage;
 pub(crate) use index::Hold;
 pub(crate) use names::{ID_BYTES, ObjectId, Salt};
 
 use crate::room::Promise;
-use adapter_files::store::{Chunk, ChunkKey, Direct, OBJECT_OVERHEAD_BYTES, for_each};
+use crate::upkeep::Proceed;
+use adapter_files::store::{Chunk, ChunkKey, Direct, OBJECT_OVERHEAD_BYTES, ReadError, ReadFault, for_each};
 use index::{Fault, Index, State};
 use names::ObjectKeys;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -23,8 +27,9 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use waiting::Waiting;
 
 /// Concurrent requests of one operation to the engine, or to the disk's journal.
 pub(crate) const THREADS: usize = 8;
@@ -53,15 +58,56 @@ pub trait ObjectStore: Send + Sync + Debug {
     /// Where a rank can read this object, and no other.
     fn download_address(&self, name: &str) -> Option<String>;
 
-    /// Whether it takes no new objects, and those that it has are to move to the node's disk.
+    /// Whether it takes no new objects, and those that it has are to be copied to the node's disk.
     fn is_retiring(&self) -> bool {
         false
     }
 
-    /// Ends the use of a retiring store, which has no readable object left that anything holds.
-    fn retire(&self) -> io::Result<()> {
+    /// Whether a retiring store may have objects that the disk lacks.
+    fn is_needed(&self) -> bool {
+        true
+    }
+
+    /// The disk has every readable object of a retiring store that anything holds.
+    fn retire(&self, _proceed: Proceed<'_>) -> io::Result<()> {
         Ok(())
     }
+
+    /// Whether the disk keeps its objects once they are copied here.
+    fn keeps_disk(&self) -> bool {
+        false
+    }
+
+    /// Everything on the disk has been copied here.
+    fn note_disk_copied(&self) {}
+
+    /// Whether another node is known to own it.
+    fn is_foreign(&self) -> bool {
+        false
+    }
+
+    /// Whether this node has just been confirmed as its owner.
+    fn may_delete(&self) -> bool {
+        true
+    }
+
+    /// Whether it responded when it was last probed.
+    fn is_readable(&self) -> bool {
+        true
+    }
+
+    /// Whether a write has found it full since the last call.
+    fn take_shortage(&self) -> bool {
+        false
+    }
+
+    /// Counts the times that it may have lost objects, as in a rollback.
+    fn doubts(&self) -> u64 {
+        0
+    }
+
+    /// Its objects were listed when [`Self::doubts`] had this value.
+    fn checked(&self, _doubts: u64) {}
 }
 
 pub(crate) struct Objects {
@@ -71,6 +117,11 @@ pub(crate) struct Objects {
     index: Arc<Index>,
     /// Whether objects may be on the disk that belong in the engine, or the reverse.
     has_misplaced: AtomicBool,
+    /// Whether objects were copied to the engine and left on the disk.
+    has_kept: AtomicBool,
+    /// The [`ObjectStore::doubts`] that the index reflects.
+    doubts: AtomicU64,
+    pub waiting: Waiting,
 }
 
 impl Debug for Objects {
@@ -80,9 +131,17 @@ impl Debug for Objects {
 }
 
 impl Objects {
-    pub fn new(root: PathBuf, keys: &NodeKeys) -> Self {
-        let keys = ObjectKeys::new(keys);
-        Self { root, keys, engine: OnceLock::new(), index: Arc::default(), has_misplaced: true.into() }
+    pub fn open(artifacts_dir: &Path, keys: &NodeKeys) -> io::Result<Self> {
+        Ok(Self {
+            root: artifacts_dir.join("objects"),
+            keys: ObjectKeys::new(keys),
+            engine: OnceLock::new(),
+            index: Arc::default(),
+            has_misplaced: true.into(),
+            has_kept: false.into(),
+            doubts: 0.into(),
+            waiting: Waiting::load(artifacts_dir.join("waiting"))?,
+        })
     }
 
     pub fn hold(&self) -> Hold {
@@ -103,19 +162,48 @@ impl Objects {
         self.index.state(id).is_some()
     }
 
-    /// Whether an object can stand in for `chunk`. Never asks the engine.
+    /// Whether an object can stand in for a `chunk` that is not sent. Never asks the engine.
     pub fn has(&self, id: ObjectId, chunk: &Chunk) -> bool {
-        let is_on_disk = || self.path(id).metadata().is_ok_and(|file| file.len() == object_bytes(chunk));
-        self.index.is_stored(id) && (self.engine.get().is_some() || is_on_disk())
+        self.apply_doubts();
+        match self.index.state(id) {
+            Some(State::Unsynced | State::Durable) => self.engine.get().is_some() || self.is_on_disk(id, chunk),
+            Some(State::Unchecked) => self.is_on_disk(id, chunk),
+            Some(State::Unwritten | State::Lost(_)) | None => false,
+        }
     }
 
-    /// Stores a chunk that the caller has verified, unless it is stored already. It is durable after [`Self::sync`].
+    /// Like [`Self::has`], for a caller that needs the bytes now.
+    pub fn can_read(&self, id: ObjectId, chunk: &Chunk) -> bool {
+        self.has(id, chunk) && (self.is_engine_readable() || self.is_on_disk(id, chunk))
+    }
+
+    pub fn is_engine_readable(&self) -> bool {
+        self.engine.get().is_none_or(|engine| engine.is_readable())
+    }
+
+    fn is_on_disk(&self, id: ObjectId, chunk: &Chunk) -> bool {
+        self.path(id).metadata().is_ok_and(|file| file.len() == object_bytes(chunk))
+    }
+
+    /// Makes all objects unchecked if the engine may have lost some since the last call. Returns its count of doubts.
+    pub fn apply_doubts(&self) -> u64 {
+        let doubts = self.engine.get().map_or(0, |engine| engine.doubts());
+        if self.doubts.fetch_max(doubts, Ordering::SeqCst) < doubts {
+            for (id, _) in (0..=u8::MAX).flat_map(|folder| self.index.in_folder(folder)) {
+                self.index.advance(id, State::Durable, State::Unchecked);
+            }
+        }
+        doubts
+    }
+
+    /// Stores a chunk that the caller has verified, unless the stored one is read and found equal. It is durable after
+    /// [`Self::sync`].
     pub fn write(&self, chunk: &Chunk, bytes: &[u8], hold: &Hold, space: &Promise) -> io::Result<ObjectId> {
         let id = self.keys.shared_id(chunk);
         hold.add(id, chunk.size_bytes);
 
         let _turn = self.index.take_turn(id);
-        if self.has(id, chunk) {
+        if self.can_read(id, chunk) && self.fetch(id).is_ok_and(|(stored, _)| stored == bytes) {
             space.redeem(chunk.size_bytes);
             return Ok(id);
         }
@@ -188,33 +276,37 @@ impl Objects {
             sync_path(&self.root)?;
         }
 
-        unsynced.into_iter().for_each(|id| self.index.set_synced(id));
+        unsynced.into_iter().for_each(|id| self.index.advance(id, State::Unsynced, State::Durable));
         Ok(())
     }
 
     /// Reads a held object, and records whether it is intact.
     ///
     /// # Errors
-    /// A [`ChunkLost`] if it is missing or damaged.
+    /// Always a [`ReadError`].
     pub fn read(&self, id: ObjectId, chunk: &Chunk) -> io::Result<Vec<u8>> {
+        let unavailable = |error: io::Error| ReadError::new(ReadFault::Unavailable, error.to_string()).into();
         if self.index.is_stored(id) {
-            match self.fetch(id, chunk) {
-                Err(error) if Fault::of(&error).is_some() => {}
-                read => return read.map(|(bytes, _)| bytes),
+            match self.fetch_verified(id, chunk) {
+                Ok((bytes, _)) => return Ok(bytes),
+                Err(error) if Fault::of(&error).is_none() => return Err(unavailable(error)),
+                Err(_) => {}
             }
         }
 
         // Only a result that no move or repair has overlapped is recorded.
         let _turn = self.index.take_turn(id);
-        match self.fetch(id, chunk) {
+        match self.fetch_verified(id, chunk) {
             Ok((bytes, state)) => {
                 self.index.set_state(id, state);
                 Ok(bytes)
             }
             Err(error) => {
-                let Some(fault) = Fault::of(&error) else { return Err(error) };
+                let Some(fault) = Fault::of(&error) else { return Err(unavailable(error)) };
                 self.index.set_fault(id, fault);
-                Err(io::Error::new(io::ErrorKind::InvalidData, ChunkLost { object: id.name(), cause: error }))
+
+                let detail = format!("the stored chunk {} is missing or damaged: {error}", id.name());
+                Err(ReadError::new(ReadFault::Lost, detail).into())
             }
         }
     }
@@ -229,15 +321,20 @@ impl Objects {
     }
 
     /// Also returns the state that the object is in at least.
-    fn fetch(&self, id: ObjectId, chunk: &Chunk) -> io::Result<(Vec<u8>, State)> {
+    fn fetch(&self, id: ObjectId) -> io::Result<(Vec<u8>, State)> {
         let key = self.keys.key_of(id)?;
         let on_disk = read_file(&self.path(id)).and_then(|object| key.decrypt(object));
-        let (bytes, state) = match (on_disk, self.engine.get()) {
+
+        match (on_disk, self.engine.get()) {
             (Err(error), Some(engine)) if Fault::of(&error).is_some() => {
-                (key.decrypt(engine.get(&id.name())?)?, State::Durable)
+                Ok((key.decrypt(engine.get(&id.name())?)?, State::Durable))
             }
-            (on_disk, _) => (on_disk?, State::Unsynced),
-        };
+            (on_disk, _) => Ok((on_disk?, State::Unsynced)),
+        }
+    }
+
+    fn fetch_verified(&self, id: ObjectId, chunk: &Chunk) -> io::Result<(Vec<u8>, State)> {
+        let (bytes, state) = self.fetch(id)?;
 
         // Decryption proves the content only if no rank could have written the object.
         if state == State::Durable || id != self.keys.shared_id(chunk) || bytes.len() as u64 != chunk.size_bytes {
@@ -250,7 +347,7 @@ impl Objects {
     pub fn upload_address(&self, id: ObjectId, chunk: &Chunk) -> Option<Direct> {
         // This waits for a deletion that began before the object was held.
         let _turn = self.index.take_turn(id);
-        let engine = self.active_engine().filter(|_| !self.index.is_stored(id))?;
+        let engine = self.active_engine().filter(|_| !self.has(id, chunk))?;
         let address = engine.upload_address(&id.name(), object_bytes(chunk))?;
         Some(Direct { address, key: self.keys.key_of(id).ok()? })
     }
@@ -271,18 +368,9 @@ impl Objects {
     }
 }
 
-/// The artifacts that have this chunk count as absent until it is written again.
-#[derive(Debug, thiserror::Error)]
-#[error("the stored chunk {object} is missing or damaged: {cause}")]
-pub(crate) struct ChunkLost {
-    object: String,
-    cause: io::Error,
-}
-
-impl ChunkLost {
-    pub fn is_cause_of(error: &io::Error) -> bool {
-        error.get_ref().is_some_and(|cause| cause.is::<Self>())
-    }
+/// Whether a read has failed on a missing or damaged chunk. Its artifacts count as absent until it is written again.
+pub(crate) fn is_chunk_lost(error: &io::Error) -> bool {
+    ReadError::fault_of(error) == Some(ReadFault::Lost)
 }
 
 fn object_bytes(chunk: &Chunk) -> u64 {

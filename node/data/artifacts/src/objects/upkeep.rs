@@ -1,21 +1,37 @@
-//! Deletes unused objects, compares the index with what exists, and moves objects between the disk and the engine.
+//! Deletes unused objects, compares the index with what exists, and copies objects between the disk and the engine.
 
 use super::index::{Fault, State};
-use super::{ObjectId, ObjectStore, Objects, THREADS, if_found, read_file, remove_file, sync_path};
+use super::{Hold, ObjectId, ObjectStore, Objects, THREADS, if_found, read_file, remove_file, sync_path};
 use crate::room::Promise;
 use crate::upkeep::{Proceed, Sweep};
 use adapter_contract::sync::lock;
 use adapter_files::store::for_each;
+use node_api::time::now_ms;
+use node_storage::gate::{self, Action};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::Ordering;
 
 /// The deletions from the engine that are repeated together after a failure.
 const DELETION_BATCH: usize = 256;
+/// The waiting chunks that a full engine gives up in one round, about a gigabyte.
+const GIVEN_UP_AT_ONCE: usize = 1024;
 /// More at once could overflow the kernel's queue of changes, which the standby's mirror reads.
 const UNMIRRORED_DELETIONS_MAX: usize = 2048;
 
 impl Objects {
+    /// Keeps the objects of a deleted artifact in the engine for the waiting time.
+    pub fn keep_waiting(&self, hold: &Hold) {
+        if self.engine.get().is_some() {
+            self.waiting.mark(&hold.ids(), now_ms());
+        }
+    }
+
+    /// The number of objects that stay only because they wait.
+    pub fn waiting_count(&self) -> u64 {
+        self.waiting.ids().into_iter().filter(|id| !self.is_indexed(*id)).count() as u64
+    }
+
     /// Deletes the objects that nothing holds from the disk. What fails is left to [`Self::survey`].
     pub fn purge(&self) {
         let garbage = std::mem::take(&mut *lock(&self.index.garbage));
@@ -42,21 +58,41 @@ impl Objects {
         }
     }
 
-    /// Deletes from the engine what [`Self::purge`] has forgotten. `proceed` is called before each batch.
+    /// Deletes from the engine what [`Self::purge`] has forgotten and does not wait, and what has waited long enough.
+    /// `proceed` is called before each batch.
     pub fn purge_engine(&self, proceed: Proceed<'_>) -> io::Result<()> {
         let Some(engine) = self.engine.get() else { return Ok(()) };
+        let may_delete = || gate::allows(Action::DeleteChunks) && engine.may_delete();
+        if !may_delete() {
+            return Ok(());
+        }
+
+        if gate::allows(Action::ExpireChunks) {
+            let due = self.waiting.take_due(now_ms());
+            lock(&self.index.engine_garbage).extend(due);
+        }
+        if engine.take_shortage() && lock(&self.index.engine_garbage).iter().all(|id| self.waiting.contains(*id)) {
+            let oldest = self.waiting.take_oldest(GIVEN_UP_AT_ONCE, |id| !self.is_indexed(id));
+            if !oldest.is_empty() {
+                tracing::warn!(chunks = oldest.len(), "the storage engine is full; giving up chunks of deleted data");
+            }
+            lock(&self.index.engine_garbage).extend(oldest);
+        }
+
         let delete = |id: &ObjectId| {
             let _turn = self.index.take_turn(*id);
-            if self.index.forget(*id) { if_found(engine.delete(&id.name())).map(drop) } else { Ok(()) }
+            // An artifact's chunks are marked before they are released, so the mark is checked last.
+            let is_due = self.index.forget(*id) && !self.waiting.contains(*id);
+            if is_due { if_found(engine.delete(&id.name())).map(drop) } else { Ok(()) }
         };
 
-        loop {
+        while may_delete() {
             let mut garbage = lock(&self.index.engine_garbage);
             let kept = garbage.len().saturating_sub(DELETION_BATCH);
             let batch = garbage.split_off(kept);
             drop(garbage);
             if batch.is_empty() {
-                return Ok(());
+                break;
             }
 
             if let Err(error) = proceed().and_then(|()| for_each(&batch, THREADS, &delete)) {
@@ -64,10 +100,13 @@ impl Objects {
                 return Err(error);
             }
         }
+        Ok(())
     }
 
-    /// Lists all objects. Records those that are missing or are back, and deletes those that nothing holds.
+    /// Lists all objects. Records those that are missing or are back, and gives up those that nothing holds.
     pub fn survey(&self, sweep: Sweep, proceed: Proceed<'_>) -> io::Result<()> {
+        let doubts = self.apply_doubts();
+
         for folder in 0..=u8::MAX {
             proceed()?;
             let expected = self.index.in_folder(folder);
@@ -80,20 +119,31 @@ impl Objects {
             for (id, state) in expected {
                 let is_listed = on_disk.contains(&id) || in_engine.contains(&id);
                 match state {
-                    State::Durable | State::Unsynced if !is_listed => self.check_presence(id)?,
+                    State::Durable | State::Unsynced | State::Unchecked if !is_listed => self.check_presence(id)?,
+                    State::Unchecked => self.index.advance(id, State::Unchecked, State::Durable),
                     State::Lost(Fault::Missing) if is_listed => self.check_presence(id)?,
                     _ => {}
                 }
             }
 
-            let swept = match sweep {
-                Sweep::Nowhere => BTreeSet::new(),
-                Sweep::Disk => on_disk,
-                Sweep::Everywhere => &on_disk | &in_engine,
-            };
-            let orphans: Vec<ObjectId> = swept.into_iter().filter(|id| self.index.state(*id).is_none()).collect();
-            lock(&self.index.garbage).extend(orphans);
-            self.purge();
+            let is_orphan = |id: &ObjectId| !self.is_indexed(*id);
+            if sweep == Sweep::Everywhere {
+                let queued: BTreeSet<ObjectId> =
+                    lock(&self.index.engine_garbage).iter().copied().filter(|id| id.0[0] == folder).collect();
+                let is_known = |id: &ObjectId| self.waiting.contains(*id) || queued.contains(id);
+
+                let found: Vec<_> = in_engine.into_iter().filter(|id| is_orphan(id) && !is_known(id)).collect();
+                self.waiting.mark(&found, now_ms());
+            }
+            if sweep != Sweep::Nowhere {
+                let found: Vec<_> = on_disk.into_iter().filter(is_orphan).collect();
+                lock(&self.index.garbage).extend(found);
+                self.purge();
+            }
+        }
+
+        if let Some(engine) = self.engine.get() {
+            engine.checked(doubts);
         }
         Ok(())
     }
@@ -108,7 +158,7 @@ impl Objects {
 
         if !exists {
             self.index.set_fault(id, Fault::Missing);
-        } else if self.index.state(id) == Some(State::Lost(Fault::Missing)) {
+        } else if matches!(self.index.state(id), Some(State::Lost(Fault::Missing) | State::Unchecked)) {
             self.index.set_state(id, State::Durable);
         }
         Ok(())
@@ -131,55 +181,85 @@ impl Objects {
         Ok(ids)
     }
 
-    /// Moves objects from the disk to the engine, or from a retiring engine to the disk.
-    pub fn relocate(&self, space: &Promise, proceed: Proceed<'_>) -> io::Result<()> {
-        let Some(engine) = self.engine.get() else { return Ok(()) };
-        if !self.has_misplaced.swap(false, Ordering::SeqCst) {
+    /// Brings the disk's objects to the engine. They leave the disk only if this node may move them.
+    pub fn move_to_engine(&self, proceed: Proceed<'_>) -> io::Result<()> {
+        let Some(engine) = self.active_engine() else { return Ok(()) };
+        let is_moving = !engine.keeps_disk() && gate::allows(Action::MoveChunks) && engine.may_delete();
+
+        let has_new = self.has_misplaced.swap(false, Ordering::SeqCst);
+        let has_kept = is_moving && self.has_kept.swap(false, Ordering::SeqCst);
+        if !has_new && !has_kept {
             return Ok(());
         }
 
-        let is_retiring = engine.is_retiring();
         let moved = (0..=u8::MAX).try_for_each(|folder| {
-            let ids = if is_retiring { list_engine(&**engine, folder)? } else { self.list_disk(folder)? };
-            for_each(&Vec::from_iter(ids), THREADS, &|id| {
-                proceed()?;
-                let _turn = self.index.take_turn(*id);
-                if !self.index.is_stored(*id) {
-                    return Ok(());
-                }
-
-                let moved = match is_retiring {
-                    true => self.move_to_disk(*id, &**engine, space),
-                    false => self.move_to_engine(*id, &**engine),
-                };
-                // A lost object must not hold up the others. Verification reports it.
-                moved.or_else(|error| Fault::of(&error).map(drop).ok_or(error))
-            })
+            let mut ids = self.list_disk(folder)?;
+            if !is_moving && !ids.is_empty() {
+                self.has_kept.store(true, Ordering::SeqCst);
+                ids = &ids - &list_engine(&**engine, folder)?;
+            }
+            self.for_each_stored(ids, proceed, &|id| self.upload(id, &**engine, is_moving))
         });
-        moved.inspect_err(|_| self.has_misplaced.store(true, Ordering::SeqCst))
+        moved.inspect(|()| engine.note_disk_copied()).inspect_err(|_| self.note_misplaced())
     }
 
-    fn move_to_engine(&self, id: ObjectId, engine: &dyn ObjectStore) -> io::Result<()> {
+    /// Makes the next [`Self::move_to_engine`] compare the disk with the engine.
+    pub fn note_misplaced(&self) {
+        self.has_misplaced.store(true, Ordering::SeqCst);
+    }
+
+    /// Copies the objects of a retiring engine to the disk.
+    pub fn copy_to_disk(&self, engine: &dyn ObjectStore, space: &Promise, proceed: Proceed<'_>) -> io::Result<()> {
+        (0..=u8::MAX).try_for_each(|folder| {
+            self.for_each_stored(list_engine(engine, folder)?, proceed, &|id| self.download(id, engine, space))
+        })
+    }
+
+    /// Calls `work` in each object's turn.
+    fn for_each_stored(
+        &self,
+        ids: BTreeSet<ObjectId>,
+        proceed: Proceed<'_>,
+        work: &(dyn Fn(ObjectId) -> io::Result<()> + Sync),
+    ) -> io::Result<()> {
+        for_each(&Vec::from_iter(ids), THREADS, &|id| {
+            proceed()?;
+            let _turn = self.index.take_turn(*id);
+            if !self.index.is_stored(*id) {
+                return Ok(());
+            }
+
+            // A lost object must not hold up the others. Verification reports it.
+            work(*id).or_else(|error| Fault::of(&error).map(drop).ok_or(error))
+        })
+    }
+
+    fn upload(&self, id: ObjectId, engine: &dyn ObjectStore, is_moving: bool) -> io::Result<()> {
         let object = read_file(&self.path(id))?;
         // After a crash both places may have it, and damage must not replace a good copy.
         self.keys.key_of(id)?.decrypt(object.clone())?;
 
         engine.put(&id.name(), object)?;
+        if !is_moving {
+            return Ok(());
+        }
         self.index.set_state(id, State::Durable);
         remove_file(&self.path(id))
     }
 
-    fn move_to_disk(&self, id: ObjectId, engine: &dyn ObjectStore, space: &Promise) -> io::Result<()> {
-        let object = engine.get(&id.name())?;
-        self.keys.key_of(id)?.decrypt(object.clone())?;
+    fn download(&self, id: ObjectId, engine: &dyn ObjectStore, space: &Promise) -> io::Result<()> {
+        let key = self.keys.key_of(id)?;
+        if read_file(&self.path(id)).and_then(|object| key.decrypt(object)).is_err() {
+            let object = engine.get(&id.name())?;
+            key.decrypt(object.clone())?;
 
-        space.cover(object.len() as u64)?;
-        self.write_file(id, &object)?;
-        space.redeem(object.len() as u64);
+            space.cover(object.len() as u64)?;
+            self.write_file(id, &object)?;
+            space.redeem(object.len() as u64);
+        }
 
         // The file, its folder, and the folder's entry.
-        self.path(id).ancestors().take(3).try_for_each(sync_path)?;
-        engine.delete(&id.name())
+        self.path(id).ancestors().take(3).try_for_each(sync_path)
     }
 }
 

@@ -1,8 +1,9 @@
 //! `/v1/artifacts/{digest}/chunks`: uploads that resume, and the lists with which either side gets only what it lacks.
 
-use super::{digest_of, readable_size};
+use super::{digest_of, readable_size, reusable_size};
 use crate::chunked::upload::BodyReader;
 use crate::projects::ProjectArtifacts;
+use crate::verify::ReadBudget;
 use axum::body::Body;
 use axum::extract::State;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -73,7 +74,7 @@ pub async fn begin_upload(
 ) -> Result<Json<UploadView>, ApiError> {
     let (digest, project) = (digest_of(&digest)?, creator.owner(&state, Permission::Submit)?.project.to_owned());
     let Query(query) = query?;
-    if readable_size(&state, &creator.caller, &digest).await?.is_some() {
+    if reusable_size(&state, &creator.caller, digest, &mut ReadBudget::default()).await?.is_some() {
         let mut view = UploadView::default();
         view.is_stored = true;
         return Ok(Json(view));

@@ -34,7 +34,7 @@ pub(super) fn cut(sink: &dyn ChunkSink, seed: u64, step: u64) -> FolderManifest 
 }
 
 /// Saves and pins a checkpoint through the node. Returns its digest and its tar stream.
-fn save(store: &ArtifactStore, step: u64) -> (ContentDigest, Vec<u8>) {
+pub(super) fn save(store: &ArtifactStore, step: u64) -> (ContentDigest, Vec<u8>) {
     let chunks = store.run_store(run(1));
     let manifest = cut(&*chunks, 1, step);
     let (digest, _) = chunks.commit_folder(&manifest, Naming::Manifest).unwrap();
@@ -46,15 +46,18 @@ fn save(store: &ArtifactStore, step: u64) -> (ContentDigest, Vec<u8>) {
 }
 
 #[derive(Debug, Default)]
-struct MemoryEngine {
+pub(super) struct MemoryEngine {
     objects: Mutex<BTreeMap<String, Vec<u8>>>,
-    is_down: AtomicBool,
+    pub is_down: AtomicBool,
+    pub was_full: AtomicBool,
+    pub keeps_disk: AtomicBool,
+    pub doubts: AtomicUsize,
     is_retiring: AtomicBool,
     reads: AtomicUsize,
 }
 
 impl MemoryEngine {
-    fn objects(&self) -> io::Result<MutexGuard<'_, BTreeMap<String, Vec<u8>>>> {
+    pub fn objects(&self) -> io::Result<MutexGuard<'_, BTreeMap<String, Vec<u8>>>> {
         if self.is_down.load(Ordering::SeqCst) {
             Err(io::ErrorKind::TimedOut.into())
         } else {
@@ -93,6 +96,18 @@ impl ObjectStore for MemoryEngine {
 
     fn is_retiring(&self) -> bool {
         self.is_retiring.load(Ordering::SeqCst)
+    }
+
+    fn keeps_disk(&self) -> bool {
+        self.keeps_disk.load(Ordering::SeqCst)
+    }
+
+    fn take_shortage(&self) -> bool {
+        self.was_full.swap(false, Ordering::SeqCst)
+    }
+
+    fn doubts(&self) -> u64 {
+        self.doubts.load(Ordering::SeqCst) as u64
     }
 }
 
@@ -254,6 +269,7 @@ fn ranks_save_past_the_node_and_cannot_damage_other_runs() {
     assert_eq!((engine.reads.load(Ordering::SeqCst), object_files(&kept).len()), (0, 0));
     assert_eq!([faulty, sound].map(|digest| kept.verify(&digest).unwrap()), [false, true]);
 
+    kept.set_keep_deleted_ms(0);
     kept.collect(SystemTime::now() + Duration::from_secs(25 * 3600), Retention::default()).unwrap();
     Upkeep::new(kept).purge(&|| Ok(())).unwrap();
     assert!(engine.objects().unwrap().is_empty());
@@ -287,7 +303,7 @@ async fn an_engine_that_is_down_loses_nothing_and_chunks_move_both_ways() {
     let kept = store(&dir, "a");
     kept.set_engine(engine.clone());
     maintain(&kept).unwrap();
-    assert!(engine.objects().unwrap().is_empty() && read(&store(&dir, "a"), &digest).await == archive);
+    assert!(!engine.objects().unwrap().is_empty() && read(&store(&dir, "a"), &digest).await == archive);
 }
 
 #[tokio::test]

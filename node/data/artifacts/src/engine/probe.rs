@@ -1,30 +1,30 @@
-//! The engine's background work: probing the current store, and emptying earlier ones into it.
+//! Probes the stores, and reports what was found.
 
-use super::{Engine, Store, read_marker};
+use super::{Engine, STORES_FILE, read_marker};
 use crate::internal::ObjectStore as _;
 use adapter_contract::sync::lock;
 use adapter_files::engine::{Backend, MARKER};
-use adapter_files::store::for_each;
-use node_api::storage::EngineView;
-use std::collections::BTreeSet;
+use node_api::storage::{EarlierStoreState, EngineView};
 use std::io;
 use std::time::{Duration, Instant};
 
 const PROBE_FOLDER: &str = "probe";
-const PROBE_NAME: &str = "probe/object";
 const PROBE_BYTES: usize = 4 << 10;
 /// After a failure the probe is as large as a chunk, because a full store may still take small objects.
 const RECOVERY_PROBE_BYTES: usize = 1 << 20;
 /// A probe that lasts longer counts as failed. Calls to a shared file system that is down may never return.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(60);
-const MOVING_THREADS: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Health {
     write_failure: Option<io::Error>,
     probing_since: Option<Instant>,
-    /// Why an earlier store cannot be emptied.
-    move_failure: Option<String>,
+    /// Whether a write has found the store full since [`Self::take_shortage`].
+    was_full: bool,
+    /// Whether the probes' objects of earlier processes have been deleted.
+    is_tidy: bool,
+    /// Why an earlier store cannot be copied or emptied.
+    pub move_failure: Option<String>,
 }
 
 fn copy_of(error: &io::Error) -> io::Error {
@@ -33,11 +33,12 @@ fn copy_of(error: &io::Error) -> io::Error {
 
 impl Health {
     pub fn note_write_failure(&mut self, error: &io::Error) {
+        self.was_full |= error.kind() == io::ErrorKind::StorageFull;
         self.write_failure = Some(copy_of(error));
     }
 
-    pub fn has_failed_to_move(&self) -> bool {
-        self.move_failure.is_some()
+    pub fn take_shortage(&mut self) -> bool {
+        std::mem::take(&mut self.was_full)
     }
 
     pub fn check_writable(&self) -> io::Result<()> {
@@ -52,24 +53,24 @@ impl Health {
 }
 
 /// Uses each of the four permissions that the node needs.
-fn round_trip(backend: &dyn Backend, bytes: usize) -> io::Result<()> {
+fn round_trip(backend: &dyn Backend, name: &str, bytes: usize) -> io::Result<()> {
     let object = rand::random::<[u8; 32]>().repeat(bytes / 32);
-    backend.put(PROBE_NAME, object.clone())?;
+    backend.put(name, object.clone())?;
 
-    if backend.get(PROBE_NAME)? != object {
+    if backend.get(name)? != object {
         return Err(io::Error::other("it returns other bytes than were written"));
     }
-    if !backend.list(PROBE_FOLDER)?.iter().any(|name| name == PROBE_NAME) {
+    if !backend.list(PROBE_FOLDER)?.iter().any(|listed| listed == name) {
         // SeaweedFS may remove an empty folder just as an object arrives. Only a new object brings the folder back,
         // so the next probe must not overwrite this one.
-        backend.delete(PROBE_NAME)?;
+        backend.delete(name)?;
         return Err(io::Error::other("it does not list an object that was just written"));
     }
-    backend.delete(PROBE_NAME)
+    backend.delete(name)
 }
 
 impl Engine {
-    /// What the last probe, write and move have found.
+    /// What the last probe, write and move have found. The artifact store adds the waiting chunks.
     pub fn status(&self) -> EngineView {
         let mut problem = lock(&self.health).check_writable().err().map(|error| error.to_string());
         if let (Some(problem), Ok(store)) = (&mut problem, self.current()) {
@@ -77,10 +78,17 @@ impl Engine {
         }
         let unknown = self.check_all_known().err().map(|error| error.to_string());
 
+        let earlier = self.earlier_views();
+        let copying = earlier.iter().filter(|store| store.state == EarlierStoreState::Copying);
         EngineView {
             url: self.settings.url.clone(),
-            moving_from: self.earlier().into_iter().map(|store| store.settings.url).collect(),
+            moving_from: copying.filter_map(|store| store.url.clone()).collect(),
             problem: problem.or(unknown).or_else(|| lock(&self.health).move_failure.clone()),
+            other_owner: self.ownership.other_owner(),
+            needs_check: self.ownership.needs_check(),
+            waiting_chunks: 0,
+            keep_deleted_s: self.keep_deleted_s,
+            earlier,
         }
     }
 
@@ -96,81 +104,51 @@ impl Engine {
             if health.write_failure.is_some() { RECOVERY_PROBE_BYTES } else { PROBE_BYTES }
         };
 
-        let identified = match self.current() {
-            Ok(store) => self.check_marker(&store),
-            Err(_) => self.attach(),
+        // Each process has an object of its own, because a copy of this node may probe the same store.
+        let name = format!("{PROBE_FOLDER}/{}", self.ownership.token());
+        let result = (self.current().map(drop).or_else(|_| self.attach()))
+            .and_then(|()| self.renew(&self.current()?))
+            .and_then(|()| self.with(&self.settings, |backend| round_trip(backend, &name, bytes)));
+
+        let is_untidy = {
+            let mut health = lock(&self.health);
+            health.probing_since = None;
+            match &result {
+                Ok(()) => health.write_failure = None,
+                Err(error) => health.note_write_failure(error),
+            }
+            !health.is_tidy
         };
-        let result = identified.and_then(|()| self.with(&self.settings, |backend| round_trip(backend, bytes)));
 
-        let mut health = lock(&self.health);
-        health.probing_since = None;
-        health.write_failure = result.err();
-    }
-
-    /// Records the configured store: a new one, or a known one at its new address.
-    fn attach(&self) -> io::Result<()> {
-        let id = self.with(&self.settings, |backend| {
-            if let Some(id) = read_marker(backend)? {
-                return Ok(id);
-            }
-            let id = format!("{:016x}", rand::random::<u64>());
-            backend.put(MARKER, format!("{id}\n").into_bytes())?;
-            Ok(id)
-        })?;
-
-        self.change_stores(|stores| {
-            stores.retain(|store| store.id != id);
-            stores.push(Store { id, settings: self.settings.clone() });
-        })?;
-        adapter_files::mirror::flush(&self.file)
-    }
-
-    /// Moves the objects of earlier stores, and forgets each store that is empty. Returns early once `is_stopping`.
-    pub fn empty_earlier_stores(&self, is_stopping: &(dyn Fn() -> bool + Sync)) {
-        // Until its marker is read, the configured store may be an earlier one at a new address.
-        if self.check_all_known().is_err() {
-            return;
+        if is_untidy && result.is_ok() && self.may_delete() {
+            let delete_all =
+                |backend: &dyn Backend| backend.list(PROBE_FOLDER)?.iter().try_for_each(|left| backend.delete(left));
+            let is_tidy = self.with(&self.settings, delete_all).is_ok();
+            lock(&self.health).is_tidy = is_tidy;
         }
+    }
 
-        let mut failure = None;
+    /// Renews the ownership of the earlier stores. Their failures show when they are read.
+    pub fn probe_earlier(&self) {
         for store in self.earlier() {
-            if let Err(error) = self.empty(&store, is_stopping) {
-                failure = Some(format!("cannot empty the earlier store {}: {error}", store.id));
+            if let Err(error) = self.renew(&store) {
+                tracing::debug!(%error, "failed to probe an earlier storage engine");
             }
         }
-        lock(&self.health).move_failure = failure;
     }
 
-    fn empty(&self, store: &Store, is_stopping: &(dyn Fn() -> bool + Sync)) -> io::Result<()> {
-        if self.is_retiring() {
-            // The artifact store takes the objects back to its disk.
-            return self.check_marker(store);
+    /// Reads the marker of the configured store, or writes it.
+    fn attach(&self) -> io::Result<()> {
+        let found = self.with(&self.settings, read_marker)?;
+        let is_new = found.is_none();
+        let id = found.unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()));
+        if is_new {
+            self.with(&self.settings, |backend| backend.put(MARKER, format!("{id}\n").into_bytes()))?;
         }
 
-        for number in 0..=u8::MAX {
-            let folder = format!("{number:02x}");
-            let names = self.list_in(store, &folder)?;
-            if names.is_empty() {
-                continue;
-            }
-
-            let present = BTreeSet::from_iter(self.list_in(&self.writable()?, &folder)?);
-            for_each(&names, MOVING_THREADS, &|name: &String| {
-                if is_stopping() {
-                    return Err(io::ErrorKind::Interrupted.into());
-                }
-                if !present.contains(name)
-                    && let Some(object) = self.get_from(store, name)?
-                {
-                    self.put(name, object)?;
-                }
-                self.with(&store.settings, |backend| backend.delete(name))
-            })?;
-        }
-
-        self.change_stores(|stores| stores.retain(|other| other.id != store.id))?;
-        tracing::info!(url = store.settings.url.as_str(), "an earlier storage engine is empty and no longer used");
-        Ok(())
+        self.ownership.add(&id, is_new)?;
+        self.record(&id)?;
+        adapter_files::mirror::flush(&self.folder.join(STORES_FILE))
     }
 }
 
@@ -220,7 +198,7 @@ mod tests {
     fn an_object_that_has_lost_its_folder_fails_only_one_probe() {
         let store = OneFolder { object: Mutex::new(Some(Vec::new())), listed: Mutex::default() };
 
-        round_trip(&store, PROBE_BYTES).expect_err("the object is not listed");
-        round_trip(&store, PROBE_BYTES).expect("the folder is back");
+        round_trip(&store, "probe/object", PROBE_BYTES).expect_err("the object is not listed");
+        round_trip(&store, "probe/object", PROBE_BYTES).expect("the folder is back");
     }
 }
