@@ -125,12 +125,19 @@ groups:
         annotations:
           summary: "Calls are missing from the audit log, because the disk is too slow or full."
       - alert: CausewayUsersAffected
-        expr: causeway_faults{kind=~"volume_lost|machine_lost|dataset_lost|results_lost|service_down|booking_unserved|task_not_saving"} > 0
+        expr: causeway_faults{kind=~"volume_lost|machine_lost|dataset_lost|results_lost|checkpoint_lost|inputs_lost|service_down|booking_unserved|task_not_saving"} > 0
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: "Users are losing work, data or money ({{ $labels.kind }}). `causeway alert list` names the objects."
+      - alert: CausewayClockNotCredible
+        expr: causeway_faults{kind="clock_not_credible"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The node doubts its clock, so nothing expires and no month closes. See `causeway clock status`."
       - alert: CausewayBackupMissing
         expr: causeway_faults{kind=~"backup_old|backup_failed"} > 0
         for: 30m

@@ -35,6 +35,7 @@ pub use pack::{Packed, Skipped, pack, pack_to_file};
 pub(crate) use pack::{Packer, to_file};
 pub use unpack::{UnpackOptions, Unpacked, is_safe_link, move_file, place_file, unpack, unpack_only, unpack_read_only};
 
+use crate::store::{ReadError, ReadFault};
 use cpi::reason::{Reason, ReasonCode};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -96,8 +97,8 @@ pub enum ArchiveError {
     /// The limit on bytes was exceeded.
     #[error("the files are longer than {0} bytes")]
     TooLarge(u64),
-    /// The archive cannot be read.
-    #[error("not a complete tar archive: {0}")]
+    /// The archive is invalid, or its source has failed. [`Self::reason`] distinguishes the two.
+    #[error("{}: {}", read_failure(.0), .0)]
     Malformed(io::Error),
     /// The archive cannot be written.
     #[error("failed to write the archive: {0}")]
@@ -110,6 +111,20 @@ pub enum ArchiveError {
         /// The cause.
         error: io::Error,
     },
+}
+
+/// The reason code if the archive's source has failed, and `None` if its content is at fault.
+fn source_failure(error: &io::Error) -> Option<ReasonCode> {
+    match ReadError::fault_of(error) {
+        Some(ReadFault::Unavailable) => Some(ReasonCode::WaitingForInputs),
+        Some(ReadFault::Lost) => Some(ReasonCode::InputCorrupt),
+        Some(ReadFault::Malformed) => None,
+        None => error.raw_os_error().map(|_| ReasonCode::DiskFull),
+    }
+}
+
+fn read_failure(error: &io::Error) -> &'static str {
+    if source_failure(error).is_some() { "failed to read the archive" } else { "not a complete tar archive" }
 }
 
 impl ArchiveError {
@@ -131,7 +146,8 @@ impl ArchiveError {
         use io::ErrorKind::{AlreadyExists, InvalidFilename, IsADirectory, NotADirectory};
         let code = match self {
             Self::Unsafe { .. } => ReasonCode::UnsafePath,
-            Self::TooManyEntries(_) | Self::TooLarge(_) | Self::Malformed(_) => ReasonCode::InvalidTask,
+            Self::TooManyEntries(_) | Self::TooLarge(_) => ReasonCode::InvalidTask,
+            Self::Malformed(error) => source_failure(error).unwrap_or(ReasonCode::InvalidTask),
             // Two inputs claim one path. No other region would do better.
             Self::Io { error, .. }
                 if matches!(error.kind(), AlreadyExists | InvalidFilename | IsADirectory | NotADirectory) =>

@@ -19,6 +19,7 @@ mod hosts;
 mod hub;
 mod lasting_volumes;
 mod logs;
+mod losses;
 pub(crate) mod machines;
 mod models;
 mod new_chip;

@@ -210,3 +210,28 @@ fn packing_keeps_copies_or_refuses_each_link() {
         snapshot(to.path()).into_values().map(|(_, bytes)| String::from_utf8(bytes).unwrap()).collect();
     assert_eq!(contents, ["root/near", "", "../file", "root/d/file"]);
 }
+
+#[test]
+fn a_failed_source_is_not_the_submitters_fault() {
+    use crate::store::{ReadError, ReadFault};
+    use cpi::reason::ReasonCode;
+
+    struct Failing(ReadFault);
+
+    impl std::io::Read for Failing {
+        fn read(&mut self, _: &mut [u8]) -> std::io::Result<usize> {
+            Err(ReadError::new(self.0, "the cause").into())
+        }
+    }
+
+    let root = tempfile::tempdir().unwrap();
+    for (fault, code) in [
+        (ReadFault::Unavailable, ReasonCode::WaitingForInputs),
+        (ReadFault::Lost, ReasonCode::InputCorrupt),
+        (ReadFault::Malformed, ReasonCode::InvalidTask),
+    ] {
+        let reason = unpack(Failing(fault), root.path(), ".", &UnpackOptions::default()).unwrap_err().reason();
+        assert_eq!(reason.code, code);
+        assert_eq!(reason.detail.contains("not a complete"), fault == ReadFault::Malformed, "{reason}");
+    }
+}

@@ -86,6 +86,13 @@ impl From<Reason> for ApiError {
             return Self::new(Code::Denied, reason.detail).reason(reason.code).hint("Ask someone who can allow it.");
         }
 
+        // Its next step is for a task that waits, but here the client has to repeat its request.
+        if reason.code == ReasonCode::WaitingForInputs {
+            let hint = "The data is not lost. Retry later; the region's operator can run `causeway doctor`.";
+            let error = Self::new(Code::Unavailable, reason.detail).reason(reason.code).hint(hint);
+            return Self { retry_after_s: Some(5), ..error };
+        }
+
         let code = match reason.code {
             ReasonCode::InvalidTask => Code::Invalid,
             ReasonCode::NotPermitted | ReasonCode::MemberSuspended => Code::Denied,

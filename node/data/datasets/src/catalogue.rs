@@ -1,8 +1,9 @@
 //! The datasets of this region's projects: their versions, who may read them, and where they are stored.
 
+use crate::holdings::put_removal;
 use crate::protocol::{Access, CACHED, CopyStatus, GRANT, Grant, Open, Opened, ticket};
 use crate::rows::{
-    Content, DROPS, NUMBERS, ORDERS, Order, PURCHASES, StoredCopy, VERSIONS, Version, VersionKey, version_key,
+    Content, DROPS, NUMBERS, ORDERS, Order, PURCHASES, REMOVALS, StoredCopy, VERSIONS, Version, VersionKey, version_key,
 };
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
@@ -131,14 +132,51 @@ impl Datasets {
         let key = known.map_or_else(|| self.append(&mut batch, project, &dataset.name, &new), Ok)?;
         VERSIONS.put(&mut batch, &key, &new);
         DROPS.delete(&mut batch, &(self.me, new.id));
+        REMOVALS.delete(&mut batch, &(self.me, new.id));
         ORDERS.delete(&mut batch, &(new.id, self.me));
+        self.restore_lost(&mut batch, project, dataset, &new).await?;
         self.records().commit(batch).await.map_err(failed)?;
         self.check_copies_in(self.me);
         Ok(((key, new), is_new))
     }
 
+    /// Gives a copy to the other lost versions that have the content of `new`. The caller holds the lock.
+    async fn restore_lost(
+        &self,
+        batch: &mut RecordBatch,
+        project: &str,
+        dataset: &DatasetRef,
+        new: &Version,
+    ) -> Result<(), Reason> {
+        let Some(content) = new.content else { return Ok(()) };
+        for (key, mut version) in self.versions(project, dataset)? {
+            let is_lost_twin = version.id != new.id && version.content == new.content && version.stored_in.is_empty();
+            if !is_lost_twin || self.check_admits("", &version, self.me).is_err() {
+                continue;
+            }
+
+            let copy = StoredCopy::new(content, format!("{DATASET_SCHEME}{dataset}"), Some(project.to_owned()));
+            if self.add_copy(self.me, version.id, copy).await? {
+                version.note_stored(self.me);
+                VERSIONS.put(batch, &key, &version);
+                DROPS.delete(batch, &(self.me, version.id));
+            }
+        }
+        Ok(())
+    }
+
     /// Deletes versions, and their copies everywhere.
     pub(crate) async fn delete(&self, project: &str, dataset: &DatasetRef) -> Result<bool, ApiError> {
+        Ok(!self.delete_with(project, dataset, false).await?.is_empty())
+    }
+
+    /// Like [`Self::delete`], and returns the versions. A purge also removes their chunks from the engines at once.
+    pub(crate) async fn delete_with(
+        &self,
+        project: &str,
+        dataset: &DatasetRef,
+        is_purge: bool,
+    ) -> Result<Vec<Entry>, ApiError> {
         self.settle().await?;
         let guard = self.catalogue_lock.lock().await;
         let (versions, mut batch) = (self.versions(project, dataset)?, RecordBatch::default());
@@ -146,15 +184,18 @@ impl Datasets {
             VERSIONS.delete(&mut batch, key);
             ORDERS.delete_within(&mut batch, &version.id);
             if let Some(content) = &version.content {
-                for member in version.stored_in.iter().chain(&version.readers).chain([&self.me]) {
-                    DROPS.put(&mut batch, &(*member, version.id), content);
+                for member in version.regions().into_iter().chain([self.me]) {
+                    DROPS.put(&mut batch, &(member, version.id), content);
+                    if is_purge {
+                        put_removal(&mut batch, key, version.id, member, *content);
+                    }
                 }
             }
         }
         self.records().commit(batch).await.map_err(failed)?;
         drop(guard);
         self.send_drops(Some(self.me)).await?;
-        Ok(!versions.is_empty())
+        Ok(versions)
     }
 
     /// Orders a copy in a region. A copy that is there already is checked, and repaired.
@@ -197,10 +238,9 @@ impl Datasets {
             }
             ORDERS.put(batch, &(version.id, member), &order);
             DROPS.delete(batch, &(member, version.id));
+            REMOVALS.delete(batch, &(member, version.id));
             // So that a deletion reaches an incomplete copy.
-            if !version.readers.contains(&member) {
-                version.readers.push(member);
-            }
+            version.note_reader(member);
         })
         .await?;
 
@@ -209,7 +249,17 @@ impl Datasets {
     }
 
     /// Deletes the copy in one region, if another region confirms that it has one. It is not made again.
-    pub(crate) async fn remove_copy(&self, (key, version): &Entry, member: MemberId) -> Result<(), ApiError> {
+    pub(crate) async fn remove_copy(&self, entry: &Entry, member: MemberId) -> Result<(), ApiError> {
+        self.remove_copy_with(entry, member, false).await
+    }
+
+    /// Like [`Self::remove_copy`]. A purge also removes its chunks from that region's engine at once.
+    pub(crate) async fn remove_copy_with(
+        &self,
+        (key, version): &Entry,
+        member: MemberId,
+        is_purge: bool,
+    ) -> Result<(), ApiError> {
         let content = version.content.ok_or_else(|| conflict(format!("{} has no copies", reference(key))))?;
         let (others, _) = self.grant_all(version, self.me, member).await;
         let mut is_last = false;
@@ -224,6 +274,9 @@ impl Datasets {
                 }
                 ORDERS.delete(batch, &(version.id, member));
                 DROPS.put(batch, &(member, version.id), &content);
+                if is_purge {
+                    put_removal(batch, key, version.id, member, content);
+                }
             }
         })
         .await?;
@@ -295,8 +348,17 @@ impl Datasets {
                 None => refused("it never leaves its region"),
             };
         };
-        if !version.readers.contains(&from) {
-            self.update(&key, |version, _| version.readers.push(from)).await?;
+        let is_removing = REMOVALS.contains(self.records(), &(from, version.id)).map_err(failed)?;
+        let was_removed = is_removing || version.purged_in.contains(&from);
+        if was_removed && from != self.me && !self.policy(project)?.allows_storage(from) {
+            return refused("the project's policy has removed it from this region");
+        }
+        if !version.readers.contains(&from) || was_removed {
+            let noted = self.update(&key, |version, batch| {
+                version.note_reader(from);
+                REMOVALS.delete(batch, &(from, version.id));
+            });
+            noted.await?;
         }
         let _reservation = match self.reserve_reading(project, &version, from).await {
             Err(reason) if reason.code == ReasonCode::BudgetExceeded => {

@@ -30,9 +30,9 @@ fn health(store: &ArtifactStore, copy: Option<&StoredCopy>) -> CopyHealth {
     let Some(copy) = copy else { return CopyHealth::Absent };
     let pinned = store.artifacts_of(copy.pin);
 
-    // A repair pins the manifest before it knows the parts.
+    // A repair pins the manifest before it knows the parts. An unavailable store has lost nothing.
     let is_whole = match pinned.len() {
-        0 | 1 => stored_artifacts(store, copy.content).is_some(),
+        0 | 1 => stored_artifacts(store, copy.content).map_or(store.has(&copy.content.digest), |all| all.is_some()),
         _ => pinned.iter().all(|digest| store.has(digest)),
     };
     if copy.is_complete && is_whole { CopyHealth::Whole } else { CopyHealth::Damaged }
@@ -45,7 +45,8 @@ impl Datasets {
         for copy in COPIES.rows(self.records()).values() {
             let copy = copy.map_err(failed)?;
             if !unclaimed.remove(&copy.pin)
-                && let Some(digests) = stored_artifacts(self.store(), copy.content)
+                && let Some(digests) =
+                    stored_artifacts(self.store(), copy.content).unwrap_or_else(|_| Some(vec![copy.content.digest]))
             {
                 self.store().pin_lasting(copy.pin, digests).map_err(failed)?;
             }
@@ -79,10 +80,10 @@ impl Datasets {
     async fn complete(&self, home: MemberId, id: TaskId, copy: StoredCopy) -> Result<bool, Reason> {
         let (content, pin) = (copy.content, copy.pin);
         let pin_all = move |store: &ArtifactStore| -> Result<Option<Vec<ContentDigest>>, Reason> {
-            let Some(digests) = stored_artifacts(store, content) else { return Ok(None) };
+            let Some(digests) = stored_artifacts(store, content)? else { return Ok(None) };
             store.pin_lasting(pin, digests).map_err(failed)?;
             // The collector may have removed one before it was pinned.
-            Ok(stored_artifacts(store, content))
+            stored_artifacts(store, content)
         };
         let Some(digests) = self.with_store(pin_all).await? else { return Ok(false) };
         if let Some(project) = &copy.project {
@@ -166,7 +167,9 @@ impl Datasets {
             };
             lock(&self.fetching).remove(&(home, id));
             match (result, stored) {
-                (Err(reason), _) if reason.code == ReasonCode::PeerUnreachable => {
+                (Err(reason), _)
+                    if matches!(reason.code, ReasonCode::PeerUnreachable | ReasonCode::WaitingForInputs) =>
+                {
                     return Ok(CopyStatus::Waiting(reason.detail));
                 }
                 (Err(reason), _) => return Ok(CopyStatus::Failed(reason.detail)),
@@ -237,7 +240,7 @@ impl Datasets {
         }
         let (content, owner) = (copy.content, PinOwner::Task(ticket(home, id, reader)));
         self.with_store(move |store| {
-            let Some(digests) = stored_artifacts(store, content) else { return Ok(false) };
+            let Some(digests) = stored_artifacts(store, content)? else { return Ok(false) };
             store.pin(owner, digests, [reader, home]).map(|()| true).map_err(failed)
         })
         .await
@@ -253,6 +256,17 @@ impl Datasets {
 
     /// Deletes a copy, if there is one, and evicts the dataset from the cache once no run uses it.
     pub(crate) async fn drop_copy(&self, home: MemberId, id: TaskId, content: Content) -> Result<(), Reason> {
+        self.drop_copy_with(home, id, content, false).await
+    }
+
+    /// Like [`Self::drop_copy`]. A purge also removes its chunks from the engine at once.
+    pub(crate) async fn drop_copy_with(
+        &self,
+        home: MemberId,
+        id: TaskId,
+        content: Content,
+        is_purge: bool,
+    ) -> Result<(), Reason> {
         let guard = self.copies_lock.lock().await;
         let running = lock(&self.fetching).remove(&(home, id));
         if let Some(running) = running {
@@ -265,7 +279,7 @@ impl Datasets {
                 let ((_, other_id), other) = row.map_err(failed)?;
                 siblings.extend((other_id != id && other.project == copy.project).then_some(other.pin));
             }
-            let uploads = self.uploads();
+            let uploads = self.deleter(is_purge);
             self.with_store(move |store| {
                 let mut own = store.artifacts_of(copy.pin);
                 siblings.into_iter().flat_map(|pin| store.artifacts_of(pin)).for_each(|digest| {
@@ -285,6 +299,6 @@ impl Datasets {
         if self.stores(home, &content.digest) {
             return Ok(());
         }
-        self.purge(home, content).await
+        self.purge(home, content, is_purge).await
     }
 }

@@ -11,6 +11,7 @@ use cpi::ids::{ContentDigest, MemberId};
 use cpi::reason::Reason;
 use cpi::task::job::JobFeatures;
 use node_api::time::now_ms;
+use node_storage::gate::{self, Action};
 use std::collections::BTreeSet;
 
 /// By then a cache has evicted the folder as idle, or its run has ended.
@@ -18,15 +19,15 @@ const REPEATED_MS: u64 = 120 * 86_400_000;
 
 impl Datasets {
     /// Deletes what this node has cached of a version, and has the other caches follow.
-    pub(crate) async fn purge(&self, home: MemberId, content: Content) -> Result<(), Reason> {
+    pub(crate) async fn purge(&self, home: MemberId, content: Content, is_purge: bool) -> Result<(), Reason> {
         let key = cache_key(home, &content.digest);
         PURGES.store(self.records(), &key, &now_ms()).await.map_err(failed)?;
 
         let cache = self.parts.cache.clone();
-        let uploads = self.uploads();
+        let uploads = self.deleter(is_purge);
         self.with_store(move |store| {
             // The parts that a run has fetched would stay for a day. Those that anything else needs are kept.
-            let fetched: Vec<ContentDigest> = stored_artifacts(store, content).into_iter().flatten().collect();
+            let fetched: Vec<ContentDigest> = stored_artifacts(store, content).ok().flatten().unwrap_or_default();
             uploads.forget(None, &fetched).map_err(|error| failed(error.detail))?;
             cache.remove(&key).map_err(failed)
         })
@@ -65,7 +66,8 @@ impl Datasets {
 
         let mut batch = RecordBatch::default();
         for (key, since_ms) in purges {
-            let is_done = !remaining.contains(&key) || now_ms().saturating_sub(since_ms) > REPEATED_MS;
+            let is_old = now_ms().saturating_sub(since_ms) > REPEATED_MS && gate::allows(Action::ExpireRecords);
+            let is_done = !remaining.contains(&key) || is_old;
             if is_done && PURGES.get(self.records(), &key).map_err(failed)? == Some(since_ms) {
                 PURGES.delete(&mut batch, &key);
             }

@@ -144,7 +144,25 @@ impl Datasets {
         self.parts.cache.deliver(run, &input.path, &entry, fill).await
     }
 
+    /// Fills the cache's draft. If the stored copy turns out to be damaged, it is fetched again from another region.
     async fn fill(
+        &self,
+        run: &StagingRun,
+        home: MemberId,
+        input: &DatasetInput,
+        content: Content,
+        draft: PathBuf,
+    ) -> Result<(), Reason> {
+        match self.fill_once(run, home, input, content, draft.clone()).await {
+            Err(reason) if reason.code == ReasonCode::InputCorrupt => {
+                run.report(format!("fetching {} again: {}", input.from, reason.detail));
+                self.fill_once(run, home, input, content, draft).await
+            }
+            filled => filled,
+        }
+    }
+
+    async fn fill_once(
         &self,
         run: &StagingRun,
         home: MemberId,
@@ -155,7 +173,8 @@ impl Datasets {
         let (pin, done) = (TemporaryPin(self.store().clone(), random_id()), Arc::new(AtomicU64::new(0)));
         let (id, is_stored) = (pin.1, self.stores(home, &content.digest));
         let pin_stored = move |store: &ArtifactStore| -> Result<bool, Reason> {
-            let Some(digests) = is_stored.then(|| stored_artifacts(store, content)).flatten() else { return Ok(false) };
+            let stored = if is_stored { stored_artifacts(store, content)? } else { None };
+            let Some(digests) = stored else { return Ok(false) };
             store.pin_lasting(id, digests).map(|()| true).map_err(failed)
         };
         if !self.with_store(pin_stored).await? {

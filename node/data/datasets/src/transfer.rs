@@ -5,10 +5,11 @@ use crate::rows::Content;
 use crate::{Datasets, failed};
 use adapter_files::archive::{self, ArchiveError, Limits, UnpackOptions};
 use adapter_files::folder::Manifest;
+use adapter_files::store::ReadError;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use futures::{StreamExt as _, TryStreamExt as _};
-use node_artifacts::{ArtifactStore, FetchError, Progress, Wanted};
+use node_artifacts::{ArtifactStore, FetchError, Progress, Wanted, reads};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,11 +24,15 @@ pub(crate) fn manifest_of(store: &ArtifactStore, content: Content, label: &str) 
     store.folder_parts(&folder).map_err(|error| error.reason(&folder))
 }
 
-/// The manifest and the parts of a dataset, if all are stored. Blocking.
-pub(crate) fn stored_artifacts(store: &ArtifactStore, content: Content) -> Option<Vec<ContentDigest>> {
-    let manifest = manifest_of(store, content, "").ok()?;
+/// The manifest and the parts of a dataset, if all are stored. Fails if the store is unavailable. Blocking.
+pub(crate) fn stored_artifacts(store: &ArtifactStore, content: Content) -> Result<Option<Vec<ContentDigest>>, Reason> {
+    let manifest = match manifest_of(store, content, "dataset") {
+        Ok(manifest) => manifest,
+        Err(reason) if reads::is_outage(&reason) => return Err(reason),
+        Err(_) => return Ok(None),
+    };
     let is_whole = manifest.parts().all(|(digest, size)| store.has(&digest) && store.size(&digest) == Some(size));
-    is_whole.then(|| manifest.parts().map(|(digest, _)| digest).chain([content.digest]).collect())
+    Ok(is_whole.then(|| manifest.parts().map(|(digest, _)| digest).chain([content.digest]).collect()))
 }
 
 impl Datasets {
@@ -70,9 +75,11 @@ impl Datasets {
         let wanted = Wanted::new(access.ticket, digest, size).also_from(access.sources.clone());
         let wanted = wanted.in_project(project).reporting(progress);
         let mut failure = Reason::new(ReasonCode::PeerUnreachable, "no region that stores it can be reached");
+        let mut outage = None;
         for source in access.sources.clone() {
             match self.parts.fetcher.fetch_wanted(home, source, &wanted).await {
                 Ok(_) => return Ok(()),
+                Err(error) if reads::outage(&error).is_some() => outage = reads::outage(&error),
                 Err(FetchError::Store(error)) => return Err(Reason::new(ReasonCode::StagingFull, error.to_string())),
                 Err(error @ FetchError::Corrupt { .. }) => {
                     failure = Reason::new(ReasonCode::InputCorrupt, error.to_string());
@@ -82,7 +89,7 @@ impl Datasets {
                 }
             }
         }
-        Err(failure)
+        Err(outage.unwrap_or(failure))
     }
 
     /// Replaces the contents of `draft` with a stored dataset, and counts its bytes in `done`.
@@ -90,7 +97,17 @@ impl Datasets {
         let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();
         done.store(0, Ordering::Relaxed);
-        self.with_store(move |store| unpack(store, content, &draft, &done, &cancel)).await
+        self.with_store(move |store| {
+            let unpacked = unpack(store, content, &draft, &done, &cancel);
+            if unpacked.as_ref().is_err_and(|reason| reason.code == ReasonCode::InputCorrupt) {
+                // Find all damaged parts, so that one fetch replaces them.
+                for (digest, _) in manifest_of(store, content, "dataset")?.parts() {
+                    let _ = store.verify(&digest);
+                }
+            }
+            unpacked
+        })
+        .await
     }
 }
 
@@ -102,7 +119,7 @@ impl<R: Read> Read for Counted<'_, R> {
         if self.2.is_cancelled() {
             return Err(io::Error::other("cancelled"));
         }
-        let count = self.0.read(buffer)?;
+        let count = self.0.read(buffer).map_err(|error| reads::classify(&error))?;
         self.1.fetch_add(count as u64, Ordering::Relaxed);
         Ok(count)
     }
@@ -116,13 +133,13 @@ fn unpack(
     cancel: &CancellationToken,
 ) -> Result<(), Reason> {
     let manifest = manifest_of(store, content, "dataset")?;
-    let corrupt = |error: io::Error| Reason::new(ReasonCode::InputCorrupt, format!("failed to read a part: {error}"));
+    let unreadable = |error: io::Error| reads::reason(&reads::classify(&error));
     let open = |digest: &ContentDigest| {
         store.check_space().map_err(|error| Reason::new(ReasonCode::StagingFull, error.to_string()))?;
-        store.reader(digest).map(|reader| Counted(reader, done, cancel)).map_err(corrupt)
+        store.reader(digest).map(|reader| Counted(reader, done, cancel)).map_err(unreadable)
     };
     let refused = |error: ArchiveError| match error {
-        ArchiveError::Malformed(error) if error.kind() == io::ErrorKind::InvalidData => corrupt(error),
+        ArchiveError::Malformed(error) if ReadError::find(&error).is_some() => unreadable(error),
         error => error.reason(),
     };
     // A new folder, because a cancelled call may still have the old one open.

@@ -6,6 +6,7 @@ mod governance;
 mod hosts;
 mod isolation;
 mod losses;
+mod lost_data;
 mod machine;
 mod paths;
 mod prices;
@@ -16,6 +17,7 @@ use crate::output::{Column, Kind, column};
 use crate::{Context, Reply};
 use clap::Args;
 use node_api::adapters::AdapterView;
+use node_api::clock::{CLOCK_ADVICE, ClockView};
 use node_api::identifiers::RegistryStatusView;
 use node_api::members::MemberView;
 use node_api::node_file::NodeFile;
@@ -240,15 +242,23 @@ fn check_files(findings: &mut Findings, folder: &Path, config: Option<&Config>) 
 
 fn check_engine(findings: &mut Findings, engine: &EngineView) {
     const CHECK: &str = "storage engine";
-    let place = if engine.url.is_empty() { "the node's disk" } else { engine.url.as_str() };
+    let place = crate::storage::place(engine);
+    let earlier = crate::storage::describe_earlier(engine);
 
     if let Some(problem) = &engine.problem {
         findings.add(CHECK, Some(false), problem, ENGINE_ADVICE);
-    } else if engine.moving_from.is_empty() {
-        findings.add(CHECK, Some(true), place, "");
-    } else {
-        let facts = format!("chunks are moving from {} to {place}", engine.moving_from.join(" and "));
+    } else if !engine.moving_from.is_empty() {
+        let facts = format!("chunks are being copied from {} to {place}", engine.moving_from.join(" and "));
         findings.add(CHECK, None, facts, "keep the earlier store until this warning is gone");
+    } else if !earlier.is_empty() {
+        let facts = format!("{place}; `causeway storage empty` frees {}", earlier.join(" and "));
+        findings.add(CHECK, Some(true), facts, "");
+    } else {
+        findings.add(CHECK, Some(true), place, "");
+    }
+
+    if let Some(owner) = &engine.other_owner {
+        findings.add("storage owner", None, owner.to_string(), node_api::storage::NOT_OWNER_ADVICE);
     }
 }
 
@@ -324,6 +334,7 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
             findings.add("records", Some(false), format!("damaged rows in table {table}: {count}"), fix);
         }
     }
+    lost_data::check(findings, &client).await;
     if let Ok(adapters) = client.list_as::<AdapterView>("/v1/adapters", Vec::new(), true).await {
         adapters.items.iter().for_each(|adapter| check_adapter(findings, adapter));
     }
@@ -334,8 +345,16 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
         prices::report(findings, pools.iter().flat_map(|pool| &pool.price_warnings));
     }
     bookings::check(findings, &client).await;
+
+    // A node before 0.5.0 does not judge its clock.
+    let verdict = client.get_as::<ClockView>("/v1/clock", Vec::new()).await.ok();
+    let doubt = verdict.filter(|verdict| verdict.state.is_doubted());
+    if let Some(doubt) = &doubt {
+        findings.add("clock", Some(false), &doubt.summary, CLOCK_ADVICE);
+    }
     match client.get_as::<RegistryStatusView>("/v1/registry", Vec::new()).await {
-        Ok(status) => clock(findings, &status),
+        Ok(status) if doubt.is_none() => clock(findings, &status),
+        Ok(_) => {}
         Err(error) => findings.add("key", Some(false), error.to_string(), &suggest_fix(&error)),
     }
     if let Ok(members) = client.list_as::<MemberView>("/v1/members", Vec::new(), true).await {

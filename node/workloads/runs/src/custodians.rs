@@ -7,6 +7,7 @@ use crate::executor::RunExecutor;
 use crate::images::TaggedImage;
 use crate::job::{Done, Phase};
 use crate::judging::Judging;
+use crate::store_wait::Waiter;
 use adapter_contract::contract::{Adapter, RunInput, RunKey, RunRequest};
 use adapter_contract::job::{RunArchive, RunOptions, RunSecrets};
 use adapter_files::checkpoint::RESTORED_INPUT;
@@ -120,8 +121,9 @@ impl RunExecutor {
                 let mark = move || store.pin(run, [], []).and_then(|()| store.mark_unsubmitted(key));
                 let _ = spawn_blocking(mark).await;
             }
-            let fetching =
-                lease.trace.scope(BoundInputs::fetch(custodians, &lease, &spec, image, store, adapter.as_ref()));
+            let waiter = Waiter { key, done: done.clone() };
+            let fetching = BoundInputs::fetch(custodians, &lease, &spec, image, store, adapter.as_ref(), &waiter);
+            let fetching = lease.trace.scope(fetching);
             if let Some(inputs) = stop.run_until_cancelled(fetching).await {
                 // A worker may have refused the checkpoint.
                 if let Some(reason) = inputs.as_ref().err().filter(|_| adapter.verdict(key).is_some()) {
@@ -147,6 +149,7 @@ impl BoundInputs {
         image: Option<TaggedImage>,
         store: ArtifactStore,
         adapter: &dyn Adapter,
+        waiter: &Waiter,
     ) -> Result<Self, Reason> {
         let unsupported =
             || Reason::new(ReasonCode::BackendUnsupported, "this region handles no secrets or checkpoints");
@@ -162,7 +165,7 @@ impl BoundInputs {
             inputs.restored = custodians.checkpoints.restore(lease).await?;
             let Some(Checkpoint { digest, .. }) = inputs.restored else { break };
 
-            match crate::restore::stage(&store, adapter, lease.key, spec, digest).await {
+            match waiter.outlast(|| crate::restore::stage(&store, adapter, waiter, spec, digest)).await {
                 // This region's copy is damaged. Find all bad chunks, so that another region replaces them at once.
                 Err(_) if !store.has(&digest) && !has_found_damage => {
                     has_found_damage = true;

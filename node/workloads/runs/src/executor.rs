@@ -206,7 +206,9 @@ impl RunExecutor {
                 }
             }
             Done::Folders(key, folders) => drop(self.jobs.entry(key).and_modify(|job| job.folders = folders)),
-            Done::Progress(key, text) => self.report(key, RunReportState::Activity(text)),
+            Done::Manifests(key, all) => drop(self.jobs.entry(key).and_modify(|job| job.manifests = all)),
+            Done::Progress(key, text) => self.note_progress(key, text),
+            Done::StoreWait(key, cause) => self.note_store_wait(key, &cause),
             Done::StagedBound(key, inputs) => {
                 let Some(job) = self.jobs.get_mut(&key).filter(|job| job.phase == Phase::Staging) else { return };
                 match inputs {

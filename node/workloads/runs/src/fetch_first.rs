@@ -23,6 +23,10 @@ impl RunExecutor {
             };
             // Without a rate, it is assumed to take as long again.
             let left_s = left_s.unwrap_or_else(|| job.admitted.elapsed().as_secs());
+            let left_s = match job.store_wait.as_ref().and_then(|wait| wait.duration()) {
+                Some(waited) => left_s.max(waited.as_secs()).max(LEFT_S_MIN),
+                None => left_s,
+            };
             job.is_waiting |= left_s >= LEFT_S_MIN && std::mem::take(&mut job.start);
             let (left_ms, is_waiting) = (left_s.saturating_mul(1000), job.is_waiting);
             let _ = negotiator.send(HostInput::Fetching { attempt: *key, left_ms, is_waiting });
@@ -33,6 +37,7 @@ impl RunExecutor {
     pub(super) fn start_fetched(&mut self, key: RunKey) {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         job.phase = Phase::Staged;
+        job.store_wait = None;
         if std::mem::take(&mut job.is_waiting) {
             let _ = self.backends.fetch_reports().map(|negotiator| negotiator.send(HostInput::Fetched(key)));
         } else if job.start {

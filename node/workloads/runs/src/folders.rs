@@ -4,7 +4,6 @@
 use adapter_contract::contract::{RunInput, RunRequest};
 use adapter_contract::job::{RunArchive, RunOptions};
 use adapter_files::folder::{Manifest, PARTS_MAX};
-use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::is_run_path;
 use cpi::task::job::FolderInput;
@@ -12,7 +11,7 @@ use node_artifacts::ArtifactStore;
 use std::collections::BTreeSet;
 
 /// Reads the manifests of `folders`, which must be stored. Blocking.
-fn manifests(folders: &[FolderInput], store: &ArtifactStore) -> Result<Vec<Manifest>, Reason> {
+pub(super) fn manifests(folders: &[FolderInput], store: &ArtifactStore) -> Result<Vec<Manifest>, Reason> {
     let mut parts = 0;
     let read = |folder: &FolderInput| {
         if folder.path != "." && !is_run_path(&folder.path) {
@@ -28,24 +27,20 @@ fn manifests(folders: &[FolderInput], store: &ArtifactStore) -> Result<Vec<Manif
     folders.iter().map(read).collect()
 }
 
-/// The digest and length of every part of `folders`. Blocking.
-pub(super) fn parts(folders: &[FolderInput], store: &ArtifactStore) -> Result<Vec<(ContentDigest, u64)>, Reason> {
-    Ok(manifests(folders, store)?.iter().flat_map(Manifest::parts).collect())
-}
-
 /// Adds the parts of the staged `folders` to a run. Their archives go before those that `options` already has. If
 /// several inputs have a large file at one path, a plain input wins, and then the last folder.
 pub(super) fn add(
     folders: &[FolderInput],
+    manifests: &[Manifest],
     store: &ArtifactStore,
     request: &mut RunRequest,
     options: &mut RunOptions,
-) -> Result<(), Reason> {
-    let (key, manifests) = (request.key, manifests(folders, store)?);
+) {
+    let key = request.key;
     let input =
         |path, digest, executable| RunInput { path, source: store.input_path(key, &digest), digest, executable };
     let mut taken: BTreeSet<String> = request.inputs.iter().map(|input| input.path.clone()).collect();
-    for (folder, manifest) in folders.iter().zip(&manifests).rev() {
+    for (folder, manifest) in folders.iter().zip(manifests).rev() {
         for file in &manifest.files {
             let path = if folder.path == "." { file.path.clone() } else { format!("{}/{}", folder.path, file.path) };
             if taken.insert(path.clone()) {
@@ -54,7 +49,7 @@ pub(super) fn add(
         }
     }
     let mut archives = Vec::new();
-    for (folder, manifest) in folders.iter().zip(&manifests) {
+    for (folder, manifest) in folders.iter().zip(manifests) {
         for archive in &manifest.archives {
             let path = format!(".causeway/part-{}.tar", archives.len());
             request.inputs.push(input(path.clone(), archive.digest, false));
@@ -62,5 +57,4 @@ pub(super) fn add(
         }
     }
     options.archives.splice(0..0, archives);
-    Ok(())
 }

@@ -62,6 +62,9 @@ pub(super) struct Job {
     pub bound: Option<Box<BoundInputs>>,
     /// The staged folders that outlive it.
     pub folders: Vec<crate::shared::Delivery>,
+    /// The manifests of its folder inputs, once they are staged.
+    pub manifests: Vec<adapter_files::folder::Manifest>,
+    pub store_wait: Option<crate::store_wait::StoreWait>,
     /// Copies its checkpoints while it runs.
     pub saver: Option<Saver>,
     pub pinning: Option<crate::images::Pinning>,
@@ -94,6 +97,8 @@ impl Job {
             stop: CancellationToken::new(),
             bound: None,
             folders: Vec::new(),
+            manifests: Vec::new(),
+            store_wait: None,
             saver: None,
             pinning: None,
             activity: Default::default(),
@@ -125,6 +130,10 @@ pub(super) enum Done {
     Folders(RunKey, Vec<crate::shared::Delivery>),
     /// A line for the task's history, about the staging of such a folder.
     Progress(RunKey, String),
+    /// The folder inputs were staged. `Staged` follows.
+    Manifests(RunKey, Vec<adapter_files::folder::Manifest>),
+    /// Staging has found a store unavailable, for this cause, and will try again.
+    StoreWait(RunKey, String),
     /// The secrets and the checkpoint were staged.
     StagedBound(RunKey, Result<Box<BoundInputs>, Reason>),
     /// `Adapter::submit`.

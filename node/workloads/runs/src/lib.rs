@@ -42,6 +42,7 @@ pub mod shared;
 mod stage;
 mod stall;
 mod starting;
+mod store_wait;
 mod submission;
 mod table;
 pub mod usage;
@@ -57,6 +58,7 @@ pub use table::{RunSnapshot, RunTable};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::delivery::{StoredCheckpoint, store_checkpoint};
+    pub use crate::store_wait::STORE_WAIT;
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Stages the checkpoint that a run starts from: as chunks on its servers, or as an archive for a backend without chunks.
 
 use crate::delivery::{blocking, moves_chunks, transfer_all};
+use crate::store_wait::Waiter;
 use adapter_contract::chunks::{Restore, Transfer};
 use adapter_contract::contract::{Adapter, AdapterError, RunInput, RunKey};
 use adapter_files::checkpoint::RESTORED_INPUT;
@@ -10,25 +11,27 @@ use adapter_files::store::{Content, Entry, FolderManifest, FolderWriter, Naming}
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
-use node_artifacts::{ArtifactStore, PinOwner};
+use node_artifacts::{ArtifactStore, PinOwner, reads};
+use node_telemetry::internal::spawn_blocking;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long failures may last that are due to a worker, and to the store's engine.
+/// How long failures may last that are due to a worker, and to a transfer from a store that is available.
 const WORKER_OUTAGE_MAX: Duration = Duration::from_secs(15);
-const STORE_OUTAGE_MAX: Duration = Duration::from_secs(3600);
+const TRANSFER_OUTAGE_MAX: Duration = Duration::from_secs(3600);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Stages a checkpoint that the run has pinned, and returns the input that stands for it.
 pub(super) async fn stage(
     store: &ArtifactStore,
     adapter: &dyn Adapter,
-    key: RunKey,
+    waiter: &Waiter,
     spec: &TaskDocument,
     digest: ContentDigest,
 ) -> Result<RunInput, Reason> {
+    let key = waiter.key;
     let here = store.clone();
     let failed = |code, error: AdapterError| {
         Reason::new(code, format!("failed to stage the checkpoint: {}", error.reason.detail))
@@ -36,22 +39,42 @@ pub(super) async fn stage(
 
     let restore = Restore { digest, ranks: spec.ranks.max(1), own_shards: spec.job.own_shards };
     let in_chunks = moves_chunks(adapter, key).await;
-    let prepared = blocking(move || prepare(&here, key, restore, in_chunks)).await;
-    let (input, restore) = prepared.map_err(|error| failed(ReasonCode::StagingFull, error))?;
+    let prepared = blocking(move || match prepare(&here, key, restore, in_chunks) {
+        Ok(prepared) => Ok(Ok(prepared)),
+        Err(error) => reads::outage(&error).map(Err).ok_or(error),
+    });
+    let (input, restore) = prepared.await.map_err(|error| failed(ReasonCode::StagingFull, error))??;
     let Some(restore) = restore else { return Ok(input) };
 
     let transfers: Vec<Transfer> = (0..restore.ranks).map(|rank| Transfer::Restore(rank, restore)).collect();
     let mut outage = Outage::default();
     let mut began = Instant::now();
     while let Err(error) = transfer_all(store, adapter, key, transfers.clone()).await {
-        let limit = if error.reason.code == ReasonCode::TransferFailed { STORE_OUTAGE_MAX } else { WORKER_OUTAGE_MAX };
-        if !error.retryable || outage.note_failure(began.into_std(), Instant::now().into_std(), limit) > limit {
+        if !error.retryable {
             return Err(failed(error.reason.code, error));
+        }
+
+        let is_transfer = error.reason.code == ReasonCode::TransferFailed;
+        let limit = if is_transfer { TRANSFER_OUTAGE_MAX } else { WORKER_OUTAGE_MAX };
+        if outage.note_failure(began.into_std(), Instant::now().into_std(), limit) > limit {
+            let wait = if is_transfer { store_outage(store, digest).await } else { None };
+            return Err(wait.unwrap_or_else(|| failed(error.reason.code, error)));
+        }
+
+        if is_transfer {
+            waiter.report(format!("failed to read the checkpoint: {}", error.reason.detail));
         }
         tokio::time::sleep(RETRY_PAUSE).await;
         began = Instant::now();
     }
     Ok(input)
+}
+
+/// The reason to go on waiting, if the node cannot read the checkpoint either. A rank's error does not show that.
+async fn store_outage(store: &ArtifactStore, digest: ContentDigest) -> Option<Reason> {
+    let store = store.clone();
+    let verified = spawn_blocking(move || store.verify(&digest)).await.ok()?;
+    reads::outage(&verified.err()?)
 }
 
 /// Writes the input. Also returns what the ranks must fetch, unless the input is an archive. Blocking.

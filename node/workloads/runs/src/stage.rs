@@ -6,13 +6,15 @@ use adapter_contract::contract::{RunInput, RunOutput, RunRequest, RunVolume};
 use adapter_contract::internal::CONFINED_CHIPS_VARIABLE;
 use adapter_contract::job::{ARGS_VARIABLE, GRACE_VARIABLE, ORIGIN_VARIABLE, RunCheckpoint, RunOptions, USER_VARIABLE};
 use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE, WORKSPACE_STORAGE_VARIABLE, WORKSPACE_VARIABLE};
+use adapter_files::folder::Manifest;
+use adapter_files::store::ReadFault;
 use consensus_core::negotiation::Confinement;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::TaskDocument;
 use cpi::task::{InputFile, ScratchVolume, is_run_path, is_volume_name};
 use futures::{StreamExt as _, TryStreamExt as _};
-use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PlainCopies, PutError, Wanted};
+use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PlainCopies, PutError, Wanted, reads};
 use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,13 +53,29 @@ fn digest(input: &InputFile) -> Result<ContentDigest, Reason> {
 }
 
 /// Fetches and pins all inputs of a run. Enforces `bytes_max` on their total size, which cannot be checked earlier if
-/// the document declares no sizes.
+/// the document declares no sizes. Returns the manifests of its folders.
 pub(super) async fn stage(
     lease: &RunLease,
     spec: &TaskDocument,
     fetcher: &ArtifactFetcher,
     bytes_max: u64,
-) -> Result<(), Reason> {
+) -> Result<Vec<Manifest>, Reason> {
+    // A copy that is found damaged counts as absent, so the next round fetches it. A manifest and a part take one each.
+    for _ in 0..2 {
+        match stage_once(lease, spec, fetcher, bytes_max).await {
+            Err(reason) if reason.code == ReasonCode::InputCorrupt => {}
+            staged => return staged,
+        }
+    }
+    stage_once(lease, spec, fetcher, bytes_max).await
+}
+
+async fn stage_once(
+    lease: &RunLease,
+    spec: &TaskDocument,
+    fetcher: &ArtifactFetcher,
+    bytes_max: u64,
+) -> Result<Vec<Manifest>, Reason> {
     // Limit each input to its declared size.
     let wanted = |input: &InputFile| Ok::<_, Reason>((digest(input)?, input.size_bytes.unwrap_or(bytes_max)));
     let mut wanted: Vec<(ContentDigest, u64)> = spec.inputs.iter().map(wanted).collect::<Result<_, _>>()?;
@@ -68,19 +86,21 @@ pub(super) async fn stage(
     let progress = fetcher.progress(lease.key.task);
     progress.show_to(lease.readers());
     let copies = PlainCopies::default();
+    let mut manifests = Vec::new();
     if !spec.job.folders.is_empty() {
         let folders = spec.job.folders.clone();
         if folders.iter().map(|folder| folder.size_bytes).fold(0, u64::saturating_add) > bytes_max {
             return Err(too_large());
         }
-        let manifests = folders.iter().map(|folder| (folder.digest, folder.size_bytes)).collect();
-        fetch_all(lease, fetcher, manifests, &copies).await?;
+        let heads = folders.iter().map(|folder| (folder.digest, folder.size_bytes)).collect();
+        fetch_all(lease, fetcher, heads, &copies).await?;
         let store = fetcher.store().clone();
-        let parts = spawn_blocking(move || crate::folders::parts(&folders, &store)).await;
-        wanted.extend(parts.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))??);
+        let read = spawn_blocking(move || crate::folders::manifests(&folders, &store)).await;
+        manifests = read.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))??;
+        wanted.extend(manifests.iter().flat_map(Manifest::parts));
     }
     if wanted.is_empty() {
-        return Ok(());
+        return Ok(manifests);
     }
     let (key, digests) = (lease.key, wanted.iter().map(|(digest, _)| *digest).collect::<Vec<_>>());
     let sizes: BTreeMap<_, _> = wanted.iter().copied().filter(|(digest, _)| !undeclared.contains(digest)).collect();
@@ -98,16 +118,19 @@ pub(super) async fn stage(
         return Err(too_large());
     }
     let store = fetcher.store().clone();
-    spawn_blocking(move || store.lay_out_from(key, &digests, &copies))
-        .await
-        .map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
-        .map_err(|error| match error {
-            // The input was verified on arrival, so it has been damaged since.
-            PutError::Source(source) => {
-                Reason::new(ReasonCode::InputCorrupt, format!("failed to read the inputs: {source}"))
+    let lay_out = move || match store.lay_out_from(key, &digests, &copies) {
+        Ok(()) => Ok(manifests),
+        Err(PutError::Source(source)) => {
+            let error = reads::classify(&source);
+            if error.fault == ReadFault::Lost {
+                // Find all damaged inputs, so that one round replaces them.
+                digests.iter().for_each(|digest| drop(store.verify(digest)));
             }
-            error => reason_of(&FetchError::Store(error)),
-        })
+            Err(reads::reason(&error))
+        }
+        Err(error) => Err(reason_of(&FetchError::Store(error))),
+    };
+    spawn_blocking(lay_out).await.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
 }
 
 /// Pins inputs before they are fetched, so the garbage collector cannot remove one that has just arrived. The pin has no
@@ -150,9 +173,11 @@ async fn fetch_from_any(
     let mut give_up_at = None;
     loop {
         let (mut first, mut is_origin_away, tried) = (None, false, Instant::now());
+        let mut outage = None;
         for member in lease.readers() {
             match fetcher.fetch_wanted(lease.origin, member, &wanted).await {
                 Ok(_) => return Ok(()),
+                Err(error) if reads::outage(&error).is_some() => outage = reads::outage(&error),
                 Err(
                     error @ (FetchError::Unreachable { .. } | FetchError::Missing { .. } | FetchError::Denied { .. }),
                 ) => {
@@ -163,6 +188,9 @@ async fn fetch_from_any(
                 }
                 Err(error) => return Err(reason_of(&error)),
             }
+        }
+        if let Some(outage) = outage {
+            return Err(outage);
         }
         if tried.elapsed() > STALLED_ROUND_MAX {
             give_up_at = None;

@@ -7,6 +7,7 @@ use crate::images::TaggedImage;
 use crate::job::{Done, Job, Phase};
 use crate::judging::Judging;
 use crate::stage;
+use crate::store_wait::Waiter;
 use crate::submission::{Submission, with_retries};
 use crate::table::RunSnapshot;
 use adapter_contract::contract::{AdapterError, RunKey};
@@ -78,8 +79,10 @@ impl RunExecutor {
         let judging = Judging::of(job, &self.backends);
         spawn_task(async move {
             let staging = trace.scope(async {
-                stage::stage(&lease, &spec, &fetcher, bytes_max).await?;
-                crate::shared::stage(&sources, &run, fetcher.store()).await
+                let waiter = Waiter { key, done: done.clone() };
+                let manifests = waiter.outlast(|| stage::stage(&lease, &spec, &fetcher, bytes_max)).await?;
+                let _ = done.send(Done::Manifests(key, manifests));
+                waiter.outlast(|| crate::shared::stage(&sources, &run, fetcher.store())).await
             });
             let staged = stop.run_until_cancelled(staging).await;
             if let Some(Err(reason)) = &staged {

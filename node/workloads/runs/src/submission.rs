@@ -31,7 +31,7 @@ impl Submission {
         report::ask(&mut request, &job.spec, job.adapter.job_features());
 
         let mut options = stage::options(&job.spec);
-        folders::add(&job.spec.job.folders, store, &mut request, &mut options)?;
+        folders::add(&job.spec.job.folders, &job.manifests, store, &mut request, &mut options);
         shared::add(&job.folders, &mut request, &mut options);
         if let Some(inputs) = &mut job.bound {
             inputs.add_to(&mut request, &mut options);

@@ -83,7 +83,10 @@ impl From<TaskError> for ApiError {
             TaskError::Log(ReadLogError::Refused(_)) => Self::new(Code::Unavailable, detail),
             TaskError::State { .. } => Self::parameter("state", detail),
             TaskError::Space(error) => error.into(),
-            TaskError::Disk(_) => Self::new(Code::DiskFull, detail).reason(ReasonCode::DiskFull),
+            TaskError::Disk(error) => match adapter_files::store::ReadError::find(&error) {
+                Some(cause) => node_artifacts::reads::problem("a file of the task", cause),
+                None => Self::new(Code::DiskFull, detail).reason(ReasonCode::DiskFull),
+            },
         }
     }
 }

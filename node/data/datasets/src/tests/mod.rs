@@ -144,7 +144,7 @@ impl Region {
 
     /// Whether the manifest and all parts are in its store.
     fn has(&self, content: Content) -> bool {
-        stored_artifacts(self.datasets.store(), content).is_some()
+        stored_artifacts(self.datasets.store(), content).unwrap().is_some()
     }
 }
 

@@ -6,7 +6,7 @@ mod restrictions;
 use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, Output, bytes, column, wide};
-use crate::task::files::{Checkout, download_folder, progress, upload_folder};
+use crate::task::files::{Checkout, download_folder, progress, repairing, upload_folder};
 use crate::{Context, ListArgs, Reply, confirm, spending};
 use clap::{Args, Subcommand};
 use cpi::task::job::DatasetRef;
@@ -195,6 +195,10 @@ pub struct DeleteArgs {
     /// Delete it even if a task that has not ended reads it.
     #[arg(long, conflicts_with = "from")]
     force: bool,
+    /// Remove the chunks from the storage engines of all regions at once. Otherwise an engine keeps them for some days,
+    /// for backups. The quota is freed at once either way.
+    #[arg(long)]
+    purge: bool,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
@@ -269,7 +273,7 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
                 view.reference
             ));
         }
-        DataCommand::Delete(DeleteArgs { dataset, from, force, yes }) => {
+        DataCommand::Delete(DeleteArgs { dataset, from, force, purge, yes }) => {
             let version = dataset.parse::<DatasetRef>().map_err(CliError::usage)?.version;
             let (what, target) = match (&from, version) {
                 (Some(region), _) => {
@@ -279,9 +283,18 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
                 (None, None) => (format!("all versions of {dataset}"), String::new()),
             };
             confirm(&format!("delete {what}"), yes)?;
-            let extra = Extra { query: vec![("force", force.then(|| "true".to_owned()))], ..Extra::default() };
-            client.call(Method::DELETE, &format!("{}{target}", path(&dataset)), extra).await?;
+
+            let flags = [("force", force), ("purge", purge)];
+            let query = flags.map(|(name, is_set)| (name, is_set.then(|| "true".to_owned()))).into();
+            let extra = Extra { query, ..Extra::default() };
+            let response = client.call(Method::DELETE, &format!("{}{target}", path(&dataset)), extra).await?;
             output.say(format!("deleted {what}"));
+            if purge {
+                match serde_json::from_value(response) {
+                    Ok(view) => crate::results::report_purge(output, &view),
+                    Err(_) => output.warn_always("the node's release is too old to purge"),
+                }
+            }
         }
         DataCommand::Cache(arguments) => arguments.run(&client, output).await?,
     }
@@ -315,21 +328,31 @@ async fn get(
 
     spending::announce_for(client, output, &path(dataset), Vec::new()).await;
     let (folder, fetch) = (folder.unwrap_or(default), format!("{}/fetch", path(dataset)));
-    let view = client.call_as::<DatasetView>(Method::POST, &fetch, Extra::default()).await?;
+    let view = bring_home(client, context, &fetch).await?;
+    let digest = view.digest.as_deref().and_then(|digest| digest.parse().ok());
+    let digest = digest.ok_or_else(|| anyhow::anyhow!("the node returned no valid digest"))?;
+
+    let download = async || {
+        let checkout = Checkout::begin(&folder, &format!("{}/{}", view.project, view.name), deletes_all)
+            .map_err(|error| CliError::usage(format!("{}: {error}", folder.display())))?;
+        download_folder(client, output, (digest, view.size_bytes.unwrap_or(0)), checkout).await
+    };
+    repairing(output, async || bring_home(client, context, &fetch).await.map(drop), download).await?;
+    output.say(format!("saved {} in {}", view.reference, folder.display()));
+    Ok(())
+}
+
+/// Posts to a version's `fetch` path, and waits until the node has a whole copy.
+async fn bring_home(client: &Client, context: &Context, fetch: &str) -> Result<Reply<DatasetView>, CliError> {
+    let view = client.call_as::<DatasetView>(Method::POST, fetch, Extra::default()).await?;
     if let Some(copy) = view.copying.first() {
         if !view.stored_in.is_empty() {
             let sources = view.stored_in.join(", ");
-            output.say(format!("copying {} from {sources} to {} first", view.reference, copy.region));
+            context.output.say(format!("copying {} from {sources} to {} first", view.reference, copy.region));
         }
         await_copy(client, context, &view.reference, &copy.region).await?;
     }
-    let digest = view.digest.as_deref().and_then(|digest| digest.parse().ok());
-    let digest = digest.ok_or_else(|| anyhow::anyhow!("the node returned no valid digest"))?;
-    let checkout = Checkout::begin(&folder, &format!("{}/{}", view.project, view.name), deletes_all)
-        .map_err(|error| CliError::usage(format!("{}: {error}", folder.display())))?;
-    download_folder(client, output, (digest, view.size_bytes.unwrap_or(0)), checkout).await?;
-    output.say(format!("saved {} in {}", view.reference, folder.display()));
-    Ok(())
+    Ok(view)
 }
 
 /// Follows a copy to `region` until it is complete.

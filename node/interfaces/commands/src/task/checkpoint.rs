@@ -1,7 +1,7 @@
 //! `task checkpoint`: lists, shows or downloads a task's checkpoints.
 
 use super::failover::TaskClient;
-use super::files::fetch_archive;
+use super::files::{fetch_archive, is_stdout, lost_copy};
 use crate::Context;
 use crate::exit::CliError;
 use crate::output::{Column, Format, Kind, Output, age, bytes, column};
@@ -108,7 +108,15 @@ pub(super) async fn run(context: &Context, arguments: CheckpointArgs) -> Result<
                 when_arrived(output, || client.get_as::<TaskCheckpointView>(&path, vec![("checkpoint", at.clone())]))
                     .await?;
             if let Some(target) = &target {
-                fetch_archive(client, output, &as_archive(&found), target).await?;
+                match fetch_archive(client, output, &as_archive(&found), target).await {
+                    // The request makes the node fetch another region's copy.
+                    Err(error) if lost_copy(&error).is_some() && !is_stdout(target) => {
+                        let request = || client.get_as::<TaskCheckpointView>(&path, vec![("checkpoint", at.clone())]);
+                        let found = when_arrived(output, request).await.map_err(|_| error)?;
+                        return fetch_archive(client, output, &as_archive(&found), target).await.map(|()| found);
+                    }
+                    fetched => fetched?,
+                }
             }
             Ok(found)
         })

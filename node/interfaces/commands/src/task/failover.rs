@@ -337,7 +337,7 @@ fn is_unreachable(error: &CliError) -> bool {
 
 /// Whether another custodian may succeed: this one may have been replaced, or its release may have no tickets.
 fn another_may_serve(error: &CliError) -> bool {
-    matches!(status_of(error), Some(401 | 404 | 503))
+    matches!(status_of(error), Some(401 | 404 | 503)) || super::files::lost_copy(error).is_some()
 }
 
 /// Whether a cancellation must wait until a custodian has adopted the task.

@@ -184,12 +184,34 @@ async fn download(
             let message = "the download of the log was interrupted".to_owned();
             return Err(CliError::Failed { message, exit: Exit::Unavailable });
         }
+        let mut received = 0;
         while let Some(piece) = pieces.next().await {
-            each(&piece?)?;
+            let piece = match piece {
+                Ok(piece) => piece,
+                Err(error) => return Err(read_failure(client, &path, &what.query, received).await.unwrap_or(error)),
+            };
+            received += piece.len() as u64;
+            each(&piece)?;
         }
         Ok(())
     })
     .await
+}
+
+/// Why the node broke off a log after `received` bytes. Only a request that begins there can return the cause.
+async fn read_failure(
+    client: &Client,
+    path: &str,
+    query: &[(&str, Option<String>)],
+    received: u64,
+) -> Option<CliError> {
+    let mut query = query.to_vec();
+    let (_, offset) = query.iter_mut().find(|(name, _)| *name == "offset")?;
+    let start: u64 = offset.as_deref()?.parse().ok()?;
+    *offset = Some((start + received).to_string());
+
+    let response = tokio::time::timeout(Duration::from_secs(10), client.bytes(path, query)).await.ok()?;
+    response.err().filter(|error| matches!(error, CliError::Problem(_)))
 }
 
 /// Calls `each` with the data of every `log` event.

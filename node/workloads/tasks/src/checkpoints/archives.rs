@@ -5,13 +5,14 @@
 use super::protocol::{CheckpointRecord, position};
 use super::{TaskCheckpoints, blocking};
 use adapter_contract::sync::lock;
+use adapter_files::store::ReadError;
 use consensus_core::capability::FOLDER_MANIFESTS;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
-use node_artifacts::PinOwner;
+use node_artifacts::{PinOwner, reads};
 use node_runs::custodians::Checkpoint;
-use node_telemetry::internal::spawn_task;
+use node_telemetry::internal::{spawn_blocking, spawn_task};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(3);
 
 /// The conversions in flight, and the failed ones that no request has seen yet.
-pub(super) type Conversions = Mutex<BTreeMap<ContentDigest, Shared<BoxFuture<'static, Result<(), String>>>>>;
+pub(super) type Conversions = Mutex<BTreeMap<ContentDigest, Shared<BoxFuture<'static, Result<(), ReadError>>>>>;
 
 impl TaskCheckpoints {
     /// Whether `member` is known to run a release that needs archives.
@@ -36,7 +37,7 @@ impl TaskCheckpoints {
     }
 
     /// Like [`Self::known_archive`], and computes the digest in the background. `None` until that is done.
-    pub(crate) async fn archive_of(&self, checkpoint: Checkpoint) -> Result<Option<Checkpoint>, String> {
+    pub(crate) async fn archive_of(&self, checkpoint: Checkpoint) -> Result<Option<Checkpoint>, ReadError> {
         if let Some(known) = self.known_archive(checkpoint) {
             return Ok(Some(known));
         }
@@ -44,7 +45,7 @@ impl TaskCheckpoints {
         let digest = checkpoint.digest;
         let start = || {
             let running = spawn_task(self.clone().convert(digest));
-            running.map(|result| result.unwrap_or_else(|error| Err(error.to_string()))).boxed().shared()
+            running.map(|result| result.unwrap_or_else(|error| Err(reads::classify(&error.into())))).boxed().shared()
         };
         let conversion = lock(&self.conversions).entry(digest).or_insert_with(start).clone();
         let Ok(result) = tokio::time::timeout(WAIT, conversion).await else { return Ok(None) };
@@ -53,9 +54,10 @@ impl TaskCheckpoints {
         result.map(|()| self.known_archive(checkpoint))
     }
 
-    async fn convert(self, digest: ContentDigest) -> Result<(), String> {
+    async fn convert(self, digest: ContentDigest) -> Result<(), ReadError> {
         let store = self.fetcher.store().clone();
-        blocking(move || store.as_archive(&digest)).await?;
+        let converted = spawn_blocking(move || store.as_archive(&digest)).await;
+        converted.unwrap_or_else(|error| Err(error.into())).map_err(|error| reads::classify(&error))?;
         lock(&self.conversions).remove(&digest);
         Ok(())
     }
@@ -72,7 +74,8 @@ impl TaskCheckpoints {
         }
 
         if let Some(stored) = record.stored.filter(|stored| store.is_named_by_manifest(&stored.digest)) {
-            let archive = self.archive_of(stored).await?.ok_or("the checkpoint's archive is being prepared")?;
+            let archive = self.archive_of(stored).await.map_err(|error| error.detail)?;
+            let archive = archive.ok_or("the checkpoint's archive is being prepared")?;
             blocking(move || store.pin(PinOwner::Task(task), [archive.digest], [])).await?;
             record.stored = Some(archive);
         }

@@ -225,6 +225,10 @@ impl TaskCheckpoints {
         }
         match self.fetcher.fetch(from, id, digest, checkpoint.size_bytes).await {
             Ok(moved) => self.meter(id, from, fence, moved.bytes).await.map_err(|error| error.to_string())?,
+            // A client is waiting, and needs the cause.
+            Err(error) if fence.is_none() && node_artifacts::reads::outage(&error).is_some() => {
+                return Err("a store that it needs is unavailable; nothing is lost".to_owned());
+            }
             // The next request resumes it.
             Err(FetchError::Unreachable { .. }) => return Ok(CopyStatus::Fetching),
             Err(FetchError::Store(error)) => return Err(error.to_string()),

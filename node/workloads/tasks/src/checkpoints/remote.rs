@@ -132,7 +132,7 @@ impl<'a> Copier<'a> {
         while service.fetcher.store().is_named_by_manifest(&self.current.checkpoint.digest)
             && self.has_older_custodian()
         {
-            if let Some(archive) = service.archive_of(self.current.checkpoint).await? {
+            if let Some(archive) = service.archive_of(self.current.checkpoint).await.map_err(|error| error.detail)? {
                 self.local.change(|saves| saves.offered = Some(archive)).await?;
                 self.restart(archive);
             }

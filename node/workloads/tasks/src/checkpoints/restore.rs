@@ -5,7 +5,7 @@ use super::{Request, ResumeSource, TaskCheckpoints, blocking};
 use consensus_core::negotiation::{Attempt, HostInput, RunNote, read_document};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
-use node_artifacts::{FetchError, PinOwner, Wanted};
+use node_artifacts::{FetchError, PinOwner, Wanted, reads};
 use node_runs::channel::RunLease;
 use node_runs::custodians::Checkpoint;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +35,7 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
     let source = read_document(&lease.document).ok().and_then(|spec| ResumeSource::of(&spec));
     let source = source.filter(|source| source.digest.is_some());
     let mut waits_for_all = false;
+    let mut is_outage_shown = false;
     let mut denied_at: Option<Instant> = None;
     let progress = service.fetcher.progress(run.task);
     progress.show_to(lease.readers());
@@ -81,6 +82,7 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
             Restore::Start { found: Some(found), mut sources, lost } => {
                 sources.sort_by_key(|member| *member != me);
                 let wanted = Wanted::new(run.task, found.digest, found.size_bytes).also_from(sources.iter().copied());
+                let mut outage = None;
                 for source in sources {
                     let fetch = service.fetcher.fetch_wanted(lease.origin, source, &wanted);
                     let (asked, fetched) = (Instant::now(), fetch.await);
@@ -97,6 +99,8 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
                             service.note(run, responders, RunNote::Checkpoint(text)).await;
                             return Ok(Some(found));
                         }
+                        // The copy exists, so it is waited for without limit, and no earlier one takes its place.
+                        Err(error) if reads::outage(&error).is_some() => outage = reads::outage(&error),
                         Err(FetchError::Store(error)) => return Err(no_space(error.to_string())),
                         Err(FetchError::Unreachable { .. }) if !has_waited => {}
                         Err(FetchError::Denied { .. })
@@ -106,6 +110,13 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
                             tracing::warn!(task_id = %run.task, %error, "failed to fetch a copy of a checkpoint");
                             unusable.insert((source, found));
                         }
+                    }
+                }
+                if let Some(outage) = outage {
+                    begun = Instant::now();
+                    if !std::mem::replace(&mut is_outage_shown, true) {
+                        let detail = format!("failed to read {}: {}", service.describe(&found), outage.detail);
+                        service.note(run, responders.clone(), RunNote::Waiting(Reason::new(outage.code, detail))).await;
                     }
                 }
                 format!("a copy of {}", service.describe(&found))

@@ -19,6 +19,10 @@ use tokio_util::sync::CancellationToken;
 pub const DATASET_LOST: &str = "dataset_lost";
 pub const ONE_COPY: &str = "one_copy";
 pub(super) const RESULTS_LOST: &str = "results_lost";
+pub(super) const CHECKPOINT_LOST: &str = "checkpoint_lost";
+pub(super) const INPUTS_LOST: &str = "inputs_lost";
+/// The kinds that mean that no copy is left. `causeway doctor` fails while one of them has not closed.
+pub(super) const LOSSES: [&str; 4] = [DATASET_LOST, RESULTS_LOST, CHECKPOINT_LOST, INPUTS_LOST];
 const NOT_SAVING: &str = "task_not_saving";
 
 const INTERVAL: Duration = Duration::from_secs(15);
@@ -41,12 +45,16 @@ pub fn watch(service: Arc<TaskService>, alerts: Alerts, stop: &CancellationToken
         }
     });
 
-    background::every("copy_alerts", INTERVAL, stop, state, |(service, alerts)| async move {
-        for (kind, open_after) in
-            [(DATASET_LOST, Duration::ZERO), (RESULTS_LOST, Duration::ZERO), (ONE_COPY, COPIED_WITHIN)]
-        {
-            alerts.observe(kind, (open_after, CLOSE_AFTER), INTERVAL, service.read_model().repairs().faults(kind));
+    let started = tokio::time::Instant::now();
+    background::every("copy_alerts", INTERVAL, stop, state, move |(service, alerts)| async move {
+        // A restart forgets the faults until the first checks have found them again.
+        let close_after = if started.elapsed() < CLOSE_AFTER { CLOSE_AFTER } else { Duration::ZERO };
+        for kind in LOSSES {
+            alerts.observe(kind, (Duration::ZERO, close_after), INTERVAL, service.read_model().repairs().faults(kind));
         }
+
+        let single_copies = service.read_model().repairs().faults(ONE_COPY);
+        alerts.observe(ONE_COPY, (COPIED_WITHIN, CLOSE_AFTER), INTERVAL, single_copies);
         match spawn_blocking(move || not_saving(&service)).await.unwrap_or_else(|error| Err(error.into())) {
             Ok(faults) => alerts.observe(NOT_SAVING, (2 * INTERVAL, CLOSE_AFTER), INTERVAL, faults),
             Err(error) => tracing::warn!(%error, "failed to check the checkpoints of running tasks"),

@@ -2,10 +2,12 @@
 //!
 //! `repair` is the one loop. Each kind of owner implements [`Repairer`]: `tasks` for inputs, results and checkpoints, and
 //! `node-datasets` for datasets and snapshots. `scrub` reads the store, so that the loop sees damage as a missing file.
+//! `losses` starts it for a file that is no longer whole, and decides what has no copy left.
 //! `alerts` tells owners what could not be repaired, and `expiry` what is about to be deleted.
 
 mod alerts;
 mod expiry;
+mod losses;
 mod repair;
 mod scrub;
 mod tasks;
@@ -31,6 +33,7 @@ pub fn start(
     let tasks = tasks::TaskFiles::serve(service, checkpoints);
     let repairs = service.read_model().repairs().clone();
     background::spawn("copy_repair", stop.clone().run_until_cancelled_owned(repairs.run(vec![tasks, datasets])));
+    background::spawn("loss_scan", stop.clone().run_until_cancelled_owned(losses::run(Arc::clone(service))));
     background::spawn(
         "store_scrub",
         stop.clone().run_until_cancelled_owned(scrub::run(Arc::clone(service), stop.clone())),

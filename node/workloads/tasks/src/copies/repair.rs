@@ -103,8 +103,23 @@ impl Repairs {
     }
 
     /// Checks all subjects as soon as possible.
-    pub(super) fn request_all(&self) {
+    pub(crate) fn request_all(&self) {
         self.0.scans.send_replace(());
+    }
+
+    /// Checks the subjects with a loss, which a repair or a deletion may have ended.
+    pub(super) fn request_lost(&self) {
+        let all = lock(&self.0.faults);
+        for (subject, faults) in all.iter() {
+            if faults.iter().any(|(kind, _)| super::alerts::LOSSES.contains(kind)) {
+                self.request(*subject);
+            }
+        }
+    }
+
+    /// Whether the last check of `subject` found a fault of this kind.
+    pub(super) fn has_fault(&self, subject: Subject, kind: &str) -> bool {
+        lock(&self.0.faults).get(&subject).is_some_and(|faults| faults.iter().any(|(of, _)| *of == kind))
     }
 
     /// Notified to verify the whole store now.

@@ -3,13 +3,14 @@
 //! Each custodian asks the others what they have, and all apply the same rule: the first ones that lack the files and
 //! have not failed to store them make the missing copies. So no region has to be up to give orders.
 
-use super::alerts::{ONE_COPY, RESULTS_LOST, fault_of};
-use super::{Outcome, RepairError, Repairer, Subject, wants_second_copy};
+use super::alerts::{ONE_COPY, fault_of};
+use super::{Outcome, RepairError, Repairer, Subject, losses, wants_second_copy};
 use crate::checkpoints::{CopyStatus, TaskCheckpoints, position};
 use crate::negotiation::copies::{has_large_results, outputs_of};
 use crate::negotiation::{CopyRepair, ResultFetcher as _, TaskEntry};
 use crate::records::TaskRecords;
 use crate::records::copies::KEPT_UNTIL;
+use crate::records::holdings::EXCLUDED;
 use crate::run_peers::not_bound;
 use crate::service::TaskService;
 use adapter_contract::sync::lock;
@@ -45,6 +46,9 @@ struct HoldingRequest {
     kept_for_ms: Option<u64>,
     /// From the origin: the positions of the outputs that a user gave up.
     abandoned: Vec<usize>,
+    /// From the origin: the custodians that its project's policy no longer allows to get copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    excluded: Option<Vec<MemberId>>,
 }
 
 /// What one custodian has of a task.
@@ -85,6 +89,7 @@ impl TaskService {
             abandoned: (0..outputs.len())
                 .filter(|at| self.parts.store.is_discarded(task, &outputs[*at].digest))
                 .collect(),
+            excluded: self.excluded_custodians(custody)?,
         };
 
         let mut members = vec![custody.origin];
@@ -172,6 +177,9 @@ impl TaskFiles {
         let custody = self.records().custody(task)?.filter(|custody| custody.origin == from || custody.is_seated(from));
         let Some(custody) = custody else { return Ok(None) };
 
+        if from == custody.origin && request.excluded.is_some() && self.records().excluded(task)? != request.excluded {
+            EXCLUDED.write(self.records().records(), &task, request.excluded.as_ref()).await?;
+        }
         if from == custody.origin && from != self.me {
             if let Some(ms) = request.kept_for_ms {
                 let until_ms = now_ms() + ms.min(super::expiry::KEPT_MS_MAX);
@@ -191,7 +199,7 @@ impl TaskFiles {
         Ok(Some(Holding {
             has_outputs: !is_deleted && !outputs_of(&custody).is_empty() && self.missing_outputs(&custody).is_empty(),
             checkpoint: checkpoint.filter(|_| !is_deleted),
-            has_failed: lock(&self.failed).contains(&task),
+            has_failed: lock(&self.failed).contains(&task) || self.is_excluded(task)?,
             received_bytes: self.records().copy_state(task)?.received_bytes,
         }))
     }
@@ -204,9 +212,15 @@ impl TaskFiles {
         outputs_of(custody).iter().filter(is_missing).cloned().collect()
     }
 
+    /// Whether the origin has reported that this node may get no more copies of a task's files.
+    fn is_excluded(&self, task: TaskId) -> Result<bool, RepairError> {
+        Ok(self.records().excluded(task)?.is_some_and(|excluded| excluded.contains(&self.me)))
+    }
+
     /// Whether this node is responsible for the files of a task.
     fn is_responsible(&self, custody: &CustodyRecord) -> Result<bool, RepairError> {
         Ok((custody.origin == self.me || custody.is_seated(self.me))
+            && !self.is_excluded(custody.task)?
             && !self.records().has_expired(custody, self.service.parts.results_ms)?
             && !self.service.parts.store.is_deleted(custody.task))
     }
@@ -220,6 +234,7 @@ impl TaskFiles {
 
     fn needs_survey(&self, custody: &CustodyRecord) -> Result<bool, RepairError> {
         Ok(has_counted_results(custody)
+            || (custody.origin == self.me && self.service.excluded_custodians(custody)?.is_some())
             || self.resting_checkpoint(custody)?.is_some()
             || self.records().kept_until_ms(custody.task)?.is_some())
     }
@@ -349,6 +364,7 @@ impl Repairer for TaskFiles {
             }
             _ => {
                 lock(&self.failed).remove(&id);
+                outcome.faults.extend(losses::find_deferred(&self.service, id));
                 return Ok(outcome);
             }
         };
@@ -358,16 +374,20 @@ impl Repairer for TaskFiles {
         if let Err(error) = self.own.fetch_missing(id).await {
             tracing::debug!(task_id = %id, %error, "failed to repair a copy of task files; will retry");
             outcome.is_pending = true;
-        } else if is_origin && !self.missing_outputs(custody).is_empty() && !self.service.is_fetched(&task)? {
-            let next_step = "Restore a backup with its artifacts, or run the tasks again.";
-            outcome
-                .faults
-                .push((RESULTS_LOST, fault_of(&task, "no region has a whole copy of some outputs", next_step)));
+        }
+        if is_origin {
+            outcome.faults = losses::find(&self.service, &task, !outcome.is_pending).await?;
         }
 
         if self.needs_survey(custody)? {
             self.renew_at_providers(custody).await?;
             let survey = self.service.survey(custody).await?;
+            if is_origin && let Some(excluded) = self.service.excluded_custodians(custody)? {
+                // A custodian that has missed the survey would still send files to the excluded ones.
+                let has_responded = |member: MemberId| survey.0.iter().any(|(other, _)| *other == member);
+                let mut allowed = custody.seats().filter(|member| !excluded.contains(member));
+                outcome.is_pending |= !excluded.is_empty() && !allowed.all(has_responded);
+            }
             if !wants_second_copy(&task.record.document) {
                 return Ok(outcome);
             }

@@ -1,7 +1,7 @@
 //! `/v1/tasks/{id}/checkpoint` and `/checkpoints`: a task's checkpoints.
 
 use super::tasks::task_id;
-use crate::checkpoints::{TaskCheckpoints, internal, not_ready, view};
+use crate::checkpoints::{TaskCheckpoints, not_ready, view};
 use crate::service::TaskService;
 use node_api::problem::ApiError;
 use node_api::tasks::checkpoint::{TaskCheckpointList, TaskCheckpointView};
@@ -32,7 +32,8 @@ pub async fn checkpoint(
     let found = checkpoints.obtain(&task, query.checkpoint.as_deref(), true).await?;
     let found = found.ok_or_else(|| ApiError::not_found(format!("checkpoint of task {id}")))?;
 
-    let archive = checkpoints.archive_of(found).await.map_err(internal)?;
+    let archive = checkpoints.archive_of(found).await;
+    let archive = archive.map_err(|error| node_artifacts::reads::problem("the checkpoint", &error))?;
     let archive = archive.ok_or_else(|| not_ready("preparing the checkpoint's archive"))?;
     Ok(Json(view(&archive, &tasks.parts.members)))
 }

@@ -41,6 +41,17 @@ pub(crate) fn named_inputs(spec: &TaskDocument) -> Vec<InputArtifact<'_>> {
 }
 
 impl TaskService {
+    /// Why a task's run waits for a store, if its provider has last reported that. The report that its chips are lent
+    /// meanwhile may have followed.
+    pub(super) fn store_wait(&self, id: TaskId) -> Option<Reason> {
+        let count = self.find(id).ok()?.summary.events;
+        let events = self.read_model().events(id, count.saturating_sub(2), 2).ok()?;
+
+        let mut reports = events.iter().rev().take_while(|event| event.is_progress());
+        let cause = reports.find_map(|event| event.detail.strip_prefix(node_runs::internal::STORE_WAIT))?;
+        Some(Reason::new(ReasonCode::WaitingForInputs, cause))
+    }
+
     /// The artifacts that the manifests of the document's folders name. Its errors reveal what the manifests contain, so
     /// check first that the caller may read them.
     pub(crate) fn folder_parts<'a>(&self, spec: &'a TaskDocument) -> Result<Vec<InputArtifact<'a>>, TaskError> {

@@ -17,6 +17,8 @@ pub(crate) mod environments;
 mod error;
 mod estimate;
 pub(crate) mod explain;
+#[doc(hidden)]
+pub mod holdings;
 pub(crate) mod inputs;
 pub(crate) mod list;
 pub(crate) mod logs;
@@ -493,7 +495,8 @@ impl TaskService {
         }
         self.clear_ended_wait(id, &mut task);
         if task.state == "staging" && task.reason.is_none() {
-            task.reason = self.platform_wait(id).map(explain::platform_wait);
+            let store_wait = self.store_wait(id).map(|reason| (&reason).into());
+            task.reason = store_wait.or_else(|| self.platform_wait(id).map(explain::platform_wait));
         }
         task
     }

@@ -5,6 +5,7 @@ use super::error::TaskError;
 use crate::negotiation::{ResultFetcher, TaskEntry, sources};
 use adapter_contract::contract::LogStream;
 use adapter_files::log::name;
+use adapter_files::store::ReadFault;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_core::custody::CustodyRecord;
@@ -14,6 +15,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::FolderInput;
 use node_api::artifacts::TransferView;
 use node_api::tasks::{LogPiece, LogSizes};
+use node_artifacts::reads;
 use node_artifacts::{ArtifactFetcher, ArtifactStore, FetchError, PinOwner, PutError, TIMED_BYTES_MIN, Transfer};
 use node_telemetry::internal::spawn_blocking;
 
@@ -165,7 +167,18 @@ impl TaskService {
             return Ok(Bytes::new());
         };
         self.ensure_fetched(custody, std::slice::from_ref(file)).await?;
-        self.read_file(custody, file, offset, bytes_max).await
+        match self.read_file(custody, file, offset, bytes_max).await {
+            Err(TaskError::Disk(error)) if reads::classify(&error).fault == ReadFault::Lost => {
+                // This marks the copy as damaged, so that another custodian's replaces it.
+                let store = self.parts.store.clone();
+                let digest = file.digest;
+                let _ = spawn_blocking(move || store.verify(&digest)).await;
+
+                self.ensure_fetched(custody, std::slice::from_ref(file)).await?;
+                self.read_file(custody, file, offset, bytes_max).await
+            }
+            read => read,
+        }
     }
 
     async fn read_file(
@@ -177,7 +190,9 @@ impl TaskService {
     ) -> Result<Bytes, TaskError> {
         // Another origin could name any digest as its task's log, and read it with a ticket.
         let belongs = custody.origin == self.parts.mesh.me() || self.parts.store.names(custody.task, &file.digest);
-        let Some(mut content) = self.parts.store.open_content(&file.digest).await?.filter(|_| belongs) else {
+        let typed = |error: std::io::Error| std::io::Error::from(reads::classify(&error));
+        let opened = if belongs { self.parts.store.open_content(&file.digest).await.map_err(typed)? } else { None };
+        let Some(mut content) = opened else {
             self.check_retention(custody.task)?;
             return Err(TaskError::Unnamed(format!("{} is no longer kept", file.path)));
         };
@@ -185,7 +200,7 @@ impl TaskService {
         let bytes_max = bytes_max.clamp(1, 4 << 20);
         let mut bytes = Vec::new();
         while bytes.len() < bytes_max
-            && let Some(piece) = content.read().await?
+            && let Some(piece) = content.read().await.map_err(typed)?
         {
             bytes.extend_from_slice(&piece[..piece.len().min(bytes_max - bytes.len())]);
         }
@@ -274,6 +289,11 @@ async fn pin_results(store: &ArtifactStore, task: TaskId, digests: Vec<ContentDi
 }
 
 fn why_not_fetched(error: &FetchError, path: &str) -> Reason {
+    // An origin waits for results that are out of reach, and does not run the task again.
+    if let Some(outage) = reads::outage(error) {
+        return Reason::new(ReasonCode::PeerUnreachable, format!("{path}: {}", outage.detail));
+    }
+
     let code = match error {
         // The provider no longer has the result; only a new run can reproduce it.
         FetchError::Missing { .. } | FetchError::Denied { .. } => ReasonCode::RunLost,

@@ -31,6 +31,9 @@ use tokio::sync::mpsc;
 
 /// Pieces that are received ahead of the disk.
 const PIECES_AHEAD: usize = 8;
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+type Pieces = BoxStream<'static, Result<Bytes, CliError>>;
 
 /// Whether `--output` names standard output.
 pub(crate) fn is_stdout(target: &Path) -> bool {
@@ -86,7 +89,40 @@ pub(crate) async fn fetch_outputs_since(
             return Ok(());
         }
     }
-    fetch_selected(client, output, id, &page.items, name, target, submitted).await
+
+    let fetch = async || fetch_selected(client, output, id, &page.items, name, target, submitted).await;
+    if is_stdout(target) {
+        return fetch().await;
+    }
+    repairing(output, async || arrived_outputs(client, output, id).await.map(drop), fetch).await
+}
+
+/// The node's description of its damaged copy, if that is why a download failed.
+pub(crate) fn lost_copy(error: &CliError) -> Option<&str> {
+    let CliError::Problem(problem) = error else { return None };
+    let is_lost = problem.status == 410 && problem.reason.as_deref() == Some(ReasonCode::InputLost.code());
+    is_lost.then_some(problem.detail.as_str())
+}
+
+/// Calls `download`. After each damaged file, `repair` has the node fetch another region's copy, and it is called again.
+pub(crate) async fn repairing(
+    output: &Output,
+    repair: impl AsyncFn() -> Result<(), CliError>,
+    download: impl AsyncFn() -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let mut damaged = std::collections::BTreeSet::new();
+    loop {
+        let Err(error) = download().await else { return Ok(()) };
+        if !lost_copy(&error).is_some_and(|detail| damaged.insert(detail.to_owned())) {
+            return Err(error);
+        }
+
+        output.say("the node's copy is damaged; asking for another region's");
+        if let Err(failure) = repair().await {
+            output.say(format!("warning: {failure}"));
+            return Err(error);
+        }
+    }
 }
 
 /// Like [`fetch_outputs`], for these results of the task, which the node must have.
@@ -415,7 +451,14 @@ pub(super) async fn receive_digest<T: Send + 'static>(
         while let Some(piece) = pieces.next().await {
             let piece = match piece {
                 Ok(piece) => piece,
-                Err(error) if offset < CHUNKED_BYTES_MIN => return Err(error),
+                Err(error) if offset < CHUNKED_BYTES_MIN => {
+                    // A node that is still there continues, or names the cause. One that is gone is not waited for.
+                    pieces = match tokio::time::timeout(REOPEN_TIMEOUT, reopen(client, expected, offset)).await {
+                        Ok(reopened) => reopened?,
+                        Err(_) => return Err(error),
+                    };
+                    continue;
+                }
                 Err(_) => {
                     pieces = resume(client, expected, offset).await?;
                     continue;
@@ -436,21 +479,25 @@ pub(super) async fn receive_digest<T: Send + 'static>(
 }
 
 /// Opens an interrupted download again. The more has arrived, the longer the node is waited for.
-pub(super) async fn resume(
-    client: &Client,
-    digest: ContentDigest,
-    offset: u64,
-) -> Result<BoxStream<'static, Result<Bytes, CliError>>, CliError> {
+pub(super) async fn resume(client: &Client, digest: ContentDigest, offset: u64) -> Result<Pieces, CliError> {
     let deadline = Instant::now() + Duration::from_secs((offset >> 24).clamp(30, 15 * 60));
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let mut pieces = match client.artifact_from(digest, offset).await {
-            Err(error) if error.exit() == Exit::Unavailable && Instant::now() < deadline => continue,
-            opened => opened?,
-        };
-        // A damaged artifact fails at the same place each time.
-        return Ok(futures::stream::iter(pieces.next().await.transpose()?.map(Ok)).chain(pieces).boxed());
+        match client.artifact_from(digest, offset).await {
+            Err(error) if error.exit() == Exit::Unavailable && Instant::now() < deadline => {}
+            opened => return with_first_piece(opened?).await,
+        }
     }
+}
+
+async fn reopen(client: &Client, digest: ContentDigest, offset: u64) -> Result<Pieces, CliError> {
+    with_first_piece(client.artifact_from(digest, offset).await?).await
+}
+
+/// Fails unless the download makes progress. A node before 0.5.0 breaks off at the same damage each time.
+async fn with_first_piece(mut pieces: Pieces) -> Result<Pieces, CliError> {
+    let first = pieces.next().await.transpose()?;
+    Ok(futures::stream::iter(first.map(Ok)).chain(pieces).boxed())
 }
 
 /// A download that ends with an error unless it matches its digest.

@@ -4,9 +4,11 @@
 use crate::service::{TaskError, TaskService};
 use adapter_files::archive::{HeaderLimit, is_safe_link};
 use adapter_files::folder::{ArchivePart, FilePart, Manifest};
+use adapter_files::store::ReadError;
 use bytes::{Buf as _, Bytes};
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
+use node_artifacts::reads;
 use node_artifacts::{ArtifactStore, PutError};
 use node_storage::encrypted::content::Content;
 use node_telemetry::internal::spawn_blocking;
@@ -72,7 +74,11 @@ impl TaskService {
                 ))
             };
             match error {
-                PutError::Source(cause) => failed(ReasonCode::InputLost, &cause),
+                PutError::Source(cause) => match ReadError::find(&cause).map(reads::reason) {
+                    // Both can pass: the store returns, or the copy is repaired.
+                    Some(reason) => failed(reason.code, &reason.detail),
+                    None => failed(ReasonCode::InputLost, &cause),
+                },
                 PutError::TooLarge { .. } => failed(ReasonCode::InvalidTask, &error),
                 other => other.into(),
             }
