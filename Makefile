@@ -293,11 +293,11 @@ soak-standby: release-tools ## both nodes of a region under seeded faults for MI
 	@scripts/setup.sh soak
 	$(RELEASE)/soak --standby --minutes $(MINUTES) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak
 
-mix: build ## all features together under seeded events, for about MINUTES minutes, 5 by default (needs root; OLD=path/to/causeway adds an upgrade; NETWORK=1 draws only network events)
+mix: build ## all features together under seeded events, for about MINUTES minutes, 5 by default (needs root; OLD=path/to/causeway adds an upgrade; NETWORK=1 draws only network events, CUSTODY=1 those that endanger data)
 	@scripts/setup.sh mix
 	$(BIN)/soak --mix --minutes $(if $(filter file,$(origin MINUTES)),5,$(MINUTES)) --seed $(SEED) --output $(CARGO_TARGET_DIR)/soak \
 		$(if $(PROGRAMS),--programs $(PROGRAMS)) $(if $(OLD),--old $(OLD)) $(if $(REGIONS),--regions $(REGIONS)) $(if $(EVENTS),--events $(EVENTS)) \
-		$(if $(NETWORK),--network)
+		$(if $(NETWORK),--network) $(if $(CUSTODY),--custody)
 
 mix-leak: build ## shows that the mix finds a restricted record outside its province, by letting one out (needs root)
 	@scripts/setup.sh mix

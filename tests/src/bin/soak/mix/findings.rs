@@ -30,6 +30,10 @@ pub enum Check {
     Continuity,
     /// A session or a service's request goes on, or ends promptly with an error. The next one works.
     Sessions,
+    /// Each loss, wrong clock and fault of an engine is reported to the operator, until it is over.
+    Alerts,
+    /// No month closes early.
+    Months,
     /// A healthy federation does what its users ask.
     Action,
     /// Every node and worker comes back, and none panics.

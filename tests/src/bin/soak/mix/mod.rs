@@ -5,6 +5,7 @@
 //! shell     the programs under test, and the journal of commands
 //! network   the sites that regions have if an event needs them
 //! region    one region's node, workers and tenant
+//! engine    the seller's storage engine
 //! world     the federation, and what was acknowledged to its users
 //! objects   the kinds of object, and how users create, change and delete them
 //! machines  the same for rented machines
@@ -18,6 +19,7 @@
 //! All of it blocks, on a thread of its own.
 
 mod checks;
+mod engine;
 mod events;
 mod findings;
 mod machines;
@@ -65,6 +67,9 @@ pub struct MixOptions {
     /// Only network events, with fewer workers and objects, by default in three regions. With three events each, ten seeds in a row cover every kind.
     #[arg(long, requires = "mix", conflicts_with = "events")]
     network: bool,
+    /// Only a second copy of a node, steps of a clock and faults of a storage engine, each once, with fewer workers and objects.
+    #[arg(long, requires = "mix", conflicts_with_all = ["events", "network"])]
+    custody: bool,
     /// Let a restricted record out on purpose. The run then passes only if the check of residency, and no other, fails.
     #[arg(long, requires = "mix")]
     plant_leak: bool,
@@ -106,7 +111,8 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
     let default_regions = if options.network { 3 } else { 1 + (soak.seed % 3) as usize };
     let regions = options.regions.map_or(default_regions, usize::from);
     let rounds = (soak.duration.as_secs() / ROUND.as_secs()) as usize;
-    let mut events = events::schedule(&mut random, soak.seed, regions, rounds, options)?;
+    let mut shell = Shell::new(options, &soak.folder)?;
+    let mut events = events::schedule(&mut random, soak.seed, regions, rounds, options, shell.tests_custody())?;
     println!("regions: {regions}; events: {events:?}");
 
     let addressing = addressing(soak.seed, &events);
@@ -114,13 +120,18 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
         println!("each region is a site of its own; addresses: {addressing:?}");
     }
 
-    let shell = Rc::new(Shell::new(options, &soak.folder)?);
+    if events.iter().any(|event| event.steps_clock()) {
+        shell.make_clocks_movable()?;
+    }
+    let shell = Rc::new(shell);
     let mut findings = Findings::new(soak.seed, Rc::clone(&shell));
+
+    let is_small = options.network || options.custody;
 
     // If a federation does not recover, the remaining events get a new one.
     while !events.is_empty() {
-        let has_cloud = (random.random_ratio(1, 3) && !options.network) || events.contains(&Event::MachineReleased);
-        let layout = Layout { regions, has_cloud, addressing, is_small: options.network };
+        let has_cloud = (random.random_ratio(1, 3) && !is_small) || events.contains(&Event::MachineReleased);
+        let layout = Layout { regions, has_cloud, addressing, is_small };
         let mut world = match World::start(Rc::clone(&shell), random.random(), layout) {
             Ok(world) => world,
             Err(error) => {
@@ -167,8 +178,9 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
     while let Some(event) = events.pop_front() {
         objects::delete_some(world, findings);
         objects::act(world, findings);
-        // A network event moves no data that a restriction could apply to.
-        let record = if event.is_network() { None } else { checks::residency::create(world, findings) };
+        // These events move no data that a restriction could apply to.
+        let record =
+            if event.is_network() || event.is_custody() { None } else { checks::residency::create(world, findings) };
         let capped = checks::limits::create(world, event, findings);
         machines::act(world, findings);
 

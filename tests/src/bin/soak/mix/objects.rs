@@ -1,5 +1,6 @@
 //! The kinds of object, and how users create, change and delete them.
 
+use super::engine::CHUNKED_BYTES;
 use super::findings::{Check, Findings};
 use super::region::Region;
 use super::text;
@@ -62,7 +63,7 @@ impl Kind {
         self.is_long_task() || self.has_results() || self == Self::Output
     }
 
-    /// Whether a run of only network events has it.
+    /// Whether a run of only network or custody events has it.
     pub fn is_in_small_world(self) -> bool {
         matches!(self, Self::Gang | Self::Service | Self::Dataset | Self::Result)
     }
@@ -258,6 +259,11 @@ fn create_named(world: &World, object: &Object) -> anyhow::Result<()> {
 fn put_dataset(world: &mut World, object: &Object) -> anyhow::Result<String> {
     let home = &world.regions[object.home];
     world.shell.run(&format!("mkdir {0}; echo {1} >{0}/file", object.name, object.content()))?;
+
+    // Some versions have chunks in an engine. A download verifies them.
+    if home.engine.is_some() && world.random.random_bool(0.5) {
+        world.shell.run(&format!("head -c {CHUNKED_BYTES} /dev/urandom >{}/bulk", object.name))?;
+    }
     let reference = home.act(&format!("data put corpus {} -o name", object.name))?;
 
     let is_new = world.versions.insert(format!("{}/{reference}", home.project));

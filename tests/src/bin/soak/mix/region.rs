@@ -1,5 +1,6 @@
 //! One region as its operator makes it: a node from `setup`, workers, prices and a tenant. Each machine has a tmpfs.
 
+use super::engine::Engine;
 use super::shell::{Shell, append, write_launcher};
 use super::{block_on, text};
 use anyhow::{Context as _, ensure};
@@ -9,7 +10,9 @@ use e2e::ring::{Disk, items, kill_runs_below};
 use node_cli::{CliError, Client};
 use node_lab::process::NodeProcess;
 use serde_json::Value;
+use std::fs::OpenOptions;
 use std::net::TcpListener;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::rc::Rc;
@@ -57,7 +60,13 @@ impl Node {
         let name = shell.name(&format!("{region}-node"));
         let folder = shell.folder.join(&name);
         let launcher = shell.launcher().with_file_name(&name);
-        write_launcher(&launcher, &at_site(site, &format!("'{}'", shell.launcher().display())))?;
+        let mut line = format!("'{}'", shell.launcher().display());
+        if let Some(library) = &shell.movable_clock {
+            let offset = folder.with_extension("clock");
+            std::fs::write(&offset, 0_i64.to_ne_bytes())?;
+            line = format!("env LD_PRELOAD='{}' CLOCK_OFFSET_FILE='{}' {line}", library.display(), offset.display());
+        }
+        write_launcher(&launcher, &at_site(site, &line))?;
 
         let mut process = NodeProcess::new(&launcher, region, &folder, &folder.with_extension("toml"));
         process.log = shell.logs.join(&name).with_extension("log");
@@ -79,6 +88,15 @@ impl Node {
         let status = shell.eventually(|| self.process.ended()?.context("the node does not stop"))?;
         ensure!(status.success(), "the node stopped with {status}:\n{}", self.process.last_words());
         Ok(())
+    }
+
+    /// Makes its wall clock differ from the true time, at once.
+    pub fn set_clock_offset(&self, shell: &Shell, offset_s: i64) -> anyhow::Result<()> {
+        shell.note(&format!("the clock of {} is off by {offset_s} s", self.name));
+
+        // The node has mapped the file, so it must not be truncated.
+        let file = OpenOptions::new().write(true).open(self.process.data_dir.with_extension("clock"))?;
+        Ok(file.write_all_at(&offset_s.to_ne_bytes(), 0)?)
     }
 
     /// Kills its processes and empties its disk.
@@ -159,6 +177,7 @@ pub struct Region {
     pub node: Node,
     pub workers: Vec<Worker>,
     pub cloud: Option<Cloud>,
+    pub engine: Option<Engine>,
     /// The platform of rented machines.
     pub hypervisor: Option<Hypervisor>,
     /// The pool for everything but spot and elastic tasks.
@@ -180,6 +199,7 @@ impl Region {
             member: String::new(),
             workers: Vec::new(),
             cloud: None,
+            engine: None,
             hypervisor: None,
             rack: String::new(),
             project: String::new(),
@@ -292,7 +312,7 @@ impl Region {
         })
     }
 
-    /// Starts the node after `setup`. Only workers run tasks, and only the seller has platforms.
+    /// Starts the node after `setup`. Only workers run tasks, and only the seller has platforms and an engine.
     pub fn start(&mut self, is_seller: bool, has_cloud: bool) -> anyhow::Result<()> {
         let has_cloud = has_cloud && is_seller;
 
@@ -304,6 +324,10 @@ impl Region {
             self.node.port + 3
         );
         append(&self.node.process.config, &settings)?;
+
+        if is_seller && self.shell.has_verb("storage claim") {
+            self.add_engine()?;
+        }
 
         // The folder of an earlier release may have only `causeway`.
         if has_cloud || (is_seller && self.shell.programs.join(REST_PLUGIN).exists()) {
@@ -329,6 +353,14 @@ impl Region {
             self.set_prices("burst")?;
         }
         self.add_project()
+    }
+
+    /// Configures a storage engine, which the node uses from its next start.
+    pub fn add_engine(&mut self) -> anyhow::Result<()> {
+        let engine = Engine::new(&self.shell)?;
+        append(&self.node.process.config, &engine.settings())?;
+        self.engine = Some(engine);
+        Ok(())
     }
 
     fn install_rest_plugin(&self) -> anyhow::Result<RestPlugin> {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+const MOVABLE_CLOCK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/compatibility/movable_clock.c");
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(4);
 
@@ -23,6 +24,8 @@ pub struct Shell {
     pub programs: PathBuf,
     /// The limit for a command, and for whatever must happen eventually.
     pub timeout: Duration,
+    /// The library that the nodes preload, if the run steps their clocks.
+    pub movable_clock: Option<PathBuf>,
     begin: Instant,
     last_number: Cell<usize>,
 }
@@ -55,6 +58,7 @@ impl Shell {
             journal: output.join("commands.txt"),
             programs,
             timeout: Duration::from_secs(options.settle),
+            movable_clock: None,
             begin: Instant::now(),
             last_number: Cell::new(0),
         };
@@ -80,6 +84,13 @@ impl Shell {
         self.note(&format!("causeway is {} {variables}", program.display()));
 
         write_launcher(&self.launcher(), &format!("env {variables} '{}'", program.display()))
+    }
+
+    /// Lets the clocks of new nodes be stepped. It is optional because it makes each reading of a clock a system call.
+    pub fn make_clocks_movable(&mut self) -> anyhow::Result<()> {
+        self.run(&format!("cc -shared -fPIC -o movable_clock.so '{MOVABLE_CLOCK}'"))?;
+        self.movable_clock = Some(self.folder.join("movable_clock.so"));
+        Ok(())
     }
 
     /// A number that this run has not used yet.
@@ -149,6 +160,16 @@ impl Shell {
 
         let log = open_to_append(&self.logs.join(name).with_extension("log"))?;
         Ok(self.line(line).stdout(log.try_clone()?).stderr(log).spawn()?)
+    }
+
+    /// Whether the installed program has this verb, which earlier releases may lack.
+    pub fn has_verb(&self, verb: &str) -> bool {
+        self.query(&format!("causeway {verb} --help")).is_ok()
+    }
+
+    /// Whether the program under test, which is not installed before an upgrade, guards its engine and its clock.
+    pub fn tests_custody(&self) -> bool {
+        self.query(&format!("'{}/causeway' storage claim --help", self.programs.display())).is_ok()
     }
 
     /// Whether the installed program has this verb with `--cascade`, which earlier releases lack.

@@ -143,7 +143,10 @@ fn check_store(region: &Region, is_alone: bool) -> anyhow::Result<()> {
     ensure!(cache["guest_bytes"] == 0, "it keeps other regions' datasets: {}", cache["items"]);
 
     let used_bytes = region.get("storage")?["used_bytes"].as_u64().unwrap_or(u64::MAX);
-    ensure!(!is_alone || used_bytes <= UNUSED_BYTES_MAX, "it still has {used_bytes} bytes");
+
+    // Deleted chunks wait in an engine for a week.
+    let waiting_bytes = region.engine.as_ref().map_or(0, |engine| engine.bytes_except(&BTreeSet::new()));
+    ensure!(!is_alone || used_bytes <= UNUSED_BYTES_MAX + waiting_bytes, "it still has {used_bytes} bytes");
     check_files(&region.node.process.data_dir.join("plugins"))
 }
 

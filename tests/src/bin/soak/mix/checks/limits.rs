@@ -43,7 +43,9 @@ fn keeps_limits(event: Event) -> bool {
 
 /// Creates the project, unless the programs are of an earlier release.
 pub fn create(world: &World, event: Event, findings: &mut Findings) -> Option<Capped> {
-    if !keeps_limits(event) || world.shell.query("causeway approval --help").is_err() {
+    // The task's half minute would double the time of a clock's step in a run of only custody events.
+    let is_checked = keeps_limits(event) || (event.steps_clock() && !world.is_small);
+    if !is_checked || world.shell.query("causeway approval --help").is_err() {
         return None;
     }
     press(world).inspect_err(|error| findings.add(Check::Action, "a new budget", error)).ok()

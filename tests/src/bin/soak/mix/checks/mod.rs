@@ -1,5 +1,6 @@
 //! What must hold once things have settled. A check is repeated until it passes, and is violated if it never does.
 
+pub mod alerts;
 mod contents;
 pub mod continuity;
 mod emptiness;
@@ -162,4 +163,5 @@ pub fn finish(world: &mut World, findings: &mut Findings) {
 
     wait_for(world, Check::Emptiness, findings, &|| emptiness::check(world));
     findings.record(Check::Emptiness, "the charges", emptiness::check_standstill(world));
+    alerts::check_closed(world, findings);
 }

@@ -2,6 +2,7 @@
 //! the manual allows it to harm.
 
 mod capacity;
+mod custody;
 mod network;
 mod nodes;
 mod removals;
@@ -64,6 +65,12 @@ pub enum Event {
     NatMoves,
     NameMoves,
     DeadRelay,
+    SecondCopy,
+    ClockAhead,
+    ClockBehind,
+    EngineDown,
+    EngineRolledBack,
+    EngineRotten,
 }
 
 impl Event {
@@ -77,6 +84,17 @@ impl Event {
         let harms_udp = matches!(self, Self::UdpBlocked | Self::UdpLossy | Self::UdpThrottled);
         let moves_address = matches!(self, Self::NatForgets | Self::NatMoves | Self::NameMoves);
         is_outage || harms_udp || moves_address || matches!(self, Self::Loss | Self::SmallMtu)
+    }
+
+    /// Whether it is one of the events in [`custody`].
+    pub fn is_custody(self) -> bool {
+        let harms_engine = matches!(self, Self::EngineDown | Self::EngineRolledBack | Self::EngineRotten);
+        harms_engine || self.steps_clock() || self == Self::SecondCopy
+    }
+
+    /// Whether the clock of one running node is wrong for a while.
+    pub fn steps_clock(self) -> bool {
+        matches!(self, Self::ClockAhead | Self::ClockBehind)
     }
 
     /// Whether each region must be behind a router of its own.
@@ -109,13 +127,17 @@ impl Event {
     fn is_transparent(self) -> bool {
         let is_outage = matches!(self, Self::Restart | Self::Kill | Self::Pause | Self::Partition | Self::FullDisk);
         let is_change = matches!(self, Self::KeyRotation | Self::Takeover | Self::Switch | Self::Upgrade);
-        is_outage || is_change || self.is_network()
+        is_outage || is_change || self.is_network() || self.is_custody()
     }
 
     /// The position of the region at which it happens.
     fn draw_target(self, world: &mut World) -> usize {
         match self {
             Self::OriginRestored | Self::UserRemoved | Self::ProjectRemoved | Self::DependencyDeleted => world.buyer,
+            // Months are closed by their provider, and results expire at their origin.
+            Self::ClockAhead => [world.buyer, world.seller][world.random.random_range(0..2)],
+            Self::ClockBehind => world.random.random_range(0..world.regions.len()),
+            _ if self.is_custody() => world.seller,
             // The founder of two is the only voter, which cannot be expelled.
             Self::MemberLeft | Self::MemberExpelled if world.regions.len() == 2 => 1,
             _ if self.is_network() => [world.buyer, world.seller][world.random.random_range(0..2)],
@@ -146,6 +168,7 @@ pub fn schedule(
     regions: usize,
     rounds: usize,
     options: &MixOptions,
+    tests_custody: bool,
 ) -> anyhow::Result<VecDeque<Event>> {
     let mut kinds = Event::value_variants().to_vec();
     kinds.retain(|event| *event != Event::Upgrade && !event.shifts_clocks() && event.regions_min() <= regions);
@@ -154,7 +177,11 @@ pub fn schedule(
         kinds.retain(|event| event.is_network());
         ensure!(!kinds.is_empty(), "--network needs --regions 2 or 3");
         draw_network_events(seed, &kinds, rounds / NETWORK_ROUNDS)
+    } else if options.custody {
+        kinds.retain(|event| event.is_custody());
+        draw_custody_events(random, kinds)
     } else if options.events.is_empty() {
+        kinds.retain(|event| tests_custody || !event.is_custody());
         draw_events(random, kinds, rounds)
     } else {
         VecDeque::from(options.events.clone())
@@ -187,6 +214,12 @@ fn draw_events(random: &mut ChaCha8Rng, mut kinds: Vec<Event>, rounds: usize) ->
         events.push_back(if random.random_bool(0.5) { Event::DaysLater } else { Event::MonthsLater });
     }
     events
+}
+
+/// Each kind once.
+fn draw_custody_events(random: &mut ChaCha8Rng, mut kinds: Vec<Event>) -> VecDeque<Event> {
+    kinds.shuffle(random);
+    VecDeque::from(kinds)
 }
 
 /// All seeds share one endless series of permutations of `kinds`, and each continues where the previous one stopped.
@@ -247,6 +280,7 @@ pub fn inject(world: &mut World, event: Event, findings: &mut Findings) -> anyho
         Event::PoolRetired => removals::retire_pool(world, at)?,
         Event::MemberLeft => removals::leave(world, at)?,
         Event::MemberExpelled => removals::expel(world, at)?,
+        _ if event.is_custody() => custody::inject(world, event, at, findings)?,
         _ => network::inject(world, event, at, findings)?,
     }
     world.wait_until_whole()?;

@@ -161,7 +161,14 @@ pub fn restore(world: &mut World, at: usize, findings: &mut Findings) -> anyhow:
     if is_only_voter {
         world.shell.run(&format!("causeway registry recover {config} --yes"))?;
     }
-    region.node.start(&world.shell)
+    region.node.start(&world.shell)?;
+
+    // A restored node deletes nothing until it owns the engine. The claim is refused until the former owner is silent.
+    if region.engine.is_some() && world.shell.has_verb("storage claim") {
+        region.wait_until_ready()?;
+        world.shell.eventually(|| region.operate("storage claim --yes"))?;
+    }
+    Ok(())
 }
 
 /// Restarts one machine after another with the new program. The users go on while the versions are mixed.
@@ -219,6 +226,14 @@ pub fn skip_days(world: &mut World, days: u32, findings: &mut Findings) -> anyho
         region.node.start(&world.shell)?;
         for worker in &mut region.workers {
             worker.restart(&world.shell)?;
+        }
+    }
+
+    // The machines have not rebooted, so to the nodes the date is a jump. The command also succeeds at a node that its
+    // peers have convinced already.
+    if world.shell.has_verb("clock confirm") {
+        for region in &world.regions {
+            world.shell.eventually(|| region.operate("clock confirm --yes"))?;
         }
     }
     world.wait_until_whole()?;
