@@ -8,8 +8,11 @@
 //!
 //! Nothing is stored here. Features derive their objects from their own rows, so the record cannot differ from those
 //! after a crash or a restore. An object that spans two regions has a row in both, so no check needs a peer.
+//!
+//! Sources also list their *holdings*: which other regions have the data of a project's objects. Policies work from those.
 
 mod graph;
+mod holding;
 mod object;
 mod record;
 mod removal;
@@ -21,6 +24,7 @@ mod tests;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::graph::Dependant;
+    pub use crate::holding::{Holding, Presence};
     pub use crate::object::{Effect, Id, Kind, Object};
     pub use crate::record::{Dependencies, Source, unreadable};
     pub use crate::removal::{Mode, Plan, Removal, RemovalQuery};

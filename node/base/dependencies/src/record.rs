@@ -1,6 +1,7 @@
 //! The record: the objects of all features, read when they are needed.
 
 use crate::graph::{self, Dependant, Entry};
+use crate::holding::Holding;
 use crate::object::{Id, Kind, Object};
 use async_trait::async_trait;
 use cpi::ids::MemberId;
@@ -19,6 +20,17 @@ pub trait Source: Send + Sync {
     /// dependant, also after a conflict.
     async fn release(&self, dependant: &Dependant, _user: &str) -> Result<(), ApiError> {
         Err(ApiError::new(Code::Refused, format!("{} must be removed first", dependant.object.id)))
+    }
+
+    /// The other regions that have data of its objects in `project`, including ended and deleted ones.
+    async fn holdings(&self, _project: &str) -> Result<Vec<Holding>, ApiError> {
+        Ok(Vec::new())
+    }
+
+    /// Takes the next step towards purging a holding from its region. A last copy is brought home first. It is called
+    /// again for as long as the holding needs a withdrawal.
+    async fn withdraw(&self, _holding: &Holding) -> Result<(), ApiError> {
+        Ok(())
     }
 
     /// Cleans up after a cascade, while its target still exists.
@@ -88,6 +100,21 @@ impl Dependencies {
     /// Has a dependant's feature end or evacuate it.
     pub async fn release(&self, dependant: &Dependant, user: &str) -> Result<(), ApiError> {
         self.sources[dependant.source].release(dependant, user).await
+    }
+
+    /// What `project` has in other regions.
+    pub async fn holdings(&self, project: &str) -> Result<Vec<Holding>, ApiError> {
+        let mut all = Vec::new();
+        for (source, feature) in self.sources.iter().enumerate() {
+            let holdings = feature.holdings(project).await?;
+            all.extend(holdings.into_iter().map(|holding| Holding { source, ..holding }));
+        }
+        Ok(all)
+    }
+
+    /// Has a holding's feature remove it from its region.
+    pub async fn withdraw(&self, holding: &Holding) -> Result<(), ApiError> {
+        self.sources[holding.source].withdraw(holding).await
     }
 
     pub(crate) async fn finish_cascade(&self) -> Result<(), ApiError> {

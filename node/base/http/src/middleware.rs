@@ -45,6 +45,9 @@ const POSTED_READS: &[&str] = &[
 
 /// Changes below these paths issue version numbers or begin charges, so their responses wait for the escrow.
 const ESCROWED_PATHS: &[&str] = &["/v1/datasets", "/v1/machines", "/v1/services", "/v1/volumes", "/v1/workspaces"];
+/// So do these routes, which decide how long and where files stay.
+const ESCROWED_ROUTES: &[&str] =
+    &["/v1/projects/{project}/policy", "/v1/tasks/{id}/results", "/v1/tasks/{id}/results/keep"];
 
 // Static header names avoid validating and copying a string for every response.
 static X_SOURCE_NODE: HeaderName = HeaderName::from_static("x-source-node");
@@ -118,7 +121,7 @@ pub async fn front(State(state): State<AppState>, mut request: Request, next: Ne
     };
     if !method.is_safe()
         && response.status().is_success()
-        && ESCROWED_PATHS.iter().any(|start| path.starts_with(start))
+        && (ESCROWED_PATHS.iter().any(|start| path.starts_with(start)) || ESCROWED_ROUTES.contains(&template))
         && let Some(escrow) = state.extension::<node_storage::internal::restore::EscrowBarrier>()
     {
         Box::pin(escrow.wait()).await;

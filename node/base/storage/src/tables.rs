@@ -240,6 +240,17 @@ tables! {
     #[doc(hidden)]
     POOL_ATTRIBUTES = 0xc5;
 
+    // node-tasks and node-datasets: holdings
+    /// The results that users have kept for longer, or deleted.
+    #[doc(hidden)]
+    RESULT_MARKS = 0xc8;
+    /// The removals of tasks' files from other regions, and the policies that are being applied.
+    #[doc(hidden)]
+    TASK_REMOVALS = 0xc9;
+    /// The purges of datasets that regions have yet to confirm.
+    #[doc(hidden)]
+    DATASET_REMOVALS = 0xcb;
+
     // node-services
     /// Services, with their versions and replicas.
     SERVICES = 0x89;

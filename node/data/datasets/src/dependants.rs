@@ -10,9 +10,10 @@ use cpi::task::job::DatasetRef;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::time::now_ms;
-use node_dependencies::internal::{Dependant, Effect, Kind, Object, Source, unreadable};
+use node_dependencies::internal::{Dependant, Effect, Holding, Kind, Object, Source, unreadable};
 use node_membership::known::KnownMembers;
 use node_mesh::{CallError, Endpoint};
+use node_storage::gate::{self, Action};
 use node_telemetry::internal::spawn_blocking;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +99,7 @@ impl Datasets {
     }
 
     /// Orders a copy in this region, unless one is being made.
-    async fn copy_home(&self, entry: &Entry) -> Result<(), ApiError> {
+    pub(crate) async fn copy_home(&self, entry: &Entry) -> Result<(), ApiError> {
         let order = ORDERS.get(self.records(), &(entry.1.id, self.me)).map_err(unreadable)?;
         if order.is_none_or(|order| order.failure.is_some()) {
             self.order_copy(entry, self.me).await?;
@@ -179,6 +180,18 @@ impl Source for Datasets {
         spawn_blocking(move || read_objects(&records, &members, me)).await.map_err(unreadable)?.map_err(unreadable)
     }
 
+    async fn holdings(&self, project: &str) -> Result<Vec<Holding>, ApiError> {
+        let records = self.records().clone();
+        let me = self.me;
+        let project = project.to_owned();
+        let read = move || crate::holdings::read(&records, me, &project);
+        spawn_blocking(read).await.map_err(unreadable)?.map_err(unreadable)
+    }
+
+    async fn withdraw(&self, holding: &Holding) -> Result<(), ApiError> {
+        self.withdraw_version(holding).await
+    }
+
     async fn release(&self, dependant: &Dependant, _: &str) -> Result<(), ApiError> {
         let id = &dependant.object.id;
         let Some(project) = &id.project else { return self.return_to_home(id.name.parse().map_err(unreadable)?).await };
@@ -201,6 +214,7 @@ impl Source for Datasets {
                 match copy.abandoned_ms {
                     None => self.abandon_copy(home, id).await?,
                     Some(at) if now_ms().saturating_sub(at) < ABANDONED_MS => {}
+                    Some(_) if !gate::allows(Action::ExpireData) => {}
                     Some(_) => self.drop_copy(home, id, copy.content).await?,
                 }
             }

@@ -13,9 +13,11 @@
 //! All calls are idempotent, and `upkeep` repeats them from the home's records until they succeed.
 //! `repair` checks that the copies exist, and orders new ones.
 
+mod backed_up;
 mod catalogue;
 mod copies;
 mod dependants;
+mod holdings;
 mod orphans;
 mod outputs;
 mod protocol;
@@ -33,6 +35,9 @@ mod staging;
 mod tests;
 mod transfer;
 mod upkeep;
+
+#[doc(hidden)]
+pub use backed_up::{BackedUpDataset, backed_up_datasets};
 
 use consensus_core::internal::Shared;
 use consensus_store::Records;
@@ -127,6 +132,7 @@ impl Datasets {
         tasks.use_datasets(self.clone());
         self.serve_peers();
         self.serve_evacuations();
+        self.serve_purges();
         self.start_upkeep();
         self.adopt_orphans();
     }
@@ -146,6 +152,12 @@ impl Datasets {
 
     fn uploads(&self) -> ProjectArtifacts {
         ProjectArtifacts::new(self.store().clone(), self.records().clone())
+    }
+
+    /// The uploads, for a deletion. The chunks that a purge removes leave the engine at once.
+    fn deleter(&self, is_purge: bool) -> ProjectArtifacts {
+        let store = if is_purge { self.store().purging() } else { self.store().clone() };
+        ProjectArtifacts::new(store, self.records().clone())
     }
 
     fn region(&self, member: MemberId) -> String {

@@ -144,7 +144,7 @@ impl Datasets {
         mesh.serve(PRICE, self.clone(), |this, from, size| async move { this.price(from, size).await.map_err(text) });
         mesh.serve(RENT, self.clone(), |this, from, rent| async move { this.sell(from, rent).await.map_err(text) });
         mesh.serve(LATE_DROP, self.clone(), |this, from, (id, content, age_ms): (TaskId, Content, u64)| async move {
-            this.drop_late(from, id, content, age_ms).await.map_err(text)
+            this.drop_late(from, id, content, age_ms, false).await.map_err(text)
         });
         mesh.serve(EGRESS, self.clone(), |this, from, id| async move { this.due_egress(from, id).await.map_err(text) });
         mesh.serve(CACHED, self.clone(), |this, from, digest| async move {

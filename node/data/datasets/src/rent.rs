@@ -17,6 +17,7 @@ use futures::StreamExt as _;
 use node_api::time::now;
 use node_billing::Accounts;
 use node_mesh::CallError;
+use node_storage::gate::{self, Action};
 use node_storage::internal::restore::is_catching_up;
 use node_telemetry::background;
 use std::sync::Arc;
@@ -190,7 +191,7 @@ impl Datasets {
                     sale.period.ended_at = Some(now());
                     SALES.store(self.records(), &key, &sale).await.map_err(failed)?;
                 }
-                Some(at) if now().0.saturating_sub(at.0) > REMEMBERED_MS => {
+                Some(at) if now().0.saturating_sub(at.0) > REMEMBERED_MS && gate::allows(Action::ExpireRecords) => {
                     SALES.remove(self.records(), &key).await.map_err(failed)?;
                 }
                 _ => {}
@@ -206,19 +207,25 @@ impl Datasets {
         id: TaskId,
         content: Content,
         age_ms: u64,
+        is_purge: bool,
     ) -> Result<(), Reason> {
         let guard = self.copies_lock.lock().await;
         self.end_sales_at(home, id, Timestamp(now().0.saturating_sub(age_ms))).await?;
         drop(guard);
 
-        self.drop_copy(home, id, content).await
+        self.drop_copy_with(home, id, content, is_purge).await
+    }
+
+    /// How long ago this home stopped paying for a copy, if it has.
+    pub(crate) fn deletion_age_ms(&self, member: MemberId, id: TaskId) -> Option<u64> {
+        let purchase = PURCHASES.get(self.records(), &(id, member)).ok()??;
+        Some(now().0.saturating_sub(purchase.stopped_at?.0))
     }
 
     /// Has `member` delete its copy. A region of release 0.3.0 charges until that arrives.
     pub(crate) async fn send_drop(&self, member: MemberId, id: TaskId, content: Content) -> Result<(), CallError> {
-        let purchase = PURCHASES.get(self.records(), &(id, member)).ok().flatten();
-        if let Some(at) = purchase.and_then(|purchase| purchase.stopped_at) {
-            match self.parts.mesh.call(LATE_DROP, member, &(id, content, now().0.saturating_sub(at.0))).await {
+        if let Some(age_ms) = self.deletion_age_ms(member, id) {
+            match self.parts.mesh.call(LATE_DROP, member, &(id, content, age_ms)).await {
                 Err(CallError::Unsupported { .. }) => {}
                 response => return response,
             }

@@ -15,6 +15,7 @@ use node_api::page::{Page, PageRequest};
 use node_api::places::{Declassification, Restrictions};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::spending::EstimateView;
+use node_api::storage::PurgeView;
 use node_artifacts::projects::may_read;
 use node_dependencies::internal::{Kind, Mode, Removal};
 use node_http::caller::{Caller, Creator};
@@ -23,6 +24,7 @@ use node_http::state::AppState;
 use node_runs::backends::Backends;
 use node_tasks::places::{authorize_lifting, remaining};
 use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use utoipa::IntoParams;
@@ -355,12 +357,41 @@ struct DeleteQuery {
     /// End the dependants that can neither move nor wait. Repeat the request while it fails with `busy`.
     #[serde(default)]
     cascade: bool,
+    /// Remove the chunks from the storage engines at once. Otherwise they stay for some days, for backups.
+    #[serde(default)]
+    purge: bool,
+}
+
+/// Options of the deletion of a copy.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct DeleteCopyQuery {
+    /// Remove the chunks from the storage engines at once. Otherwise they stay for some days, for backups.
+    #[serde(default)]
+    purge: bool,
+}
+
+/// The response to a deletion in `members`.
+async fn deletion_response(
+    datasets: &Datasets,
+    members: BTreeSet<MemberId>,
+    is_purge: bool,
+) -> Result<Response, ApiError> {
+    if !is_purge {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+
+    node_http::audited::note("purge", true);
+    let view = datasets.tasks()?.purge_view(members).await;
+    Ok(Json(view).into_response())
 }
 
 /// Deletes a dataset or one version, with its copies in all regions.
 #[utoipa::path(delete, path = "/v1/datasets/{dataset}", tag = "datasets",
     params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for all versions"), DeleteQuery),
-    responses((status = 204, description = "Done")))]
+    responses(
+        (status = 200, description = "Done, with `purge`", body = PurgeView),
+        (status = 204, description = "Done")))]
 async fn delete(
     removal: Removal,
     State(state): State<AppState>,
@@ -368,7 +399,7 @@ async fn delete(
     creator: Creator,
     Path(text): Path<String>,
     Query(query): Query<DeleteQuery>,
-) -> Result<StatusCode, ApiError> {
+) -> Result<Response, ApiError> {
     let (project, dataset) = (creator.owner(&state, Permission::Cancel)?.project, parse(&text)?);
     if text.ends_with("@latest") {
         return Err(ApiError::parameter(
@@ -378,8 +409,14 @@ async fn delete(
     }
 
     removal.prepare(Kind::Dataset.in_project(project, &dataset), Mode::new(query.cascade, query.force)).await?;
-    let is_deleted = datasets?.0.delete(project, &dataset).await?;
-    if is_deleted { Ok(StatusCode::NO_CONTENT) } else { Err(missing(project, &dataset)) }
+    let datasets = datasets?.0;
+    let deleted = datasets.delete_with(project, &dataset, query.purge).await?;
+    if deleted.is_empty() {
+        return Err(missing(project, &dataset));
+    }
+
+    let members = deleted.iter().flat_map(|(_, version)| version.regions()).collect();
+    deletion_response(&datasets, members, query.purge).await
 }
 
 /// Makes a version's manifest and parts downloadable from `/v1/artifacts`. If only other regions store it, it is copied
@@ -466,21 +503,24 @@ async fn estimate(
 /// Deletes a version's copy in one region, or stops making it. The last copy cannot be deleted.
 #[utoipa::path(delete, path = "/v1/datasets/{dataset}/copies/{region}", tag = "datasets",
     params(("dataset" = String, Path, description = "`NAME@VERSION`, or `NAME` for the latest version"),
-        ("region" = String, Path, description = "The region's name, such as `dalian`")),
-    responses((status = 204, description = "Done")))]
+        ("region" = String, Path, description = "The region's name, such as `dalian`"), DeleteCopyQuery),
+    responses(
+        (status = 200, description = "Done, with `purge`", body = PurgeView),
+        (status = 204, description = "Done")))]
 async fn delete_copy(
     State(state): State<AppState>,
     datasets: Served,
     creator: Creator,
     Path((dataset, region)): Path<(String, String)>,
-) -> Result<StatusCode, ApiError> {
+    Query(query): Query<DeleteCopyQuery>,
+) -> Result<Response, ApiError> {
     let (project, datasets) = (creator.owner(&state, Permission::Cancel)?.project, datasets?.0);
     let (entry, member) = (datasets.entry(project, &dataset).await?, datasets.member(&region)?);
     if !entry.1.stored_in.contains(&member) && !entry.1.readers.contains(&member) {
         return Err(ApiError::not_found(format!("copy of {} in {region}", reference(&entry.0))));
     }
-    datasets.remove_copy(&entry, member).await?;
-    Ok(StatusCode::NO_CONTENT)
+    datasets.remove_copy_with(&entry, member, query.purge).await?;
+    deletion_response(&datasets, BTreeSet::from([member]), query.purge).await
 }
 
 /// Returns what this region caches, what it stores for other regions, and the settings for both.

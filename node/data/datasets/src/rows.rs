@@ -8,6 +8,7 @@ use node_api::datasets::DatasetCacheSettings;
 use node_storage::{Table, tables};
 use node_tasks::service::datasets::ResultFolder;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Project, name and version.
 pub(crate) type VersionKey = (String, (String, u32));
@@ -30,6 +31,8 @@ pub(crate) const PURCHASES: Table<(TaskId, MemberId), Purchase> =
 pub(crate) const SALES: Table<(MemberId, TaskId), Sale> = Table::versioned::<1>(tables::DATASET_STATE).under(b"r");
 /// The deleted folders that a cache of this region may still have, by their keys there, with the time of the deletion.
 pub(crate) const PURGES: Table<ContentDigest, u64> = Table::plain(tables::PLACE_NOTES).under(b"c");
+/// The purges that a region has yet to confirm, by region and version id.
+pub(crate) const REMOVALS: Table<(MemberId, TaskId), Removal> = Table::versioned::<1>(tables::DATASET_REMOVALS);
 pub(crate) const SETTINGS: Table<(), DatasetCacheSettings> = Table::versioned::<1>(tables::DATASET_STATE).under(b"s");
 
 pub(crate) fn version_key(project: &str, name: &str, version: u32) -> VersionKey {
@@ -74,6 +77,9 @@ pub(crate) struct Version {
     pub copied_bytes: u64,
     /// The regions that were allowed to fetch it, and so may have cached it.
     pub readers: Vec<MemberId>,
+    /// The readers that have since confirmed that they have nothing of it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub purged_in: Vec<MemberId>,
     pub task: Option<TaskId>,
     pub created_ms: u64,
     pub created_by: String,
@@ -90,6 +96,20 @@ impl Version {
             task: Some(folder.task),
             ..Self::new(crate::random_id(), Some(content), &folder.user)
         }
+    }
+
+    /// The regions that store it, or may have cached it.
+    pub fn regions(&self) -> BTreeSet<MemberId> {
+        let caching = self.readers.iter().filter(|member| !self.purged_in.contains(member));
+        self.stored_in.iter().chain(caching).copied().collect()
+    }
+
+    /// Records that `member` may fetch it.
+    pub fn note_reader(&mut self, member: MemberId) {
+        if !self.readers.contains(&member) {
+            self.readers.push(member);
+        }
+        self.purged_in.retain(|purged| *purged != member);
     }
 
     /// Records a whole copy.
@@ -115,6 +135,7 @@ impl Version {
             copies: 0,
             copied_bytes: 0,
             readers: Vec::new(),
+            purged_in: Vec::new(),
             task: None,
             created_ms: node_api::time::now_ms(),
             created_by: user.to_owned(),
@@ -177,6 +198,26 @@ pub(crate) struct Order {
     pub automatic_ms: Option<u64>,
 }
 
+/// The purge of a version in one region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Removal {
+    pub dataset: VersionKey,
+    pub content: Content,
+    pub state: RemovalState,
+    pub since_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum RemovalState {
+    /// The region has not received it yet.
+    Ordered,
+    /// The stored copy is gone, and a cache may still have the folder.
+    Deleted,
+    /// The region's release has deleted the copy, and cannot confirm more.
+    Unconfirmed,
+}
+
 /// The rental of a copy, at its home.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Purchase {
@@ -223,5 +264,6 @@ pub(crate) struct Written {
     pub classifications: Vec<String>,
 }
 
-#[cfg(test)]
-golden::tables!(json: VERSIONS, COPIES, ORDERS, DROPS, WRITERS, PURCHASES, SALES, SETTINGS; binary: NUMBERS, PURGES);
+node_storage::stored_tables!(
+    json: VERSIONS, COPIES, ORDERS, DROPS, WRITERS, PURCHASES, SALES, SETTINGS, REMOVALS; binary: NUMBERS, PURGES
+);

@@ -36,6 +36,9 @@ impl Datasets {
         background::every("dataset_purges", PURGE_INTERVAL, stop, self.clone(), |this| async move {
             this.repeat_purges().await
         });
+        background::every("dataset_removals", CALL_INTERVAL * 4, stop, self.clone(), |this| async move {
+            this.confirm_purges().await
+        });
         background::every("dataset_cache", SWEEP_INTERVAL, stop, self.clone(), move |this| async move {
             let (here, has_runs) = (Arc::clone(&this), began.elapsed() > REATTACHED_AFTER);
             let swept = this.with_store(move |_| {
@@ -67,9 +70,9 @@ impl Datasets {
                 // A new upload of the same content may take the copy back.
                 let _lock = self.catalogue_lock.lock().await;
                 if DROPS.contains(self.records(), &(member, id)).map_err(failed)? {
-                    self.drop_copy(member, id, content).await?;
+                    self.deliver_drop(member, id, content).await?;
                 }
-            } else if is_member && self.send_drop(member, id, content).await.is_err() {
+            } else if is_member && self.deliver_drop(member, id, content).await.is_err() {
                 failing = Some(member);
                 continue;
             }
@@ -104,6 +107,18 @@ impl Datasets {
         let was_stored = version.stored_in.contains(&member) || version.lost_in.contains(&member);
         let region = self.region(member);
         let last = lock(&self.ordered).get(&(id, member)).cloned();
+
+        // The policy may have changed since the repair loop ordered the copy.
+        if order.automatic_ms.is_some() && member != self.me && !self.policy(&order.project)?.allows_storage(member) {
+            let withdrawn = self.update(&key, |_, batch| {
+                ORDERS.delete(batch, &(id, member));
+                if !was_stored {
+                    DROPS.put(batch, &(member, id), &content);
+                }
+            });
+            return withdrawn.await.map(drop);
+        }
+
         let access = match last {
             _ if !self.is_reachable(member) => Err(format!("{region} cannot be reached")),
             // Only a new attempt needs a ticket. One that starts without fails at once, and is repeated.

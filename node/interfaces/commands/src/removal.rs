@@ -207,7 +207,7 @@ impl Removal {
         let template = if self.has("hosted") { "/v1/hosted-volumes/{}" } else { self.verb.path.unwrap_or_default() };
         let path = template.replace("{}", &encode(name));
         let method = if template.ends_with("{}") { Method::DELETE } else { Method::POST };
-        let query = ["cascade", "force"].map(|option| (option, self.has(option).then(|| "true".to_owned())));
+        let query = ["cascade", "force", "purge"].map(|option| (option, self.has(option).then(|| "true".to_owned())));
         let mut transition =
             PoolTransition { server_class: self.value("server_class"), revision: self.value("revision") };
 
@@ -225,6 +225,13 @@ impl Removal {
             match result {
                 Err(CliError::Problem(problem)) if problem.code == Code::Busy.text() && has_time => {
                     context.output.say(&problem.detail);
+                }
+                Ok(response) if self.has("purge") => {
+                    crate::results::report_purge(
+                        &context.output,
+                        &serde_json::from_value(response).unwrap_or_default(),
+                    );
+                    return Ok(());
                 }
                 result => return result.map(drop),
             }

@@ -2,10 +2,10 @@
 
 use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
-use crate::output::{Column, Kind, bytes, column, wide};
+use crate::output::{Column, Kind, Output, bytes, column, wide};
 use crate::{Context, Reply, confirm};
 use clap::{Args, Subcommand};
-use node_api::storage::{DeletedResults, ResultsView, StorageView};
+use node_api::storage::{DeletedResults, PurgeView, ResultsView, StorageView};
 use reqwest::Method;
 use serde_json::json;
 
@@ -86,6 +86,10 @@ pub struct DeleteArgs {
     /// Instead, give up the results that wait for space, so that the task ends with the others.
     #[arg(long, conflicts_with = "inputs")]
     waiting: bool,
+    /// Remove the chunks from the storage engines of all regions at once. Otherwise an engine keeps them for some days,
+    /// for backups. The quota is freed at once either way.
+    #[arg(long, conflicts_with = "waiting")]
+    purge: bool,
     /// Show what would be freed; nothing is deleted.
     #[arg(long)]
     dry_run: bool,
@@ -135,6 +139,9 @@ pub async fn run(command: ResultCommand, context: &Context) -> Result<Exit, CliE
             if arguments.waiting && !arguments.dry_run {
                 output.say("the results that did not fit are given up; the task ends with the others in a few seconds");
             }
+            for view in results.iter().filter_map(|result| result.purge.as_ref()) {
+                report_purge(output, view);
+            }
             if results.iter().any(|result| result.input_bytes > 0) {
                 output.say("--inputs also deletes the uploaded inputs");
             }
@@ -150,7 +157,7 @@ impl DeleteArgs {
         tasks: &[String],
         dry_run: bool,
     ) -> Result<Vec<Reply<DeletedResults>>, CliError> {
-        let flags = [("inputs", self.inputs), ("waiting", self.waiting), ("dry_run", dry_run)];
+        let flags = [("inputs", self.inputs), ("waiting", self.waiting), ("purge", self.purge), ("dry_run", dry_run)];
         let mut results = Vec::new();
         for task in tasks {
             let query = flags.map(|(name, is_set)| (name, is_set.then(|| "true".to_owned()))).into();
@@ -158,6 +165,16 @@ impl DeleteArgs {
             results.push(client.call_as(Method::DELETE, &path, Extra { query, ..Extra::default() }).await?);
         }
         Ok(results)
+    }
+}
+
+/// Warns of the regions that a purge has not reached.
+pub(crate) fn report_purge(output: &Output, view: &PurgeView) {
+    for region in &view.unreachable {
+        output.warn_always(&format!("{region} does not respond; it purges its copy when it is back"));
+    }
+    for region in &view.too_old {
+        output.warn_always(&format!("the release of {region} is too old to purge: it deletes its copy, unconfirmed"));
     }
 }
 

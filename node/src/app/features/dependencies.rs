@@ -42,6 +42,7 @@ pub(super) async fn record(app: &mut App) -> anyhow::Result<()> {
     let record = Dependencies::new(sources, Box::new(move |project, alert| alerts.raise_for(project, alert)));
     let record = app.provide(Arc::new(record));
     app.get::<node_intake::Intake>()?.consult(&record);
+    app.placement()?.tasks.service().keep_holdings(record.clone(), &app.stop);
 
     let state = (record.clone(), app.get::<Members>()?, app.me);
     background::every("former_members", PERIOD, &app.stop, state, |(record, members, me)| async move {

@@ -4,6 +4,7 @@ import json
 import os
 import tempfile
 import time
+import warnings
 from collections.abc import Sequence
 from itertools import chain
 from pathlib import Path
@@ -19,6 +20,14 @@ from .errors import CausewayError
 from .models import Artifact, Dataset, Json
 
 POLL_SECONDS = 0.3
+
+
+def warn_of_unpurged(purge: Json) -> None:
+    """Warns of the regions that a purge has not reached."""
+    for region in purge.get("unreachable", []):
+        warnings.warn(f"{region} does not respond; it purges its copy when it is back", stacklevel=3)
+    for region in purge.get("too_old", []):
+        warnings.warn(f"the release of {region} is too old to purge: it deletes its copy, unconfirmed", stacklevel=3)
 
 
 class DatasetCalls:
@@ -104,16 +113,24 @@ class DatasetCalls:
         return self._await_copy(found, region) if wait else found
 
     def delete_dataset(
-        self, dataset: Dataset | str, *, region: str | None = None, force: bool = False, cascade: bool = False
+        self,
+        dataset: Dataset | str,
+        *,
+        region: str | None = None,
+        force: bool = False,
+        cascade: bool = False,
+        purge: bool = False,
     ) -> None:
         """Deletes a version, all versions of a plain name, or only the copy in `region`.
 
         `force` deletes it even if an open task or a service reads it; `cascade` ends those first.
+        A storage engine keeps the chunks for some days, for backups. `purge` removes them at once, in all regions.
         """
         if region:
-            self._connection.call("DELETE", f"{_path(dataset)}/copies/{quote(region, safe='')}")
+            response = self._connection.remove(f"{_path(dataset)}/copies/{quote(region, safe='')}", purge=purge)
         else:
-            self._connection.remove(_path(dataset), force=force, cascade=cascade)
+            response = self._connection.remove(_path(dataset), force=force, cascade=cascade, purge=purge)
+        warn_of_unpurged(response)
 
     def _await_copy(self, dataset: Dataset, region: str) -> Dataset:
         while found := self.datasets(dataset.reference):

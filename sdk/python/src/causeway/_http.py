@@ -167,12 +167,11 @@ class Connection:
                     raise
                 time.sleep(1)
 
-    def remove(self, path: str, **flags: bool) -> None:
+    def remove(self, path: str, **flags: bool) -> Json:
         """Deletes an object, and waits while a cascade ends its dependants."""
         while True:
             try:
-                self.call("DELETE", path, params={name: True for name, is_set in flags.items() if is_set})
-                return
+                return self.call("DELETE", path, params={name: True for name, is_set in flags.items() if is_set})
             except ApiError as error:
                 if not flags.get("cascade") or error.problem.get("code") != "busy":
                     raise

@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Any, Self
 from urllib.parse import quote
 
-from ._datasets import DatasetCalls
+from ._chips import Chips
+from ._datasets import DatasetCalls, warn_of_unpurged
 from ._http import Connection, Outage
 from ._inputs import Inputs
 from ._login import forget_login, new_token, save_login
@@ -78,6 +79,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         self.volumes = Volumes(self._connection)
         self.workspaces = Workspaces(self._connection)
         self.machines = Machines(self._connection)
+        self.chips = Chips(self._connection)
         self.services = Services(self._connection, _source)
         self.approvals = Approvals(self._connection)
         self._submitted: dict[str, float] = {}
@@ -343,10 +345,20 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         params = {"for": f"{int(duration.total_seconds())}s"}
         self._connection.call("POST", _path(task) + "/results/keep", params=params)
 
-    def delete_results(self, task: Task | str, *, inputs: bool = False, dry_run: bool = False) -> int:
-        """Deletes an ended task's outputs, logs and checkpoints, and optionally its inputs. Returns the bytes freed."""
+    def delete_results(
+        self, task: Task | str, *, inputs: bool = False, dry_run: bool = False, purge: bool = False
+    ) -> int:
+        """Deletes an ended task's outputs, logs and checkpoints, and optionally its inputs. Returns the bytes freed.
+
+        A storage engine keeps the chunks for some days, for backups. `purge` removes them at once, in all regions.
+        """
         params = {"inputs": inputs, "dry_run": dry_run}
-        return int(self._connection.call("DELETE", _path(task) + "/results", params=params)["freed_bytes"])
+        if purge:
+            params["purge"] = True
+
+        deleted = self._connection.call("DELETE", _path(task) + "/results", params=params)
+        warn_of_unpurged(deleted.get("purge") or {})
+        return int(deleted["freed_bytes"])
 
     def booking_offers(
         self,

@@ -117,6 +117,27 @@ async fn a_copy_is_removed_only_if_another_region_confirms_a_whole_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_purge_is_listed_until_an_absent_region_confirms_it() {
+    let (network, home, host) = regions().await;
+    let content = home.put(NAME).await;
+    home.copy_to(HOST).await;
+    let listed = || {
+        let holdings = crate::holdings::read(home.datasets.records(), HOME, PROJECT).unwrap();
+        holdings.iter().map(|holding| holding.describe("host")).collect::<Vec<_>>()
+    };
+    assert_eq!(listed(), [format!("dataset {NAME}@1 in host")]);
+
+    network.cut_off(HOST);
+    home.datasets.delete_with(PROJECT, &NAME.parse().unwrap(), true).await.unwrap();
+    run_for(5 * SECOND).await;
+    assert_eq!(listed(), [format!("dataset {NAME}@1 in host (being removed)")]);
+
+    network.reconnect(HOST);
+    run_for(60 * SECOND).await;
+    assert!(listed().is_empty() && !host.has(content) && !home.has(content));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refused_order_is_not_repeated() {
     let (network, home, host) = regions().await;
     let mut settings = DatasetCacheSettings::default();

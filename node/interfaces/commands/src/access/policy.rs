@@ -33,7 +33,7 @@ pub struct PolicyArgs {
     /// The countries or provinces in which both must lie, such as CN or CN-LN, or `all`. In a new policy: all.
     #[arg(long, value_name = "AREAS", value_delimiter = ',')]
     areas: Vec<String>,
-    /// Cancel the open tasks that could reach an excluded region.
+    /// Cancel the open tasks that could reach an excluded region, and purge the project's stored data there.
     #[arg(long, conflicts_with = "remove")]
     cascade: bool,
     /// Remove the policy.
@@ -118,7 +118,8 @@ fn show(output: &Output, view: &Reply<ProjectPolicyView>) -> Result<(), CliError
     if !view.outside.is_empty() {
         output
             .warn_always(&format!("these are older than the policy, and do not meet it: {}", view.outside.join(", ")));
-        output.say("--cascade cancels such tasks, and `causeway task retry` continues them; move or delete the rest");
+        output.say("--cascade cancels open tasks, which `causeway task retry` continues, and removes stored data");
+        output.say("that goes on in the background; move volumes and cancel bookings yourself");
     }
     Ok(())
 }

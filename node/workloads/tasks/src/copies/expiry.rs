@@ -6,6 +6,7 @@ use crate::negotiation::TaskEntry;
 use crate::negotiation::copies::outputs_of;
 use crate::records::TaskRecordsError;
 use crate::records::copies::KEPT_UNTIL;
+use crate::records::holdings::Mark;
 use crate::service::{TaskError, TaskService};
 use consensus_core::negotiation::TaskState;
 use consensus_core::time::Timestamp;
@@ -159,7 +160,13 @@ impl TaskService {
         let mut batch = RecordBatch::default();
         let until_ms = now_ms() + ms;
         tasks.iter().for_each(|task| KEPT_UNTIL.put(&mut batch, task, &until_ms));
-        let written = self.read_model().records().records().commit(batch).await;
+
+        let records = self.read_model().records();
+        records.put_mark(&mut batch, id, Mark { until_ms, deletion: None }).map_err(TaskError::from)?;
+        if self.parts.members.load().len() > 1 {
+            records.put_escrowed(&mut batch, self.parts.mesh.me(), id).map_err(TaskError::from)?;
+        }
+        let written = records.records().commit(batch).await;
         written.map_err(|error| TaskError::from(TaskRecordsError::from(error)))?;
 
         // The check tells the other custodians.

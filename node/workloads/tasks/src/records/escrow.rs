@@ -21,7 +21,8 @@ use std::time::Duration;
 
 const ESCROWED: Table<TaskId, TaskCopy> = Table::bincode::<1>(tables::ESCROWED_TASKS).skipping_damaged();
 
-/// The limits of the table. Running tasks come first, and then those that have existed the longest.
+/// The limits of the table. Running tasks come first, then those whose results are kept, and then those that have
+/// existed the longest.
 const TASKS_MAX: usize = 1_000;
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 /// Tasks that have ended leave the rest to new ones.
@@ -64,6 +65,10 @@ impl TaskReadModel {
         ids.extend(self.ids_before(|state| state == TaskState::Running, None, TASKS_MAX));
         ids.extend(stored.keys());
 
+        // An old task is in a backup, so the newest matter most.
+        let kept: BTreeSet<TaskId> = tasks.marked_as_kept()?.into_iter().rev().take(ENDED_MAX).collect();
+        ids.extend(&kept);
+
         let mut copies = Vec::new();
         for id in &ids {
             if tasks.custody(*id)?.is_some_and(|custody| custody.origin == me && custody.seats().eq([me])) {
@@ -72,7 +77,7 @@ impl TaskReadModel {
         }
 
         let mut batch = RecordBatch::default();
-        for mut copy in select(copies) {
+        for mut copy in select(copies, &kept) {
             let id = copy.record.task;
             if stored.remove(&id).is_none_or(|old| old.custody != copy.custody) {
                 copy.events = tasks.events(id, copy.custody.events.saturating_sub(EVENTS_MAX), EVENTS_MAX as usize)?;
@@ -91,11 +96,12 @@ impl TaskReadModel {
 }
 
 /// The copies that fit the table.
-fn select(mut copies: Vec<TaskCopy>) -> Vec<TaskCopy> {
+fn select(mut copies: Vec<TaskCopy>, kept: &BTreeSet<TaskId>) -> Vec<TaskCopy> {
     let now = node_api::time::now();
     copies.sort_by_key(|copy| {
         let until = copy.custody.end.as_ref().map_or(now, |end| end.at);
-        (copy.custody.state != TaskState::Running, Reverse(until.0.saturating_sub(copy.record.submitted.0)))
+        let age = until.0.saturating_sub(copy.record.submitted.0);
+        (copy.custody.state != TaskState::Running, !kept.contains(&copy.record.task), Reverse(age))
     });
 
     let mut ended = 0;
@@ -110,6 +116,21 @@ fn select(mut copies: Vec<TaskCopy>) -> Vec<TaskCopy> {
 }
 
 impl TaskRecords {
+    /// Adds the copy of an ended task to `batch` if it has no other custodian, so that it reaches the escrow with that write.
+    pub(crate) fn put_escrowed(
+        &self,
+        batch: &mut RecordBatch,
+        me: MemberId,
+        id: TaskId,
+    ) -> Result<(), TaskRecordsError> {
+        let Some(mut copy) = self.copy_of(id)? else { return Ok(()) };
+        if copy.custody.closed && copy.custody.seats().eq([me]) && copy.record.principal != UNVERIFIED_OWNER {
+            copy.events = self.events(id, copy.custody.events.saturating_sub(EVENTS_MAX), EVENTS_MAX as usize)?;
+            ESCROWED.put(batch, &id, &copy);
+        }
+        Ok(())
+    }
+
     /// Merges the copies that have returned from the escrow. The negotiator must not be running. Blocking.
     #[doc(hidden)]
     pub fn merge_escrowed(&self, me: MemberId) -> Result<Merged, TaskRecordsError> {
@@ -132,5 +153,4 @@ impl TaskRecords {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: ESCROWED);
+node_storage::stored_tables!(binary: ESCROWED);

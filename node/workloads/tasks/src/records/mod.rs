@@ -8,6 +8,7 @@ mod checkpoints;
 pub(crate) mod copies;
 mod escrow;
 mod extensions;
+pub(crate) mod holdings;
 mod labels;
 mod log_copies;
 mod notes;
@@ -34,7 +35,6 @@ use cpi::reason::Reason;
 use rows::*;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Why records could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -191,7 +191,7 @@ impl TaskRecords {
     /// incarnation lower than one they have seen.
     pub fn next_incarnation(&self) -> Result<u64, TaskRecordsError> {
         let before = INCARNATION.get(&self.records, &())?.unwrap_or(0);
-        let clock = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let clock = node_api::time::now_ms() / 1000;
         let next = clock.max(before + 1);
         let mut batch = RecordBatch::default();
         INCARNATION.put(&mut batch, &(), &next);

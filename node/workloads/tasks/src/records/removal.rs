@@ -45,6 +45,8 @@ impl TaskRecords {
             TOMBSTONES.put(batch, &task.task, &custody.tombstone());
         }
         Self::delete_rows(batch, &task.task, Some(&self.records));
+        super::holdings::CLEARED.delete(batch, &task.task);
+        super::holdings::EXCLUDED.delete(batch, &task.task);
         crate::places::forget_lifting(&self.records, batch, task.task);
         if let Some(key) = &task.idempotency_key {
             let row = idempotency_row(&task.principal, key);

@@ -95,7 +95,7 @@ pub(super) async fn get_policy(
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PolicyQuery {
-    /// Cancel the open tasks that could reach an excluded region. Refused while one of them runs without a checkpoint.
+    /// Cancel the open tasks that could reach an excluded region, and purge the project's data there. Refused while one of them runs without a checkpoint.
     #[serde(default)]
     cascade: bool,
 }

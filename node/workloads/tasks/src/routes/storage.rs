@@ -8,7 +8,7 @@ use consensus_core::time::Timestamp;
 use cpi::units::DurationText;
 use node_api::page::{Page, PageRequest};
 use node_api::problem::{ApiError, Code};
-use node_api::storage::{DeletedResults, ResultsView, StorageView, StoredTaskView};
+use node_api::storage::{DeletedResults, EngineView, ResultsView, StorageView, StoredTaskView};
 use node_api::time::rfc3339;
 use node_artifacts::Deletion;
 use node_artifacts::internal::Engine;
@@ -32,7 +32,8 @@ pub async fn storage(
     let engine = engine.ok().map(|engine| engine.0.status());
     let view = move |service: &TaskService| {
         let mut view = service.parts.store.status();
-        view.engine = engine;
+        view.engine =
+            engine.map(|engine| EngineView { waiting_chunks: service.parts.store.waiting_chunks(), ..engine });
         for row in service.read_model().records().records().damaged_rows() {
             *view.damaged_rows.entry(node_storage::tables::name(row.table).to_owned()).or_default() += 1;
         }
@@ -125,6 +126,9 @@ pub struct DeleteQuery {
     /// Instead, give up the results that wait for space, so that the task ends with the others.
     #[serde(default)]
     waiting: bool,
+    /// Remove the chunks from the storage engines of all regions at once. Otherwise they stay for some days, for backups.
+    #[serde(default)]
+    purge: bool,
     /// Only report what would be freed.
     #[serde(default)]
     dry_run: bool,
@@ -144,11 +148,19 @@ pub async fn delete_results(
     audited::note_project(&task.project);
     let mut deletion = Deletion::default();
     (deletion.with_inputs, deletion.is_dry_run) = (query.inputs, query.dry_run);
+
+    let deleter = Arc::clone(&service);
     let deleted = spawn_blocking(move || match query.waiting {
-        true => service.abandon_results(&task, id, query.dry_run).map(|()| DeletedResults::default()),
-        false => service.delete_results(&task, id, deletion),
+        true => deleter.abandon_results(&task, id, query.dry_run).map(|()| Default::default()),
+        false => deleter.delete_results(&task, id, deletion, query.purge),
     });
-    let mut deleted = deleted.await.map_err(|_| ApiError::new(Code::Internal, "failed to delete the results"))??;
+    let deleted = deleted.await.map_err(|_| ApiError::new(Code::Internal, "failed to delete the results"))?;
+    let (mut deleted, members) = deleted?;
+    if query.purge && !query.dry_run {
+        deleted.purge = Some(service.purge_view(members).await);
+        audited::note("purge", true);
+    }
+
     deleted.task = id.to_string();
     audited::note("freed_bytes", deleted.freed_bytes);
     audited::note("inputs", query.inputs);

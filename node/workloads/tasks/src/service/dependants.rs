@@ -10,7 +10,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{DATASET_SCHEME, TaskDocument};
 use node_api::access::Owner;
 use node_api::problem::ApiError;
-use node_dependencies::internal::{Dependant, Effect, Id, Kind, Object, Source, unreadable};
+use node_dependencies::internal::{Dependant, Effect, Holding, Id, Kind, Object, Source, unreadable};
 use node_membership::known::KnownMembers;
 use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
@@ -200,6 +200,18 @@ impl Source for TaskService {
             Ok(objects.all.into_values().collect())
         };
         spawn_blocking(collect).await.map_err(unreadable)?
+    }
+
+    async fn holdings(&self, project: &str) -> Result<Vec<Holding>, ApiError> {
+        let tasks = Arc::clone(self.parts.negotiation.read_model());
+        let me = self.parts.mesh.me();
+        let project = project.to_owned();
+        let read = move || super::holdings::read(&tasks, me, &project);
+        spawn_blocking(read).await.map_err(unreadable)?.map_err(unreadable)
+    }
+
+    async fn withdraw(&self, holding: &Holding) -> Result<(), ApiError> {
+        self.withdraw_task(holding).await
     }
 
     async fn release(&self, dependant: &Dependant, user: &str) -> Result<(), ApiError> {

@@ -8,6 +8,7 @@ use consensus_core::negotiation::TaskState;
 use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use node_artifacts::{ArtifactStore, PinOwner};
+use node_storage::gate::{self, Action};
 use node_telemetry::background::Ticks;
 use node_telemetry::internal::spawn_blocking;
 use std::sync::Arc;
@@ -61,6 +62,10 @@ pub async fn keep_swept(
 ) {
     let mut ticks = Ticks::new(SWEEP_EVERY, &stop);
     while ticks.next().await {
+        if stop.run_until_cancelled(gate::wait(Action::ExpireFiles)).await.is_none() {
+            return;
+        }
+
         let (read_model, store) = (Arc::clone(&read_model), store.clone());
         match spawn_blocking(move || sweep(&read_model, &store, retention, now_ms())).await {
             Ok(Ok(swept)) if swept == Swept::default() => {}
@@ -85,6 +90,7 @@ pub fn sweep(
     let results_before = now_ms.saturating_sub(retention.results_ms);
     // The results of an array's elements are kept as long as if they had ended with it.
     let recent = read_model.deferred().needed(results_before);
+    super::holdings::apply_keeps(read_model, now_ms)?;
     let kept = read_model.records().kept_by_owners(now_ms)?;
     for id in
         store.tasks_pinned_before(results_before).into_iter().filter(|id| !recent.contains(*id) && !kept.contains(id))

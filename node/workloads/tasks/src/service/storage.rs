@@ -1,23 +1,28 @@
 //! The space that tasks take in the artifact store: lists it, deletes results, and explains a wait for space.
 
+use super::holdings::regions_of;
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskReadModel;
+use crate::records::TaskRecordsError;
+use crate::records::holdings::{CLEARED, DeletionMark, Mark, REMOVALS, Removal};
+use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use node_api::access::{Owner, Permission, Rights};
 use node_api::problem::{ApiError, Code};
 use node_api::storage::{DeletedResults, FULL_STORE_ADVICE, StoredTaskView};
 use node_api::tasks::{ReasonView, TaskView};
+use node_api::time::now_ms;
 use node_artifacts::projects::ProjectArtifacts;
-use node_artifacts::{ArtifactFetcher, ArtifactStore, Deletion};
+use node_artifacts::{ArtifactStore, Deletion};
 use node_mesh::Endpoint;
-use node_telemetry::internal::{spawn_blocking, spawn_task};
+use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// Removes artifacts that nothing needs, such as the inputs that ended runs have left. They would stay for a day.
-const EVICT: Endpoint<Vec<ContentDigest>, ()> = Endpoint::new("artifacts.evict").bytes_max(128 << 10, 1 << 10);
-const EVICTED_PER_CALL: usize = 1_000;
+pub(super) const EVICT: Endpoint<Vec<ContentDigest>, ()> =
+    Endpoint::new("artifacts.evict").bytes_max(128 << 10, 1 << 10);
+pub(super) const EVICTED_PER_CALL: usize = 1_000;
 
 /// Whether a task's results wait for space.
 pub(super) fn waits_for_space(task: &TaskView) -> bool {
@@ -51,7 +56,7 @@ pub fn delete_copies(read_model: &TaskReadModel, store: &ArtifactStore, member: 
         && uploads(read_model, store).delete(&deletion, None, |_| false).is_ok()
 }
 
-fn uploads(read_model: &TaskReadModel, store: &ArtifactStore) -> ProjectArtifacts {
+pub(super) fn uploads(read_model: &TaskReadModel, store: &ArtifactStore) -> ProjectArtifacts {
     ProjectArtifacts::new(store.clone(), read_model.records().records().clone())
 }
 
@@ -125,13 +130,15 @@ impl TaskService {
         Ok(())
     }
 
-    /// Deletes the results of an ended task or array. `deletion` has the options. Blocking.
+    /// Deletes the results of an ended task or array. `deletion` has the options. Also returns the other regions
+    /// that had the tasks, which delete their copies later. Blocking.
     pub(crate) fn delete_results(
         &self,
         task: &TaskView,
         id: TaskId,
         mut deletion: Deletion,
-    ) -> Result<DeletedResults, ApiError> {
+        is_purge: bool,
+    ) -> Result<(DeletedResults, BTreeSet<MemberId>), ApiError> {
         if task.ended_at.is_none() {
             let hint = match waits_for_space(task) {
                 true => "Delete the results of other tasks, or give up those that do not fit with `--waiting`.",
@@ -149,11 +156,16 @@ impl TaskService {
         let project = self.project_of(id);
         let is_own = |other| self.project_of(other) == project;
         let files = deletion.tasks.iter().map(|task| (*task, self.parts.store.artifacts_of(*task))).collect();
-        let deleted = uploads(self.read_model(), &self.parts.store).delete(&deletion, project.as_deref(), is_own)?;
-        if project.is_some() && !deletion.is_dry_run {
-            self.announce_deletion(&files);
+
+        let store = if is_purge { self.parts.store.purging() } else { self.parts.store.clone() };
+        let deleted = uploads(self.read_model(), &store).delete(&deletion, project.as_deref(), is_own)?;
+
+        let mut members = BTreeSet::new();
+        if let Some(project) = project.as_deref().filter(|_| !deletion.is_dry_run) {
+            let options = DeletionMark { with_inputs: deletion.with_inputs, is_purge };
+            members = self.record_deletion(id, project, &files, options).map_err(TaskError::from)?;
         }
-        Ok(deleted)
+        Ok((deleted, members))
     }
 
     /// Lets origins remove deleted files from this region's cache.
@@ -166,38 +178,48 @@ impl TaskService {
         });
     }
 
-    /// Asks the custodians and providers of the tasks to delete their copies, and to evict those of the tasks' `files` that
-    /// are gone here. At one that does not respond, they expire.
-    fn announce_deletion(&self, files: &BTreeMap<TaskId, BTreeSet<ContentDigest>>) {
-        let (me, mut copies) = (self.parts.mesh.me(), BTreeMap::<MemberId, BTreeSet<TaskId>>::new());
-        for task in files.keys().filter_map(|id| self.find(*id).ok()) {
-            let providers = task.ended_runs().into_iter().map(|run| run.provider);
-            for member in task.custody.seats().chain(providers).filter(|member| *member != me) {
-                copies.entry(member).or_default().insert(task.record.task);
+    /// Marks `id` as deleted for the escrow, and orders the custodians and providers of its tasks to delete their copies.
+    /// `files` has what each task had pinned. Returns those regions. Blocking.
+    fn record_deletion(
+        &self,
+        id: TaskId,
+        project: &str,
+        files: &BTreeMap<TaskId, BTreeSet<ContentDigest>>,
+        options: DeletionMark,
+    ) -> Result<BTreeSet<MemberId>, TaskRecordsError> {
+        let records = self.read_model().records();
+        let mut batch = RecordBatch::default();
+
+        let usual_ms = now_ms().saturating_add(self.parts.results_ms);
+        let until_ms = usual_ms.max(records.kept_until_ms(id)?.unwrap_or(0));
+        records.put_mark(&mut batch, id, Mark { until_ms, deletion: Some(options) })?;
+
+        let mut members = BTreeSet::new();
+        for (task_id, digests) in files {
+            let Some(task) = self.read_model().task(*task_id)? else { continue };
+            let cleared = CLEARED.get(records.records(), task_id)?.unwrap_or_default();
+            let gone: Vec<_> = digests.iter().copied().filter(|digest| !self.parts.store.has(digest)).collect();
+
+            for member in regions_of(self.read_model(), &task)?.into_iter().filter(|it| !cleared.contains(it)) {
+                let key = (member, *task_id);
+                let mut removal = REMOVALS.get(records.records(), &key)?.unwrap_or_else(|| Removal {
+                    project: project.to_owned(),
+                    is_for_policy: false,
+                    is_purge: false,
+                    deleted: Vec::new(),
+                    is_unconfirmed: false,
+                    since_ms: now_ms(),
+                });
+                removal.is_purge |= options.is_purge;
+                removal.is_unconfirmed = false;
+                removal.deleted.extend(&gone);
+                REMOVALS.put(&mut batch, &key, &removal);
+                members.insert(member);
             }
         }
-        for (member, tasks) in copies {
-            let peers = ArtifactFetcher::new(me, self.parts.store.clone(), Arc::new(self.parts.mesh.clone()));
-            let mesh = self.parts.mesh.clone();
-            let named: BTreeSet<ContentDigest> =
-                tasks.iter().filter_map(|task| files.get(task)).flatten().copied().collect();
-            let gone: Vec<ContentDigest> = named.into_iter().filter(|digest| !self.parts.store.has(digest)).collect();
 
-            spawn_task(async move {
-                for task in tasks {
-                    if !peers.send_deletion(member, task).await {
-                        tracing::info!(%member, task_id = %task, "deletion not confirmed; the member's copies will expire");
-                        break;
-                    }
-                }
-                for page in gone.chunks(EVICTED_PER_CALL) {
-                    if let Err(error) = mesh.call(EVICT, member, &page.to_vec()).await {
-                        tracing::debug!(%member, %error, "failed to evict deleted files; they will expire");
-                        break;
-                    }
-                }
-            });
-        }
+        records.records().commit_blocking(batch)?;
+        Ok(members)
     }
 }
 

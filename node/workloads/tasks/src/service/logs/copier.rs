@@ -189,7 +189,11 @@ impl TaskService {
             _ => {
                 let digests = copy.digests();
                 if !digests.is_empty() {
-                    self.release_segments(key.task, digests).await?;
+                    if status == Some(RunStatus::Collected) {
+                        self.release_segments(key.task, digests).await?;
+                    } else {
+                        self.discard_segments(key.task, digests).await?;
+                    }
                     self.read_model().records().put_log_copy(key, None).await?;
                 }
                 self.log_copies.remove(key);
@@ -241,6 +245,13 @@ impl TaskService {
         self.read_model().records().put_log_copy(next.key, Some(&next)).await?;
         *copy = next;
         Ok(self.release_segments(task, replaced).await?)
+    }
+
+    /// The copy of a lost run is its final log, so it is deleted like other results.
+    async fn discard_segments(&self, task: TaskId, digests: Vec<ContentDigest>) -> io::Result<()> {
+        let store = self.parts.store.clone();
+        let discard = move || digests.iter().try_for_each(|digest| store.discard(PinOwner::Task(task), digest));
+        spawn_blocking(discard).await.map_err(io::Error::other)?
     }
 
     async fn release_segments(&self, task: TaskId, digests: Vec<ContentDigest>) -> io::Result<()> {

@@ -1,12 +1,14 @@
 //! Stores a project's policy, and shows what it allows and which older objects lie outside it.
 
 use crate::places::{POLICIES, Policy, escrow_holders, failed};
+use crate::records::holdings::CASCADES;
 use crate::service::TaskService;
+use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, MemberId};
 use cpi::residency::is_area;
 use node_api::places::{LIST_MAX, ProjectPolicy, ProjectPolicyView};
 use node_api::problem::{ApiError, FieldError};
-use node_dependencies::internal::{Dependencies, Id, Kind};
+use node_dependencies::internal::{Dependencies, Holding, Id, Kind};
 
 const OUTSIDE_MAX: usize = 100;
 
@@ -28,7 +30,22 @@ impl TaskService {
                 self.check_no_work_is_lost(project, &Policy::new(&self.parts.members, project, Some(rules.clone())))?;
             }
         }
-        Ok(POLICIES.write(self.store_of_records(), project, rules).await.map_err(failed)?)
+
+        // A cascade that is in progress ends with the policy that it was requested for.
+        let records = self.store_of_records();
+        let is_changed = POLICIES.get(records, project).map_err(failed)?.as_ref() != rules;
+        let mut batch = RecordBatch::default();
+        POLICIES.set(&mut batch, project, rules);
+        if is_cascade {
+            CASCADES.put(&mut batch, project, &node_api::time::now_ms());
+        } else if is_changed {
+            CASCADES.delete(&mut batch, project);
+        }
+        records.commit(batch).await.map_err(failed)?;
+
+        // The checks report the excluded custodians to the others.
+        self.read_model().repairs().request_all();
+        Ok(())
     }
 
     /// Whether the policy of `project` allows this region as a provider.
@@ -86,8 +103,13 @@ impl TaskService {
         let mut outside = Vec::new();
         if policy.rules.is_some() {
             outside.extend(self.rented_outside(project, &policy, dependencies).await?);
-            outside.extend(self.datasets_outside(project, &policy)?);
             outside.extend(self.tasks_outside(project, &policy)?.iter().map(|task| format!("task {}", task.id)));
+            if let Some(record) = dependencies {
+                let mut stored = self.holdings_outside(project, &policy, record).await?;
+                // There may be thousands of tasks.
+                stored.sort_by_key(|holding| holding.id.kind == Kind::Task);
+                outside.extend(stored.iter().take(OUTSIDE_MAX).map(|it| it.describe(&members.region(it.member))));
+            }
             outside.truncate(OUTSIDE_MAX);
         }
 
@@ -122,12 +144,15 @@ impl TaskService {
         Ok(own.filter(|id| matches!(id.kind, Kind::Volume | Kind::Booking)).map(|id| id.to_string()).collect())
     }
 
-    fn datasets_outside(&self, project: &str, policy: &Policy) -> Result<Vec<String>, ApiError> {
-        let Some(catalogue) = self.datasets.get() else { return Ok(Vec::new()) };
-        let is_allowed = |member: &MemberId| *member == self.parts.mesh.me() || policy.allows_storage(*member);
-
-        let mut versions = catalogue.stored_versions(project)?;
-        versions.retain(|version| !version.stored_in.iter().all(is_allowed));
-        Ok(versions.into_iter().map(|version| format!("dataset {}", version.reference)).collect())
+    /// The stored data of `project` in regions that may not have it.
+    pub(super) async fn holdings_outside(
+        &self,
+        project: &str,
+        policy: &Policy,
+        record: &Dependencies,
+    ) -> Result<Vec<Holding>, ApiError> {
+        let mut holdings = record.holdings(project).await?;
+        holdings.retain(|holding| !policy.allows_storage(holding.member));
+        Ok(holdings)
     }
 }

@@ -1,10 +1,12 @@
-//! Applies a changed policy to the open tasks of its project.
+//! Applies a changed policy to the open tasks and the stored data of its project.
 //!
 //! A task's places are fixed at its submission, and its custodians may place it by them. So a cascade cancels each task
-//! that could reach an excluded region, and its retry continues under the new policy.
+//! that could reach an excluded region, and its retry continues under the new policy. The cascade is stored, and goes on
+//! until those tasks have ended and the removal of every holding outside the policy has been ordered.
 
 use crate::negotiation::TaskEntry;
 use crate::places::{Policy, failed};
+use crate::records::holdings::CASCADES;
 use crate::service::TaskService;
 use crate::service::deferred::driver::stored_document;
 use crate::table::SERVICE_KEY_PREFIX;
@@ -16,10 +18,13 @@ use futures::StreamExt as _;
 use node_alerts::{Alerts, NewAlert};
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
+use node_dependencies::internal::{Dependencies, Holding};
+use node_storage::internal::gate::{self, Action};
 
 /// The most tasks that a message names.
 const NAMED_MAX: usize = 10;
 const CANCELS_AT_ONCE: usize = 64;
+const WITHDRAWALS_AT_ONCE: usize = 16;
 
 /// An open task that has, or may get, a provider or a custodian that the policy does not allow.
 pub(super) struct OutsideTask {
@@ -101,6 +106,57 @@ impl TaskService {
         let detail = format!("the policy would stop these tasks, which cannot save their work: {}", describe(&tasks));
         Err(ApiError::new(Code::Conflict, detail)
             .hint("Wait for them, cancel them, or set the policy without --cascade."))
+    }
+
+    /// Takes the next steps of the stored cascades.
+    pub(crate) async fn continue_cascades(&self, record: &Dependencies) -> Result<(), ApiError> {
+        let records = self.store_of_records();
+        let cascades: Vec<(String, u64)> = CASCADES.rows(records).collect::<Result<_, _>>().map_err(failed)?;
+        if !gate::allows(Action::DeleteChunks) {
+            return Ok(());
+        }
+
+        let mut result = Ok(());
+        for (project, requested_ms) in cascades {
+            match self.withdraw_outside(&project, requested_ms, record).await {
+                Ok(true) if self.is_cascading(&project, requested_ms) => {
+                    CASCADES.remove(records, &project).await.map_err(failed)?;
+                }
+                Ok(_) => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    /// Whether no later change of the policy has ended or replaced this cascade.
+    fn is_cascading(&self, project: &str, requested_ms: u64) -> bool {
+        CASCADES.get(self.store_of_records(), project).is_ok_and(|stored| stored == Some(requested_ms))
+    }
+
+    /// Returns whether nothing was left to do.
+    async fn withdraw_outside(
+        &self,
+        project: &str,
+        requested_ms: u64,
+        record: &Dependencies,
+    ) -> Result<bool, ApiError> {
+        let policy = Policy::of(self.store_of_records(), &self.parts.members, project)?;
+        if !self.is_cascading(project, requested_ms) {
+            return Ok(false);
+        }
+
+        // Read before the holdings, so that a task that ends in between is in one of the two.
+        let has_open_tasks = !self.tasks_outside(project, &policy)?.is_empty();
+        let mut holdings = self.holdings_outside(project, &policy, record).await?;
+        holdings.retain(Holding::needs_withdrawal);
+
+        let steps: Vec<_> = holdings.iter().map(|holding| record.withdraw(holding)).collect();
+        let results: Vec<_> = futures::stream::iter(steps).buffer_unordered(WITHDRAWALS_AT_ONCE).collect().await;
+        for result in results {
+            result?;
+        }
+        Ok(!has_open_tasks && holdings.is_empty())
     }
 
     /// Cancels the tasks outside the stored policy on behalf of `user`. After a failure, a repetition cancels the rest.
