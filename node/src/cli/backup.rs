@@ -5,7 +5,7 @@ use super::registry::state_in;
 use anyhow::Context as _;
 use clap::Args;
 use node_api::node_file::NodeFile;
-use node_backup::internal::{LastBackup, create_file};
+use node_backup::internal::{LastBackup, create_file, has_engine};
 use node_backup::{Backup, BackupError, CheckpointView, Manifest, Sources, Summary};
 use node_cli::exit::{CliError, Exit};
 use node_cli::output::{Column, Kind, column};
@@ -38,7 +38,7 @@ const COLUMNS: &[Column] = &[
 pub struct BackupArgs {
     /// The file to write, or `-` for standard output. An earlier backup there is replaced once the new one is complete.
     file: PathBuf,
-    /// Includes tasks' inputs, outputs and logs.
+    /// Includes tasks' inputs, outputs and logs. Always on with a storage engine, whose chunks are not copied.
     #[arg(long)]
     artifacts: bool,
     /// The node's configuration file, which is saved as it is. Needed if the node is stopped.
@@ -52,20 +52,29 @@ pub struct BackupArgs {
 /// Arguments of `restore`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:\n  causeway restore /backup/shenzhen.tar --config /etc/causeway/node.toml\n  \
-    causeway restore /backup/shenzhen.tar --check\n\nMake sure that the original node cannot run again.")]
+    causeway restore /backup/shenzhen.tar --check\n  causeway restore /backup/shenzhen.tar --drill\n\n\
+    Before a real restore, make sure that the original node cannot run again. A drill is safe while it runs.")]
 pub struct RestoreArgs {
     /// The backup, or `-` for standard input.
     #[arg(required_unless_present = "status")]
-    file: Option<PathBuf>,
-    /// The node's configuration file. If it does not exist, the backup's configuration is written there.
-    #[arg(long, value_name = "FILE", required_unless_present_any = ["check", "status"])]
-    config: Option<PathBuf>,
+    pub(super) file: Option<PathBuf>,
+    /// The node's configuration file. If it does not exist, the backup's configuration is written there. A drill only
+    /// reads it, and uses the backup's by default.
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["check", "status", "drill"])]
+    pub(super) config: Option<PathBuf>,
     /// Overrides a value from the file or environment; may be repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
-    set: Vec<String>,
+    pub(super) set: Vec<String>,
     /// Only verifies the backup and shows what it holds.
     #[arg(long)]
     check: bool,
+    /// Proves that the backup works: restores it into a scratch folder, reads all its data, and reports. It changes
+    /// nothing, and only reads from the storage engine. Exits with 1 if anything is lost or unavailable.
+    #[arg(long, conflicts_with_all = ["check", "status", "rewind"])]
+    pub(super) drill: bool,
+    /// Where a drill creates its scratch folder, which is as large as the backup. Default: the temporary folder.
+    #[arg(long, value_name = "DIR", requires = "drill")]
+    pub(super) scratch_dir: Option<PathBuf>,
     /// Keeps the backup's accounts, datasets and other objects, although other members have newer ones: undoes deletions.
     #[arg(long, conflicts_with_all = ["check", "status"])]
     rewind: bool,
@@ -74,7 +83,7 @@ pub struct RestoreArgs {
     pub(super) status: bool,
 }
 
-fn failed(error: BackupError) -> CliError {
+pub(super) fn failed(error: BackupError) -> CliError {
     let exit = match error {
         BackupError::Folder(error) => return folder(error),
         BackupError::Occupied(_) | BackupError::OtherRegion { .. } => Exit::Conflict,
@@ -84,8 +93,17 @@ fn failed(error: BackupError) -> CliError {
     CliError::failed(exit, &error)
 }
 
-fn is_standard_stream(file: &Path) -> bool {
+pub(super) fn is_standard_stream(file: &Path) -> bool {
     file == Path::new("-")
+}
+
+pub(super) fn open_input(file: &Path) -> Result<Box<dyn Read>, CliError> {
+    if is_standard_stream(file) {
+        return Ok(Box::new(std::io::stdin().lock()));
+    }
+
+    let opened = File::open(file).map_err(|error| CliError::NotFound(format!("{}: {error}", file.display())))?;
+    Ok(Box::new(BufReader::new(opened)))
 }
 
 fn parent_of(file: &Path) -> &Path {
@@ -148,6 +166,7 @@ async fn online(arguments: &BackupArgs, context: &Context) -> Result<Summary, Cl
     };
     let checkpoint: Reply<CheckpointView> = context.client()?.post_as("/v1/checkpoints", &json!({})).await?;
     let checkpoint = Path::new(&checkpoint.path);
+    let artifacts = arguments.artifacts || has_engine(&node.data_dir);
     let sources = Sources {
         data_dir: node.data_dir,
         config: arguments.config.clone().unwrap_or_else(|| checkpoint.join("node.toml")),
@@ -155,7 +174,7 @@ async fn online(arguments: &BackupArgs, context: &Context) -> Result<Summary, Cl
         registry: checkpoint.join("registry"),
         vault: node.vault,
         vault_key: node.vault_key,
-        artifacts: arguments.artifacts,
+        artifacts,
     };
     if !checkpoint.starts_with(&sources.data_dir) {
         return Err(elsewhere(format!("the node's checkpoint {} is not in its data folder", checkpoint.display())));
@@ -186,7 +205,7 @@ fn offline(arguments: &BackupArgs, file: &Path, config: &Config, context: &Conte
         registry: state_in(&config.data.dir)?,
         vault,
         vault_key,
-        artifacts: arguments.artifacts,
+        artifacts: arguments.artifacts || has_engine(&config.data.dir),
     };
     write_and_note(&sources, &arguments.file, context)
 }
@@ -278,13 +297,7 @@ async fn warn_of_lost_datasets(context: &Context) -> Result<(), CliError> {
 /// Restores a backup, or only verifies it.
 pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliError> {
     let file = arguments.file.as_ref().ok_or_else(|| CliError::usage("name the backup to restore"))?;
-    let input: Box<dyn Read> = if is_standard_stream(file) {
-        Box::new(std::io::stdin().lock())
-    } else {
-        let opened = File::open(file).map_err(|error| CliError::NotFound(format!("{}: {error}", file.display())))?;
-        Box::new(BufReader::new(opened))
-    };
-    let backup = Backup::open(input).map_err(failed)?;
+    let backup = Backup::open(open_input(file)?).map_err(failed)?;
     let mut row = row(file, &backup.manifest);
     let Some(config_file) = arguments.config.as_ref().filter(|_| !arguments.check) else {
         backup.verify().map_err(failed)?;
@@ -327,6 +340,12 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
             "a federation of two has one voter. If that was this node, and no third member has joined since, {recover}"
         )),
         _ => {}
+    }
+    if has_engine(&config.data.dir) || !config.storage.url.is_empty() {
+        context.output.say(
+            "this region has a storage engine. The node will read and write there at once, but delete nothing until you \
+             run `causeway storage claim`",
+        );
     }
     context.output.say("the node catches up from the other members when it starts; see `causeway restore --status`");
     context.output.next(format!("causeway node {options}"));

@@ -227,8 +227,7 @@ impl Drop for Pending<'_> {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: RESPONSES);
+node_storage::stored_tables!(binary: RESPONSES);
 
 #[cfg(test)]
 mod tests {

@@ -152,8 +152,7 @@ impl From<crate::SignerError> for ApiError {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: COMMANDS);
+node_storage::stored_tables!(binary: COMMANDS);
 
 #[cfg(test)]
 mod tests {

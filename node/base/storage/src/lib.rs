@@ -19,5 +19,7 @@ pub use table::{AsKey, DecodeError, Key, Rows, Table};
 /// Plumbing between the node's crates. This is no API: any release may change it.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::table::declared::{AnyTable, DeclaredTables, RowCounts, check_all_rows};
     pub use crate::{gate, layout, restore};
+    pub use inventory;
 }

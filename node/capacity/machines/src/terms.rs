@@ -137,8 +137,7 @@ pub(crate) fn image(terms: &MachineTerms, pool: &str, asked: Option<&str>, is_gu
     Err(Reason::new(ReasonCode::PolicyRefused, detail))
 }
 
-#[cfg(test)]
-golden::tables!(json: TERMS, INTRODUCED);
+node_storage::stored_tables!(json: TERMS, INTRODUCED);
 
 #[cfg(test)]
 mod tests {

@@ -31,5 +31,4 @@ pub(crate) fn attachment_key(order: &str, id: u64) -> String {
     format!("{order}/{id}")
 }
 
-#[cfg(test)]
-golden::tables!(json: ORDER_ROWS, TEMPLATE_ROWS, NOTICE_ROWS, WEBHOOK_ROWS; binary: ATTACHMENTS);
+node_storage::stored_tables!(json: ORDER_ROWS, TEMPLATE_ROWS, NOTICE_ROWS, WEBHOOK_ROWS; binary: ATTACHMENTS);

@@ -206,8 +206,7 @@ impl Datasets {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: RECONCILED);
+node_storage::stored_tables!(binary: RECONCILED);
 
 #[cfg(test)]
 golden::calls!(INVENTORY);

@@ -593,5 +593,4 @@ impl SyncError {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: VOLUMES);
+node_storage::stored_tables!(json: VOLUMES);

@@ -84,5 +84,4 @@ impl Holder {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: VOLUME_QUOTAS);
+node_storage::stored_tables!(json: VOLUME_QUOTAS);

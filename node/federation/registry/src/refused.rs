@@ -84,8 +84,7 @@ impl RefusedClaims {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: REFUSED);
+node_storage::stored_tables!(binary: REFUSED);
 
 #[cfg(test)]
 mod tests {

@@ -73,5 +73,4 @@ pub(crate) fn replay(billing: &mut Billing<NodeStore>, store: &NodeStore) -> Res
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: BACKLOG);
+node_storage::stored_tables!(json: BACKLOG);

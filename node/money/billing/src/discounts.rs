@@ -182,8 +182,7 @@ impl Accounts {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: GRANTED, RECEIVED);
+node_storage::stored_tables!(json: GRANTED, RECEIVED);
 
 #[cfg(test)]
 golden::calls!(HISTORY);

@@ -43,5 +43,4 @@ pub(crate) fn of_dispute(dispute: &Dispute) -> Option<Evidence> {
     Some(Evidence::new(Subject::Member(dispute.provider), Kind::ReceiptDisputed, now(), citation, detail.to_owned()))
 }
 
-#[cfg(test)]
-golden::tables!(binary: QUEUE);
+node_storage::stored_tables!(binary: QUEUE);

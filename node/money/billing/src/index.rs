@@ -275,5 +275,4 @@ pub(crate) async fn build(node: NodeStore, stop: &CancellationToken) {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: UNSETTLED; binary: CONFIRMED, INDEXED_STATE);
+node_storage::stored_tables!(json: UNSETTLED; binary: CONFIRMED, INDEXED_STATE);

@@ -74,5 +74,4 @@ pub fn user_of(records: &Records, receipt: &Receipt) -> Result<Option<String>, S
     Ok(LABELS.get(records, &id_of(receipt))?.map(|labels| labels.user))
 }
 
-#[cfg(test)]
-golden::tables!(json: LABELS);
+node_storage::stored_tables!(json: LABELS);

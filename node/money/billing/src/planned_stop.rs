@@ -19,5 +19,4 @@ pub(crate) fn take(records: &Records) -> Vec<(RunId, Timestamp)> {
     leases
 }
 
-#[cfg(test)]
-golden::tables!(json: EXTENDED);
+node_storage::stored_tables!(json: EXTENDED);

@@ -142,5 +142,4 @@ pub fn product_of(records: &Records, receipt: &Receipt) -> Result<Product, Store
     Ok(SoldAs::of_receipt(records, receipt)?.product)
 }
 
-#[cfg(test)]
-golden::tables!(json: SOLD_AS, UNCORRECTED);
+node_storage::stored_tables!(json: SOLD_AS, UNCORRECTED);

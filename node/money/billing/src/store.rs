@@ -128,5 +128,4 @@ impl Store for NodeStore {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: UNREPORTED);
+node_storage::stored_tables!(binary: UNREPORTED);

@@ -247,8 +247,7 @@ impl<'a> Draft<'a> {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: HISTORY, SEEN; json: TALLIES, RATINGS, APPEALS, PROBES, LAST_NUMBER);
+node_storage::stored_tables!(binary: HISTORY, SEEN; json: TALLIES, RATINGS, APPEALS, PROBES, LAST_NUMBER);
 
 #[cfg(test)]
 mod tests {

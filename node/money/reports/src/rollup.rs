@@ -266,5 +266,4 @@ impl Rollups {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: ROLLUPS, BY_USER);
+node_storage::stored_tables!(binary: ROLLUPS, BY_USER);

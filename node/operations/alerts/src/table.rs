@@ -171,8 +171,7 @@ impl Table {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: ROWS, LAST_ID);
+node_storage::stored_tables!(json: ROWS, LAST_ID);
 
 #[cfg(test)]
 mod tests {

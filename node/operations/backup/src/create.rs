@@ -4,6 +4,7 @@ use crate::archive::{CONFIG, DATA, FORMAT, MANIFEST, Manifest, REGISTRY, VAULT, 
 use crate::error::{BackupError, at};
 use consensus_core::registry::RegistryReader;
 use consensus_store::Checkpoint;
+use node_api::time::internal::timestamp;
 use node_http::audit::CHECKPOINT_FILE;
 use node_http::audit::reader::{LogFile, NUMBER_MAX, file_name};
 use node_identity::Identity;
@@ -17,6 +18,8 @@ use std::sync::Arc;
 
 /// The artifact store's chunks, below the data folder.
 const CHUNKS: &str = "artifacts/objects";
+/// The list of the engine's stores, below the data folder.
+const ENGINES: &str = "artifacts/engines.json";
 
 /// Where a backup is read from.
 #[derive(Debug, Clone)]
@@ -46,6 +49,13 @@ pub struct Summary {
     pub files: u64,
     /// Their total size.
     pub bytes: u64,
+}
+
+/// Whether a storage engine may hold chunks of the node in `data_dir`. They are useless without their lists, which only a
+/// backup with artifacts has.
+pub fn has_engine(data_dir: &Path) -> bool {
+    let Ok(stores) = std::fs::read(data_dir.join(ENGINES)) else { return false };
+    !serde_json::from_slice::<Vec<serde_json::Value>>(&stores).is_ok_and(|stores| stores.is_empty())
 }
 
 /// Writes a backup to `out`. Blocking.
@@ -110,7 +120,7 @@ fn describe(sources: &Sources) -> Result<Manifest, BackupError> {
     };
     Ok(Manifest {
         format: FORMAT,
-        created_at: jiff::Timestamp::now().round(jiff::Unit::Second).unwrap_or_default(),
+        created_at: timestamp().round(jiff::Unit::Second).unwrap_or_default(),
         federation: membership.genesis.name,
         region: own.place.region.to_string(),
         member: membership.member.to_string(),

@@ -35,7 +35,7 @@ pub use restore::{Backup, Restored};
 /// Plumbing between the node's crates. This is no API: any release may change it.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::create::create_file;
+    pub use crate::create::{create_file, has_engine};
     pub use crate::escrow::{Depositor, Holder};
     pub use crate::last::LastBackup;
     pub use crate::schedule::Schedule;

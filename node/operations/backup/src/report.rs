@@ -127,5 +127,4 @@ impl RestoreReport {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: REPORT);
+node_storage::stored_tables!(json: REPORT);

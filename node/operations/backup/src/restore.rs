@@ -13,6 +13,7 @@ use node_identity::{Identity, Signer};
 use node_membership::first_start::{MARKER, RAFT_ID_FILE};
 use node_membership::join::Membership;
 use node_storage::folder::DataFolder;
+use node_storage::internal::layout::RESTORED_MARKER;
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -96,6 +97,8 @@ impl<R: Read> Backup<R> {
         self.rest.unpack(Some(staging))?;
         let marker = staging.join(DATA).join(node_http::audit::RESTORE_MARKER);
         std::fs::write(&marker, self.manifest.created_at.to_string()).map_err(at(&marker))?;
+        mark_restored(&staging.join(DATA))?;
+
         let mut staged = config.clone();
         staged.data.dir = staging.join(DATA);
         let registry = node_membership::recovery::restore(&staged, &staging.join(REGISTRY))?;
@@ -120,6 +123,15 @@ impl<R: Read> Backup<R> {
         }
         Ok(Restored { members: registry.summary.active_members })
     }
+}
+
+/// Keeps the node from deleting anything in a storage engine that the original may still use.
+fn mark_restored(data_dir: &Path) -> Result<(), BackupError> {
+    let marker = data_dir.join(RESTORED_MARKER);
+    let folder = marker.parent().unwrap_or(data_dir);
+
+    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(at(folder))?;
+    std::fs::write(&marker, b"").map_err(at(&marker))
 }
 
 /// Checks that the folder holds no node, after removing what an interrupted restore left.

@@ -38,6 +38,12 @@ fn find_state(dir: &Path) -> Option<PathBuf> {
     None
 }
 
+/// The members in a registry state that passes [`verify`].
+pub fn verified_members(dir: &Path) -> Result<Vec<consensus_core::registry::MemberRecord>, CliError> {
+    verify(dir)?;
+    Ok(open(dir)?.1.members())
+}
+
 /// Summarises a registry state.
 ///
 /// # Errors

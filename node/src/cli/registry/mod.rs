@@ -3,7 +3,7 @@
 mod files;
 mod recovery;
 
-pub(super) use files::state_in;
+pub(super) use files::{state_in, verified_members};
 
 use clap::Subcommand;
 use node_cli::exit::{CliError, Exit};

@@ -292,5 +292,4 @@ impl Services {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: SERVICES);
+node_storage::stored_tables!(json: SERVICES);

@@ -112,8 +112,7 @@ impl Familiar {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: NETWORKS);
+node_storage::stored_tables!(json: NETWORKS);
 
 #[cfg(test)]
 mod tests {

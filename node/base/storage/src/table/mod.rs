@@ -5,6 +5,7 @@
 //! [`StoreError::Damaged`]. It is never taken for an absent row, except by scans of a table that is declared with
 //! [`Table::skipping_damaged`].
 
+pub(crate) mod declared;
 mod key;
 mod rows;
 #[cfg(test)]

@@ -300,5 +300,4 @@ impl Disputes {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: EVENTS, OPEN);
+node_storage::stored_tables!(json: EVENTS, OPEN);

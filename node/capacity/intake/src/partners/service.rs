@@ -347,5 +347,4 @@ impl Intake {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: DOCUMENTS);
+node_storage::stored_tables!(binary: DOCUMENTS);

@@ -114,5 +114,4 @@ impl Pool {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: POOLS);
+node_storage::stored_tables!(json: POOLS);

@@ -112,8 +112,7 @@ impl OperationRows {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: OPERATIONS, OWNERS, DELIVERED);
+node_storage::stored_tables!(binary: OPERATIONS, OWNERS, DELIVERED);
 
 #[cfg(test)]
 mod tests {

@@ -157,5 +157,4 @@ impl Plugins {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: ADDED);
+node_storage::stored_tables!(json: ADDED);

@@ -197,8 +197,7 @@ impl Plugins {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: GATEWAY);
+node_storage::stored_tables!(json: GATEWAY);
 
 #[cfg(test)]
 mod tests {

@@ -242,8 +242,7 @@ impl Plugins {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: SPOT, SERIES, BOOKING);
+node_storage::stored_tables!(json: SPOT, SERIES, BOOKING);
 
 #[cfg(test)]
 mod tests {

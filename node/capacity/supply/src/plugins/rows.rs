@@ -97,5 +97,4 @@ impl PluginRows {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: PLUGINS, SWAPPED);
+node_storage::stored_tables!(json: PLUGINS, SWAPPED);

@@ -441,5 +441,4 @@ fn successor_of(volume: &VolumeView, pool: Option<String>, request: &VolumeMove)
     new
 }
 
-#[cfg(test)]
-golden::tables!(json: VOLUME_SNAPSHOTS);
+node_storage::stored_tables!(json: VOLUME_SNAPSHOTS);

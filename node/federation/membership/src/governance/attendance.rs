@@ -81,5 +81,4 @@ impl Governance {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: ATTENDANCE);
+node_storage::stored_tables!(json: ATTENDANCE);

@@ -189,5 +189,4 @@ impl Invitations {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: INVITATIONS);
+node_storage::stored_tables!(binary: INVITATIONS);

@@ -452,5 +452,4 @@ pub fn kept_votes(records: &Records, federation: &Federation) -> Result<Vec<Sign
     Ok(rows.into_iter().filter_map(|(_, (_, envelope))| SignedVote::open(envelope, federation).ok()).collect())
 }
 
-#[cfg(test)]
-golden::tables!(binary: VOTES);
+node_storage::stored_tables!(binary: VOTES);

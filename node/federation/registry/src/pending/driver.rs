@@ -357,5 +357,4 @@ fn repair_pause() -> Duration {
     REPAIR_EVERY + REPAIR_EVERY.mul_f64(rand::random::<f64>())
 }
 
-#[cfg(test)]
-golden::tables!(binary: STATEMENTS);
+node_storage::stored_tables!(binary: STATEMENTS);

@@ -390,5 +390,4 @@ fn absent(id: &str) -> ApiError {
     ApiError::not_found(format!("request {} in your projects", quoted(id))).hint("See `causeway approval list`.")
 }
 
-#[cfg(test)]
-golden::tables!(json: THRESHOLDS, APPROVALS);
+node_storage::stored_tables!(json: THRESHOLDS, APPROVALS);

@@ -144,5 +144,4 @@ impl Bookings {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: SOLD, BOUGHT);
+node_storage::stored_tables!(json: SOLD, BOUGHT);

@@ -285,5 +285,4 @@ impl Budgets {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: BUDGETS; json: TALLIES);
+node_storage::stored_tables!(binary: BUDGETS; json: TALLIES);

@@ -108,5 +108,4 @@ pub(super) fn of_run(records: &Records, run: RunId) -> Result<Vec<Note>, ApiErro
     Ok(notes.into_iter().filter(|note| note.run == run).collect())
 }
 
-#[cfg(test)]
-golden::tables!(json: NOTES; binary: OPEN);
+node_storage::stored_tables!(json: NOTES; binary: OPEN);

@@ -266,5 +266,4 @@ impl TariffService {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: TARIFFS; json: WITHDRAWN);
+node_storage::stored_tables!(binary: TARIFFS; json: WITHDRAWN);

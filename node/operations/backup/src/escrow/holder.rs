@@ -118,5 +118,4 @@ async fn respond<T: Send + 'static>(
     spawn_blocking(work).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
-#[cfg(test)]
-golden::tables!(json: INDEXES; binary: PIECES, SIZES);
+node_storage::stored_tables!(json: INDEXES; binary: PIECES, SIZES);

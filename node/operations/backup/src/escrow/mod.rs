@@ -94,8 +94,7 @@ pub(crate) fn begin_history(records: &Records) -> Result<(), StoreError> {
     records.write_unsynced(batch)
 }
 
-#[cfg(test)]
-golden::tables!(json: OWN);
+node_storage::stored_tables!(json: OWN);
 
 #[cfg(test)]
 golden::calls!(DEPOSIT, FIND, FETCH);

@@ -117,5 +117,4 @@ fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
     replace_file(path, content)
 }
 
-#[cfg(test)]
-golden::tables!(binary: BASELINE);
+node_storage::stored_tables!(binary: BASELINE);

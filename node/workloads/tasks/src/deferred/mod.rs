@@ -348,5 +348,4 @@ impl Inner {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: DEFERRED);
+node_storage::stored_tables!(binary: DEFERRED);

@@ -39,5 +39,4 @@ pub(crate) fn forget_lifting(records: &Records, batch: &mut RecordBatch, task: T
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: POLICIES, VOLUME_RESTRICTIONS, LIFTED, DEFERRED_RESTRICTIONS);
+node_storage::stored_tables!(json: POLICIES, VOLUME_RESTRICTIONS, LIFTED, DEFERRED_RESTRICTIONS);

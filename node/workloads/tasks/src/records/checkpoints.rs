@@ -59,5 +59,4 @@ impl TaskRecords {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: CHECKPOINTS, HISTORY);
+node_storage::stored_tables!(binary: CHECKPOINTS, HISTORY);

@@ -111,5 +111,4 @@ impl TaskRecords {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: COPIES, KEPT_UNTIL, RUN_SAVES, SCRUB);
+node_storage::stored_tables!(json: COPIES, KEPT_UNTIL, RUN_SAVES, SCRUB);

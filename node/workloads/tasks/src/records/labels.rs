@@ -63,5 +63,4 @@ impl TaskRecords {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: LABELS);
+node_storage::stored_tables!(binary: LABELS);

@@ -45,5 +45,4 @@ impl TaskRecords {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: GIT_COMMITS, METRICS);
+node_storage::stored_tables!(json: GIT_COMMITS, METRICS);

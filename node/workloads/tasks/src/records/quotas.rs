@@ -43,5 +43,4 @@ impl TaskRecords {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: QUOTAS);
+node_storage::stored_tables!(binary: QUOTAS);

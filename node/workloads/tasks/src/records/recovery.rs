@@ -293,8 +293,7 @@ impl TaskReadModel {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: AWAITED; binary: STAGED);
+node_storage::stored_tables!(json: AWAITED; binary: STAGED);
 
 #[cfg(test)]
 golden::calls!(COPIES);

@@ -41,8 +41,7 @@ pub fn idempotency_row(principal: &str, key: &str) -> [u8; 32] {
     hash.finalize().into()
 }
 
-#[cfg(test)]
-golden::tables!(
+node_storage::stored_tables!(
     binary: TASKS, CUSTODY, TOMBSTONES, SUMMARIES, EVENTS, DECISIONS, STAYS, ENDED_RUNS, LEASES, KEYS,
     EXPIRING_KEYS, OPEN, KEPT, UNREPORTED, INCARNATION
 );

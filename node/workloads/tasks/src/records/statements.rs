@@ -22,5 +22,4 @@ impl TaskRecords {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: STATEMENTS);
+node_storage::stored_tables!(binary: STATEMENTS);

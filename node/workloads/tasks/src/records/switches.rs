@@ -61,5 +61,4 @@ impl TaskRecords {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: DRAINING, CORDONS, ALLOWED);
+node_storage::stored_tables!(binary: DRAINING, CORDONS, ALLOWED);

@@ -28,5 +28,4 @@ impl TaskRecords {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: USAGE, CHIP_POWER);
+node_storage::stored_tables!(json: USAGE, CHIP_POWER);

@@ -293,5 +293,4 @@ impl Budgets {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: ACCOUNTS);
+node_storage::stored_tables!(json: ACCOUNTS);

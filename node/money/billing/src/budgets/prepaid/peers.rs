@@ -156,8 +156,7 @@ impl Budgets {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: COPIES);
+node_storage::stored_tables!(json: COPIES);
 
 #[cfg(test)]
 golden::calls!(UPDATE, FETCH);

@@ -249,5 +249,4 @@ fn describe(change: Change, task: &TaskView, cause: &TaskView) -> (String, Strin
     (headline, lines.join("\n"))
 }
 
-#[cfg(test)]
-golden::tables!(json: SUBSCRIPTIONS);
+node_storage::stored_tables!(json: SUBSCRIPTIONS);
