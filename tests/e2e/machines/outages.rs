@@ -32,7 +32,7 @@ async fn a_machine_outlasts_a_partition_and_a_restore_and_a_deletion_counts_from
     let kept = id_of(&federation.create(request("kept")).await);
     let deleted = id_of(&federation.create(request("deleted")).await);
 
-    // A frozen node would read, and date, what was sent to it before the link was lost only when it resumes.
+    // The deletion is made once the link is lost, so it is stored and sent later.
     freeze(&federation.ring, PROVIDER, true);
     federation.ring.wait_for(ORIGIN, "/v1/members/r0", has("/connection", "away")).await;
     let origin = federation.origin();

@@ -392,3 +392,58 @@ impl Suite<'_> {
         self.adapter.release(tag).await.map(drop).map_err(text)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conformance::{Disturbances, Options};
+    use adapter_builtin::fake::FakeAdapter;
+    use cpi::ids::TaskId;
+    use std::cell::Cell;
+    use std::time::Duration;
+
+    const TAG: ResourceTag = ResourceTag(TaskId([1; 16]));
+
+    /// Waits for a call whose replies have these states, the last one for ever. `None` is an error. Also returns the
+    /// number of calls.
+    async fn repeat(states: &[Option<ResourceState>], is_done: bool) -> (Outcome, usize) {
+        let adapter = FakeAdapter::new(Vec::new());
+        let options = Options {
+            pool: String::new(),
+            class: String::new(),
+            chips: Vec::new(),
+            program: Box::new(|_| (Vec::new(), BTreeMap::new())),
+            patience: Duration::from_secs(10),
+        };
+        let disturbances = Disturbances::default();
+        let suite = Suite::new(&adapter, &options, &disturbances);
+
+        let calls = Cell::new(0_usize);
+        let call = || {
+            let index = calls.replace(calls.get() + 1).min(states.len() - 1);
+            let resource =
+                |state| Resource { tag: TAG, state, handle: String::new(), has: SMALL, addresses: Vec::new() };
+            let reply = states[index].clone().map(resource);
+            std::future::ready(reply.ok_or_else(|| AdapterError::unsupported("repeat a call")))
+        };
+
+        let outcome = suite.repeat_while_pending(TAG, call, |_| is_done).await;
+        (outcome, calls.get())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pending_call_is_repeated_until_it_completes_even_if_a_repeat_is_refused() {
+        let pending = Some(ResourceState::Pending);
+        let states = [pending.clone(), None, pending, Some(ResourceState::Ready)];
+        assert_eq!(repeat(&states, false).await, (Ok(()), 4));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_stays_pending_fails_unless_the_machines_status_shows_its_effect() {
+        let states = [Some(ResourceState::Pending)];
+        assert_eq!(repeat(&states, true).await, (Ok(()), 1));
+
+        let (outcome, _) = repeat(&states, false).await;
+        assert!(outcome.unwrap_err().starts_with("still pending"));
+    }
+}

@@ -90,6 +90,14 @@ fn words(reason: &Reason) -> String {
     if reason.detail.is_empty() { reason.to_string() } else { reason.detail.clone() }
 }
 
+/// Rewords a quota's refusal of a resize, whose amount is what the machine would gain.
+fn of_growth(reason: Reason) -> Reason {
+    if reason.code == ReasonCode::QuotaExceeded && reason.detail.contains("the machine needs") {
+        return Reason::new(reason.code, format!("{} more", reason.detail));
+    }
+    reason
+}
+
 fn refused(reason: Reason) -> ApiError {
     let (code, hint) = match reason.code {
         ReasonCode::QuotaExceeded => {
@@ -100,4 +108,19 @@ fn refused(reason: Reason) -> ApiError {
         _ => (ApiError::from(reason.clone()).code, "`causeway pool list` shows the pools and what is free."),
     };
     ApiError::new(code, words(&reason)).reason(reason.code).hint(hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_quotas_refusal_of_a_resize_says_more() {
+        let detail = "the quota of project lab on cores is 3, with 2 in use; the machine needs 2";
+        let refusal = of_growth(Reason::new(ReasonCode::QuotaExceeded, detail));
+        assert!(refusal.detail.ends_with("the machine needs 2 more"), "{refusal}");
+
+        let cordoned = Reason::new(ReasonCode::PoolCordoned, "pool vms is cordoned");
+        assert_eq!(of_growth(cordoned.clone()), cordoned);
+    }
 }

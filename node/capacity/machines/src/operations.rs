@@ -5,7 +5,7 @@
 use crate::hosting::{Hosted, Step};
 use crate::owned::Owned;
 use crate::protocol::{Action, Charging, Creation, Place, Price, growth};
-use crate::{Machines, failed, refused};
+use crate::{Machines, failed, of_growth, refused};
 use adapter_contract::resources::{ProvisionRequest, ReserveRequest};
 use async_trait::async_trait;
 use consensus_core::operation::{OperationPhase, OperationRecord, Verb};
@@ -151,8 +151,8 @@ impl Machines {
 
         let added = growth(&hosted.claim(), &size);
         if added != Quantity::default() {
-            self.hosting.check_open(hosted.owner, &hosted.place, added).await.map_err(refused)?;
-            self.check_quota(&owned.project, added).await?;
+            self.hosting.check_open(hosted.owner, &hosted.place, added).await.map_err(of_growth).map_err(refused)?;
+            self.check_growth(&owned.project, added).await?;
         }
 
         let price = self.hosting.price(hosted.owner, &hosted.place, size).await;

@@ -135,6 +135,19 @@ impl Rent {
         }
     }
 
+    /// At the provider: when the owner made a request that was `age_ms` old when it sent it, along with its `known` period.
+    ///
+    /// An order may wait unread while this node is stalled. Both ages were taken at the same moment, so their difference
+    /// dates the request within that period, however late it is read and whatever the two clocks show.
+    pub fn date(&self, age_ms: u64, known: Option<&ReportedPeriod>, now: Timestamp) -> Timestamp {
+        let latest = Timestamp(now.0.saturating_sub(age_ms));
+        let Some(known) = known else { return latest };
+        let Some(period) = self.periods.iter().find(|period| period.number == known.number) else { return latest };
+
+        let elapsed_ms = known.age_ms.saturating_sub(age_ms);
+        Timestamp(period.began_at.0.saturating_add(elapsed_ms)).min(latest)
+    }
+
     /// At the provider: the owner's last period and those after it.
     pub fn report(&self, now: Timestamp) -> Vec<ReportedPeriod> {
         let periods = self.periods.iter().filter(|period| period.number >= self.acknowledged);
@@ -291,5 +304,26 @@ mod tests {
         let mut polled_first = backup;
         polled_first.charge(Some(rate(2)), at(500), CREATED);
         assert!(polled_first.last_number() > known.number);
+    }
+
+    #[test]
+    fn a_deletion_that_is_read_late_is_dated_when_it_was_made() {
+        const AHEAD_MS: u64 = 7_000_000;
+        let at = |seconds: u64| Timestamp(CREATED.0 + seconds * 1000);
+
+        let mut provider = Rent::default();
+        provider.charge(Some(rate(3)), at(10), CREATED);
+        let mut owner = Rent::default();
+        owner.follow(&provider.report(at(20)), bounds(0, at(20).0 + AHEAD_MS));
+
+        // It is made at 100 s, and sent 2 s later.
+        let known = owner.last(Timestamp(at(102).0 + AHEAD_MS));
+        assert_eq!(provider.date(2_000, known.as_ref(), at(102)), at(100));
+        assert_eq!(provider.date(2_000, known.as_ref(), at(5_000)), at(100));
+
+        // An owner whose clock has jumped ahead pays no longer, and one without a period is dated by the arrival.
+        let jumped = owner.last(Timestamp(at(9_000).0 + AHEAD_MS));
+        assert_eq!(provider.date(2_000, jumped.as_ref(), at(102)), at(100));
+        assert_eq!(provider.date(2_000, None, at(5_000)), at(4_998));
     }
 }

@@ -14,6 +14,7 @@ use futures::FutureExt as _;
 use node_api::machines::{DEFAULT_LOGIN, MachineState};
 use node_api::operations::BeginOperation;
 use node_api::time::now;
+use node_storage::gate;
 use node_supply::operations::sight;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +32,8 @@ const CHANGES_AT_ONCE: usize = 8;
 
 impl Hosted {
     fn is_expired(&self) -> bool {
-        self.steps.is_empty() && self.ended_at.is_some_and(|at| now().0.saturating_sub(at.0) >= REMEMBERED_MS)
+        let is_old = self.ended_at.is_some_and(|at| now().0.saturating_sub(at.0) >= REMEMBERED_MS);
+        self.steps.is_empty() && is_old && gate::allows(gate::Action::ExpireRecords)
     }
 
     fn is_poll_due(&self) -> bool {
@@ -74,6 +76,16 @@ impl Hosted {
     }
 }
 
+fn lost_pool(hosted: &Hosted) -> Reason {
+    let Hosted { id, place, .. } = hosted;
+    let detail = format!(
+        "its region was restored without pool {:.64}, so it may still run, at no charge. That region's operator must \
+        add the pool again, or delete the machine on its platform and run `causeway machine delete {id} --hosted`",
+        place.pool
+    );
+    Reason::new(ReasonCode::AdapterDown, detail)
+}
+
 impl Hosting {
     pub(super) fn spawn_drivers(self: &Arc<Self>, stop: &CancellationToken) {
         let changes = Job::<Arc<Self>> {
@@ -109,6 +121,10 @@ impl Hosting {
 
     /// Begins the operations of a machine's steps, which are on disk, applies those that have ended, and saves it.
     pub async fn advance(&self, hosted: &mut Hosted) -> Result<(), Reason> {
+        if hosted.backend.is_empty() {
+            hosted.backend = self.backend_of(&hosted.place.pool).unwrap_or_default();
+        }
+
         // All are begun, because a release may cancel the provisioning before it.
         let mut operations = Vec::new();
         for step in &hosted.steps {
@@ -122,6 +138,10 @@ impl Hosting {
             let is_deletion = hosted.steps[0].action == Action::Delete;
 
             match &operation {
+                Err(_) if is_deletion && hosted.must_await_platform(self.restored_at()) => {
+                    hosted.progress.refusal = Some(lost_pool(hosted));
+                    break;
+                }
                 // The machine has gone with its adapter.
                 Err(_) if is_deletion => hosted.finish(Ok(None), now()),
                 Err(reason) => hosted.finish(Err(reason.clone()), now()),

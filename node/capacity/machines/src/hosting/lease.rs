@@ -80,7 +80,7 @@ impl Hosting {
                 (hosted.is_abandoned, "its owner has left the federation"),
                 (left_ms == Some(0), "its pool was drained"),
                 (is_charged && exhausted.contains(&account), "its region's prepaid balance is spent"),
-                (is_silent && hosted.silence() >= STOP_AFTER, "its owner was silent for 15 days"),
+                (silences.calls_for_stop(hosted), "its owner was silent for 15 days"),
             ];
 
             let why = causes.into_iter().find_map(|(applies, why)| applies.then_some(why));
@@ -109,7 +109,7 @@ impl Hosting {
 
     fn unrenewed(&self, hosted: &Hosted) -> Fault {
         let Hosted { id, place, .. } = hosted;
-        let region = self.parts.members.region(hosted.owner);
+        let region = self.owner_region(hosted);
 
         let summary = match hosted.is_abandoned {
             true => format!("machine {id} in pool {} belongs to {region}, which has left the federation", place.pool),
@@ -155,5 +155,38 @@ impl Silences {
 
     fn is_confirmed(&self, id: TaskId) -> bool {
         self.0.get(&id).is_some_and(|since| since.elapsed() >= ALERT_AFTER)
+    }
+
+    fn calls_for_stop(&self, hosted: &Hosted) -> bool {
+        self.is_confirmed(hosted.id) && hosted.silence() >= STOP_AFTER
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn silent_for(number: u8, days: u64) -> Hosted {
+        let renewed_at = Timestamp(now().0 - days * 86_400_000);
+        Hosted { condition: MachineState::Ready, ..Hosted::new(TaskId([number; 16]), MemberId(2), renewed_at) }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_machine_is_stopped_after_15_silent_days_of_which_this_process_has_seen_an_hour() {
+        let mut machines = [silent_for(1, 14), silent_for(2, 16)];
+        let mut silences = Silences::default();
+        silences.update(&machines);
+        assert!(!silences.calls_for_stop(&machines[1]), "this node may have been down itself");
+
+        tokio::time::advance(ALERT_AFTER).await;
+        silences.update(&machines);
+        assert!(silences.is_confirmed(machines[0].id));
+        assert!(!silences.calls_for_stop(&machines[0]));
+        assert!(silences.calls_for_stop(&machines[1]));
+        assert!(machines[1].can_be_stopped());
+
+        machines[1].renewed.set(now());
+        silences.update(&machines);
+        assert!(!silences.is_confirmed(machines[1].id));
     }
 }

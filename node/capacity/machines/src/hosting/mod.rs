@@ -98,6 +98,10 @@ impl Hosting {
         self.parts.mesh.me()
     }
 
+    pub fn owner_region(&self, hosted: &Hosted) -> String {
+        hosted.former_owner().map_or_else(|| self.parts.members.region(hosted.owner), str::to_owned)
+    }
+
     fn inventory(&self, owner: MemberId, after: Option<TaskId>) -> Vec<(TaskId, Status)> {
         let is_listed = |hosted: &Hosted| hosted.owner == owner && Some(hosted.id) > after && hosted.state().exists();
         let mut page = self.machines.select(|hosted| is_listed(hosted).then(|| (hosted.id, hosted.status())));
@@ -142,6 +146,11 @@ impl Hosting {
             }
             (None, _) => match self.recover(from, &order).await? {
                 Some(hosted) => hosted,
+                None if self.is_deletion_in_lost_pool(&order) => Hosted {
+                    condition: MachineState::Lost,
+                    created_at: ordered_at(order.id),
+                    ..self.rented(from, &order, String::new())?
+                },
                 None => return self.unknown(from, order).await,
             },
         };
@@ -154,26 +163,49 @@ impl Hosting {
             hosted.rent.acknowledge(known, now());
         }
         if let Some(change) = order.change {
-            self.apply(&mut hosted, change).await?;
+            let requested_at = hosted.rent.date(change.age_ms, order.period.as_ref(), now());
+            self.apply(&mut hosted, change, requested_at).await?;
         }
 
         self.advance(&mut hosted).await.map_err(OrderError::Transient)?;
         Ok(hosted.report(now()))
     }
 
+    fn restored_at(&self) -> Option<Timestamp> {
+        let last = restore::last(&self.parts.records).ok().flatten();
+        last.map(|last| Timestamp(last.restored_at_ms))
+    }
+
+    /// The name of a pool's adapter, if both exist.
+    fn backend_of(&self, pool: &str) -> Option<String> {
+        let backends = self.parts.operations.plugins.backends();
+        let spec = backends.pools().into_iter().find(|spec| spec.name == pool)?;
+        backends.get(&spec.backend).map(|_| spec.backend)
+    }
+
+    /// Whether `order` deletes a machine whose platform cannot be asked, because a restore may have lost its pool.
+    fn is_deletion_in_lost_pool(&self, order: &Order) -> bool {
+        let is_deletion = order.change.as_ref().is_some_and(|change| change.action == Action::Delete);
+        let predates_restore = self.restored_at().is_some_and(|at| ordered_at(order.id) <= at);
+        is_deletion && predates_restore && self.backend_of(&order.place.pool).is_none()
+    }
+
     /// Whether the record is from a backup, and its owner has not called since.
     fn may_have_missed_resize(&self, hosted: &Hosted) -> bool {
-        let last = restore::last(&self.parts.records).ok().flatten();
         let is_guest = hosted.owner != self.me();
-        is_guest && hosted.steps.is_empty() && last.is_some_and(|it| hosted.renewed.get().0 <= it.restored_at_ms)
+        is_guest && hosted.steps.is_empty() && self.restored_at().is_some_and(|at| hosted.renewed.get() <= at)
     }
 
     /// Responds about a machine that neither this node nor its platform knows.
     async fn unknown(&self, owner: MemberId, order: Order) -> Result<Report, OrderError> {
         let mut hosted = self.rented(owner, &order, String::new())?;
         if !order.change.is_some_and(|change| change.action == Action::Delete) {
+            let detail = match self.backend_of(&order.place.pool) {
+                Some(_) => "neither its region nor its platform knows it",
+                None => "its region has neither its record nor its pool; ask that region's operator",
+            };
             hosted.condition = MachineState::Lost;
-            hosted.reason = Some(Reason::new(ReasonCode::RunLost, "neither its region nor its platform knows it"));
+            hosted.reason = Some(Reason::new(ReasonCode::RunLost, detail));
             return Ok(hosted.report(now()));
         }
 
@@ -187,7 +219,7 @@ impl Hosting {
     /// The record of a machine that `owner` rents, before anything is known about it.
     fn rented(&self, owner: MemberId, order: &Order, backend: String) -> Result<Hosted, OrderError> {
         // Only those who may act on guests' work can use such a project's name in `/v1/operations`.
-        let project = format!("machines@{}", self.parts.members.region(owner));
+        let project = format!("{}{}", record::GUEST_PROJECT_PREFIX, self.parts.members.region(owner));
         let known = self.parts.operations.handle.project_of(order.id);
         if known.map_err(|error| OrderError::Transient(failed(error)))?.is_some_and(|known| known != project) {
             return Err(OrderError::Refused(foreign()));
@@ -233,7 +265,7 @@ impl Hosting {
     /// Searches the platform for a machine whose record a restore has lost.
     async fn recover(&self, owner: MemberId, order: &Order) -> Result<Option<Hosted>, OrderError> {
         let backends = self.parts.operations.plugins.backends();
-        let backend = backends.pools().into_iter().find(|pool| pool.name == order.place.pool).map(|pool| pool.backend);
+        let backend = self.backend_of(&order.place.pool);
         let Some((adapter, backend)) = backend.and_then(|name| backends.get(&name).zip(Some(name))) else {
             return Ok(None);
         };
@@ -253,7 +285,7 @@ impl Hosting {
         Ok(Some(hosted))
     }
 
-    async fn apply(&self, hosted: &mut Hosted, change: Change) -> Result<(), OrderError> {
+    async fn apply(&self, hosted: &mut Hosted, change: Change, requested_at: Timestamp) -> Result<(), OrderError> {
         let operation = self.parts.operations.handle.get(change.id);
         let is_repetition = operation.map_err(|error| OrderError::Transient(failed(error)))?.is_some()
             || hosted.steps.iter().any(|step| step.operation == change.id);
@@ -268,7 +300,6 @@ impl Hosting {
             action => self.admit_change(hosted, action).await.map_err(OrderError::Refused)?,
         };
 
-        let requested_at = Timestamp(now().0.saturating_sub(change.age_ms));
         hosted.begin(Step { operation: change.id, action }, requested_at);
         self.save(hosted).await.map_err(OrderError::Transient)
     }
@@ -299,7 +330,9 @@ impl Hosting {
         let Some(mut hosted) = self.machines.get(id) else { return Ok(None) };
 
         let is_stopping = hosted.steps.last().is_some_and(|step| step.action == Action::Stop);
+        let has_adapter = self.parts.operations.plugins.backends().get(&hosted.backend).is_some();
         let is_needed = match action {
+            Action::Delete if !has_adapter && hosted.must_await_platform(self.restored_at()) => true,
             _ if hosted.is_deleting() || hosted.condition == MachineState::Deleted => false,
             Action::Stop => hosted.state().exists() && hosted.state() != MachineState::Stopped && !is_stopping,
             _ => true,
@@ -327,5 +360,4 @@ fn foreign() -> Reason {
     Reason::new(ReasonCode::NotPermitted, "the machine belongs to another region")
 }
 
-#[cfg(test)]
-golden::tables!(json: HOSTED_MACHINES);
+node_storage::stored_tables!(json: HOSTED_MACHINES);

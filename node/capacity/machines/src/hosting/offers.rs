@@ -1,9 +1,9 @@
 //! Admission and prices: of offers, and of orders that create, start or resize a machine.
 
 use super::{Hosted, Hosting};
-use crate::busy;
 use crate::protocol::{Offer, Offers, Order, Place, Price, Query, growth};
 use crate::terms::{self, Image};
+use crate::{busy, of_growth};
 use consensus_core::negotiation::{MachineNeed, Negotiator, Target, in_words, price_in_words};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -234,7 +234,7 @@ impl Hosting {
     pub async fn admit_resize(&self, hosted: &Hosted, size: Quantity) -> Result<Price, Reason> {
         let added = growth(&hosted.claim(), &size);
         if added != Quantity::default() {
-            self.check_open(hosted.owner, &hosted.place, added).await?;
+            self.check_open(hosted.owner, &hosted.place, added).await.map_err(of_growth)?;
 
             let place = hosted.place.clone();
             let room = self.parts.negotiation.inspect(move |negotiator| {

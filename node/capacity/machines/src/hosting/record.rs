@@ -8,6 +8,7 @@ use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
+use node_api::access::Owner;
 use node_api::machines::MachineState;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -17,6 +18,9 @@ const UNCONFIRMED_MS_MAX: u64 = 15 * 60_000;
 /// The most addresses that are kept, and the longest.
 const ADDRESSES_MAX: usize = 8;
 const ADDRESS_BYTES_MAX: usize = 300;
+
+/// The project of a rented machine's operations is this, followed by its owner's region.
+pub(super) const GUEST_PROJECT_PREFIX: &str = "machines@";
 
 /// A change that an operation carries out.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -119,8 +123,19 @@ impl Hosted {
         }
     }
 
+    /// The name of an owner that has left the federation. The members' table no longer has it, but the principal does.
+    pub fn former_owner(&self) -> Option<&str> {
+        Owner::parse(&self.principal).project.strip_prefix(GUEST_PROJECT_PREFIX).filter(|_| self.is_abandoned)
+    }
+
     pub fn is_deleting(&self) -> bool {
         self.steps.iter().any(|step| step.action == Action::Delete)
+    }
+
+    /// Whether its deletion must wait if its adapter is missing. A restore may have lost the adapter or the pool while the
+    /// machine still runs. Only this region's operator, whose deletion leaves a `reason`, can confirm that it is gone.
+    pub fn must_await_platform(&self, restored_at: Option<Timestamp>) -> bool {
+        self.is_deleting() && self.reason.is_none() && restored_at.is_some_and(|at| self.created_at <= at)
     }
 
     pub fn state(&self) -> MachineState {
@@ -447,5 +462,31 @@ mod tests {
             hosted.observe(Some(&sight(ObservedState::Ready, address)), Timestamp(2_000));
         }
         assert_eq!(hosted.first_addresses, ["10.0.0.5"]);
+    }
+
+    #[test]
+    fn after_a_restore_only_the_platform_or_the_operator_confirms_a_deletion() {
+        let restored_at = Some(Timestamp(5_000));
+        let mut hosted = ready();
+        begin(&mut hosted, Action::Delete, 9_000);
+        assert!(hosted.must_await_platform(restored_at));
+        assert_eq!((hosted.state(), charged(&hosted)), (MachineState::Deleting, None));
+        assert!(!hosted.must_await_platform(None));
+
+        let later = Hosted { created_at: Timestamp(6_000), ..hosted.clone() };
+        assert!(!later.must_await_platform(restored_at));
+
+        hosted.reason = Some(Reason::new(ReasonCode::Cancelled, "its provider deleted it"));
+        assert!(!hosted.must_await_platform(restored_at));
+    }
+
+    #[test]
+    fn an_expelled_owner_keeps_its_name() {
+        let principal = Owner { user: node_api::machines::RENT_USER, project: "machines@frankfurt" }.to_string();
+        let mut hosted = Hosted { principal, ..ready() };
+        assert_eq!(hosted.former_owner(), None);
+
+        hosted.is_abandoned = true;
+        assert_eq!(hosted.former_owner(), Some("frankfurt"));
     }
 }

@@ -14,7 +14,7 @@ pub(crate) use record::Owned;
 use crate::hosting::{Hosted, Hosting};
 use crate::protocol::{Action, Price, QUOTE, growth};
 use crate::store::{Store, Turn, Turns};
-use crate::{MachineParts, busy, failed, refused, terms, words};
+use crate::{MachineParts, busy, failed, of_growth, refused, terms, words};
 use consensus_core::internal::Shared;
 use cpi::ids::TaskId;
 use cpi::reason::Reason;
@@ -134,10 +134,21 @@ impl Machines {
         Ok(())
     }
 
-    pub(crate) async fn check_quota(&self, project: &str, added: Quantity) -> Result<(), ApiError> {
+    /// Checks that a project's quota has room for a new machine.
+    pub(crate) async fn check_quota(&self, project: &str, size: Quantity) -> Result<(), ApiError> {
+        self.quota_room(project, size).await?.map_err(refused)
+    }
+
+    /// Checks that a project's quota has room for what a resize adds.
+    pub(crate) async fn check_growth(&self, project: &str, added: Quantity) -> Result<(), ApiError> {
+        self.quota_room(project, added).await?.map_err(of_growth).map_err(refused)
+    }
+
+    /// The inner error is the quota's refusal.
+    async fn quota_room(&self, project: &str, added: Quantity) -> Result<Result<(), Reason>, ApiError> {
         let project = project.to_owned();
         let checked = self.parts.negotiation.inspect(move |machine| machine.check_project_machine(&project, &added));
-        checked.await?.map_err(refused)
+        Ok(checked.await?)
     }
 
     pub(crate) fn policy(&self, project: &str) -> Result<Policy, Reason> {
@@ -178,7 +189,7 @@ impl Machines {
     /// A guest's machine has no name or project here.
     pub(crate) fn hosted_view(&self, hosted: &Hosted) -> RentedMachine {
         let mut view = hosted.status().view(hosted.id, hosted.created_at);
-        view.origin = self.parts.members.region(hosted.owner);
+        view.origin = self.hosting.owner_region(hosted);
         view.region = self.parts.members.region(self.parts.mesh.me());
 
         if let Some(owned) = self.owned.get(hosted.id) {
@@ -325,7 +336,7 @@ impl Machines {
 
         let mut reservation = {
             let _admitting = self.hosting.admitting.lock().await;
-            self.check_quota(owner.project, added).await?;
+            self.check_growth(owner.project, added).await?;
             if is_dry_run {
                 owned.status.price = price;
                 return Ok(self.view(&owned));
@@ -368,5 +379,4 @@ fn check_idle(owned: &Owned) -> Result<(), ApiError> {
     Err(error.hint(format!("See `causeway machine status {}`.", owned.name)))
 }
 
-#[cfg(test)]
-golden::tables!(json: MACHINES);
+node_storage::stored_tables!(json: MACHINES);

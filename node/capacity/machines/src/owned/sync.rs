@@ -12,6 +12,7 @@ use futures::future::join_all;
 use node_api::machines::MachineState;
 use node_api::time::now;
 use node_mesh::CallError;
+use node_storage::gate;
 use node_storage::internal::restore;
 use node_telemetry::background;
 use std::time::Duration;
@@ -40,7 +41,8 @@ impl Owned {
     }
 
     fn is_expired(&self) -> bool {
-        self.request.is_none() && self.ended_at.is_some_and(|at| now().0.saturating_sub(at.0) >= REMEMBERED_MS)
+        let is_old = self.ended_at.is_some_and(|at| now().0.saturating_sub(at.0) >= REMEMBERED_MS);
+        self.request.is_none() && is_old && gate::allows(gate::Action::ExpireRecords)
     }
 }
 
@@ -99,13 +101,7 @@ impl Machines {
     }
 
     pub(crate) fn no_response(&self, member: MemberId, error: &CallError) -> Reason {
-        let region = self.parts.members.region(member);
-        match error {
-            CallError::Unsupported { .. } => {
-                Reason::new(ReasonCode::BackendUnsupported, format!("the release of {region} rents no machines"))
-            }
-            _ => Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})")),
-        }
+        call_failure(&self.parts.members.region(member), error)
     }
 
     /// Stores a machine, and then passes its periods to billing. One that is deleted is forgotten after that.
@@ -186,6 +182,16 @@ impl Machines {
     }
 }
 
+fn call_failure(region: &str, error: &CallError) -> Reason {
+    match error {
+        CallError::Unsupported { .. } => {
+            let detail = format!("the release of {region} rents no machines; that needs 0.5.0 or later");
+            Reason::new(ReasonCode::BackendUnsupported, detail)
+        }
+        _ => Reason::new(ReasonCode::PeerUnreachable, format!("{region} does not respond ({error})")),
+    }
+}
+
 /// What stands for the report of a region that has left the federation.
 fn without_provider(owned: &Owned) -> Report {
     let is_deletion = owned.request.as_ref().is_some_and(|request| request.action == Action::Delete);
@@ -200,4 +206,22 @@ fn without_provider(owned: &Owned) -> Report {
         ..owned.status.clone()
     };
     Report { status, periods: Vec::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_release_is_not_taken_for_a_silent_region() {
+        let member = MemberId(2);
+        let endpoint = "machines.offers";
+
+        let older = call_failure("dalian", &CallError::Unsupported { member, endpoint });
+        assert_eq!(older.code, ReasonCode::BackendUnsupported);
+        assert_eq!(older.detail, "the release of dalian rents no machines; that needs 0.5.0 or later");
+
+        let silent = call_failure("dalian", &CallError::Timeout { member, endpoint });
+        assert_eq!(silent.code, ReasonCode::PeerUnreachable);
+    }
 }
