@@ -1,8 +1,8 @@
 //! The composition root: starts the node's parts in order and stops them in reverse.
 //!
 //! ```text
-//! data folder + lock -> keys, membership -> records -> signer -> mesh (gate closed) -> registry
-//!   -> features (the first opens the gate) -> HTTP -> node.json                                   SIGTERM: the reverse order
+//! data folder + lock -> clock -> keys, membership -> records -> signer -> mesh (gate closed) -> registry
+//!   -> features (the first opens the gate) -> HTTP -> node.json                         SIGTERM: the reverse order
 //! ```
 
 mod abandoned_runs;
@@ -35,8 +35,10 @@ use cpi::ids::MemberId;
 use node_access::Access;
 use node_api::auth::ApiKey;
 use node_api::node_file::{NodeFile, Published};
+use node_api::time::internal::timestamp;
 use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
+use node_clock::internal::Clock;
 use node_config::internal::Config;
 use node_http::server::HttpServer;
 use node_http::state::ReadinessCheck;
@@ -214,6 +216,7 @@ impl Node {
             Some(paired) => paired,
             None => open_folder(&config)?,
         };
+        let clock = open_clock(&folder);
         node_membership::recovery::finish(folder.path()).context("installing the replacement registry")?;
         if folder.path().join(node_http::audit::RESTORE_MARKER).exists()
             && let Err(error) = Box::pin(node_membership::internal::follow_recoveries(&config.released())).await
@@ -259,6 +262,7 @@ impl Node {
         };
         // If the start fails or is abandoned, the tasks that already run must end.
         let abandoned = app.stop.clone().drop_guard();
+        app.provide(clock);
         app.provide(standby.clone());
         features::start(&mut app).await?;
         app.mesh.finish_start();
@@ -344,6 +348,13 @@ impl Node {
         self.mesh.stop().await;
         tracing::info!(elapsed_ms = began.elapsed().as_millis() as u64, "the node has stopped");
     }
+}
+
+/// Sets the node's time. Call it as soon as the folder is locked, before anything reads the time.
+fn open_clock(folder: &DataFolder) -> Clock {
+    consensus_raft::internal::use_clock(node_api::time::now_ms);
+    adapter_host::internal::use_clock(node_api::time::now_ms);
+    Clock::open(folder.path())
 }
 
 fn open_folder(config: &Config) -> anyhow::Result<(Arc<DataFolder>, Standby)> {
@@ -445,7 +456,7 @@ fn publish(
     let file = NodeFile {
         region: config.region.name.to_string(),
         pid: std::process::id(),
-        started_at: jiff::Timestamp::now().to_string(),
+        started_at: timestamp().to_string(),
         url: http.url(),
         api_key_file: std::path::absolute(config.api_key_file())?,
         ca_file,

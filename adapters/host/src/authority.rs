@@ -25,7 +25,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
 /// Maximum validity of a client certificate, in days.
@@ -398,8 +398,18 @@ fn authority_params() -> CertificateParams {
     params
 }
 
+static CLOCK: OnceLock<fn() -> u64> = OnceLock::new();
+
+/// Issues and checks certificates by `now_ms` instead of the system's clock. Only the first call counts.
+pub fn use_clock(now_ms: fn() -> u64) {
+    CLOCK.get_or_init(|| now_ms);
+}
+
 fn now() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
+    match CLOCK.get() {
+        Some(now_ms) => now_ms() / 1000,
+        None => SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs()),
+    }
 }
 
 /// Sets a certificate's validity period, in Unix seconds.
@@ -425,8 +435,9 @@ impl ClientCertVerifier for AllowlistVerifier {
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
+        _system_time: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(now()));
         let verified = self.inner.verify_client_cert(end_entity, intermediates, now)?;
         match self.authority.admits(&ContentDigest::of(end_entity)) {
             Ok(_) => Ok(verified),

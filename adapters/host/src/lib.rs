@@ -69,3 +69,9 @@ pub use remote::{NOT_STARTED, PluginAdapter};
 pub use unit::SwapError;
 pub use view::{InstanceView, PluginState, PluginView};
 pub use workers::{WORKER_POOL, WORKERS_MAX};
+
+/// No API: it may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::authority::use_clock;
+}

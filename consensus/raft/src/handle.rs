@@ -1,5 +1,6 @@
 //! The handle to the replicated registry: propose commands, read, and serve other replicas.
 
+use crate::clock::wall;
 use crate::proposer::{Proposer, WriteError};
 use crate::rounds::Rounds;
 use crate::running::{RaftResources, Running};
@@ -31,7 +32,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -95,10 +96,6 @@ impl Inner {
     pub fn timers(&self) -> Timers {
         self.running.read().unwrap_or_else(PoisonError::into_inner).timers
     }
-}
-
-pub(super) fn wall() -> Timestamp {
-    Timestamp(SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64))
 }
 
 impl RegistryHandle {

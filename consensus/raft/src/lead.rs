@@ -1,7 +1,8 @@
 //! Periodic maintenance. Every replica adapts its timers to the voters' round trip and triggers snapshots. The leader
 //! also sends beacons and moves the Raft membership one step at a time towards the policy.
 
-use crate::handle::{Inner, Metrics, RegistryHandle, wall};
+use crate::clock::wall;
+use crate::handle::{Inner, Metrics, RegistryHandle};
 use crate::timers::{Drift, Timers, Turn};
 use crate::types::Peer;
 use crate::uptime::Uptimes;

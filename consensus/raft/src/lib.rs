@@ -10,6 +10,7 @@
 //! be compiled again in every calling crate.
 
 mod claims;
+mod clock;
 mod follow;
 #[cfg(test)]
 mod follow_tests;
@@ -61,3 +62,9 @@ pub use start::RegistryOptions;
 pub use status::{Committed, Freshness, ReadError, RefusalWatch, RegistryStatus, Role, SnapshotError};
 pub use timers::TimerFloor;
 pub use transport::{RaftClass, RaftTransport, TransportError};
+
+/// No API: it may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::clock::use_clock;
+}

@@ -1,7 +1,8 @@
 //! Starting a replica, and restarting Raft in place after a failure or to change its timers.
 
+use crate::clock::wall;
 use crate::follow::follow;
-use crate::handle::{Inner, wall};
+use crate::handle::Inner;
 use crate::lead::beat;
 use crate::log_store::{LogStore, StartMarker};
 use crate::running::{RaftResources, StartError};

@@ -6,6 +6,7 @@ mod audit;
 mod backup;
 mod completion;
 mod daemon;
+mod drill;
 mod man;
 mod registry;
 mod setup;
@@ -142,11 +143,17 @@ enum Command {
     Audit(audit::AuditCommand),
     /// Saves the node's keys, vault, records and registry in one file, while it runs or is stopped.
     Backup(backup::BackupArgs),
-    /// Restores a node from a backup, into an empty data folder.
+    /// Restores a node from a backup, into an empty data folder, or tests a backup with --drill.
     Restore(backup::RestoreArgs),
+    /// Whether the node believes its clock: status, confirm.
+    #[command(subcommand)]
+    Clock(node_cli::clock::ClockCommand),
     /// A second node that takes over if this one fails: invite, join, status, promote, remove.
     #[command(subcommand)]
     Standby(standby::StandbyCommand),
+    /// The storage engine that holds the region's chunks: status, claim, empty.
+    #[command(subcommand)]
+    Storage(node_commands::internal::storage::StorageCommand),
     /// The node's configuration.
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -211,6 +218,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Member(MemberCommand::Join(arguments)) => daemon::join(&arguments, context),
         Command::Backup(arguments) => block_on(backup::backup(arguments, context)),
         Command::Restore(arguments) if arguments.status => block_on(backup::status(context)),
+        Command::Restore(arguments) if arguments.drill => block_on(drill::run(arguments, context)),
         Command::Restore(arguments) => backup::restore(&arguments, context),
         Command::Standby(command) => standby::run(command, context),
         Command::Config(command) => config::run(command, context),
@@ -228,6 +236,8 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Credit(command) => block_on(node_cli::credit::run(command, context)),
         Command::Partner(command) => block_on(node_cli::billing::sponsor::run(command, context)),
         Command::Order(command) => block_on(node_cli::order::run(command, context)),
+        Command::Clock(command) => block_on(node_cli::clock::run(command, context)),
+        Command::Storage(command) => block_on(node_commands::internal::storage::run(command, context)),
         Command::Mail(command) => block_on(node_cli::mail::run(command, context)),
         Command::Webhook(command) => block_on(node_cli::webhook::run(command, context)),
         Command::Scheduling(command) => block_on(node_cli::scheduling::run(command, context)),

@@ -52,6 +52,8 @@ impl ReleasedRing {
         // Runs have user ids of their own and must reach their folders.
         std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755)).unwrap();
         let mut tar = Command::new("tar");
+        // On the machine that recorded the archive, the stored time would show that the clock was set back.
+        tar.arg("--exclude=clock.json");
         assert!(tar.arg("-xJf").arg(archive).arg("--no-same-owner").current_dir(folder).status().unwrap().success());
 
         let config = folder.join("conf/beijing.toml");

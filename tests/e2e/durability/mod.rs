@@ -2,9 +2,11 @@
 
 pub(crate) mod backup;
 mod chaos;
+mod clock;
 pub(crate) mod custody;
 mod damage;
 mod disk;
+mod drill;
 mod flaws;
 mod outages;
 mod recovery;

@@ -16,6 +16,8 @@ pub mod booking_terms;
 pub mod bookings;
 #[doc(hidden)]
 pub mod chips;
+#[doc(hidden)]
+pub mod clock;
 pub mod codec;
 pub mod collection;
 pub mod credit;

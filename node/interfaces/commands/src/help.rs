@@ -33,7 +33,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         ],
     ),
     ("Set up a region", &["setup", "init", "node", "config", "mail", "webhook", "scheduling", "lab"]),
-    ("Operate it", &["doctor", "alert", "report", "region", "standby", "backup", "restore", "debug"]),
+    ("Operate it", &["doctor", "alert", "report", "region", "clock", "standby", "backup", "restore", "debug"]),
     ("Federation", &["member", "proposal", "registry", "id", "dict", "credit"]),
 ];
 

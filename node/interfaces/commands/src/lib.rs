@@ -17,6 +17,8 @@ pub mod audit;
 pub mod billing;
 mod chip;
 pub mod client;
+#[doc(hidden)]
+pub mod clock;
 #[cfg(target_os = "linux")]
 pub mod config;
 mod cost;
@@ -78,6 +80,8 @@ pub mod spending;
 pub mod spot;
 mod spreadsheet;
 pub mod standby;
+#[cfg(target_os = "linux")]
+mod storage;
 mod system;
 pub mod task;
 pub mod terminal;

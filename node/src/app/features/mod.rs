@@ -2,6 +2,7 @@
 //! and registers its peer endpoints, background tasks and readiness checks.
 
 mod chips;
+mod clock;
 mod dependencies;
 mod engine;
 mod federation;
@@ -41,6 +42,7 @@ features! {
     federation::epochs,
     federation::key_rotation,
     operator::alerts => node_alerts::routes::router,
+    clock::start => node_clock::internal::router,
     governance::start => node_membership::internal::governance_router,
     restore::escrow,
     restore::tasks,
