@@ -299,6 +299,19 @@ impl Allocations {
         Ok(())
     }
 
+    /// Moves the time of each machine's last poll by a step of the node's time.
+    pub fn step_machines(&mut self, store: &impl Store, step_ms: i64) -> Result<(), ReadError> {
+        for allocation in open(store)? {
+            self.changed.entry(allocation.order.resource).or_insert(allocation);
+        }
+
+        let is_open_machine = |it: &&mut Allocation| it.order.ttl_ms.is_none() && it.stage != Stage::Ended;
+        for machine in self.changed.values_mut().filter(is_open_machine) {
+            crate::step::shift(&mut machine.seen_at, step_ms);
+        }
+        Ok(())
+    }
+
     fn current(&self, store: &impl Store, resource: TaskId) -> Result<Option<Allocation>, ReadError> {
         self.changed.get(&resource).map_or_else(|| find(store, resource), |changed| Ok(Some(changed.clone())))
     }

@@ -53,6 +53,7 @@ mod seller;
 mod settlement;
 pub mod spending;
 pub mod statement;
+mod step;
 pub mod store;
 pub mod tariff;
 #[cfg(test)]

@@ -185,8 +185,10 @@ pub struct Billing<S> {
     pub(crate) seller: Seller,
     pub(crate) buyer: Buyer,
     settlement: Settlement,
-    allocations: Allocations,
+    pub(crate) allocations: Allocations,
     replies: Vec<(MemberId, Message)>,
+    /// When the node last ran before its start, while the length of that absence is in doubt.
+    pub(crate) absent_since: Option<Timestamp>,
 }
 
 impl<S: Store> Billing<S> {
@@ -197,7 +199,8 @@ impl<S: Store> Billing<S> {
             Settlement::new(config.settlement.clone()),
         );
         let (seller, buyer) = (Seller::new(identity.me, config.clone()), Buyer { me: identity.me, config });
-        Ok(Self { identity, book, seller, buyer, settlement, allocations: Allocations::default(), replies: Vec::new() })
+        let allocations = Allocations::default();
+        Ok(Self { identity, book, seller, buyer, settlement, allocations, replies: Vec::new(), absent_since: None })
     }
 
     /// Applies an observation that was made at `at`.
@@ -409,6 +412,13 @@ impl<S: Store> Billing<S> {
     /// As the payee, confirms or rejects a payment that the payer has recorded.
     pub fn decide_payment(&mut self, now: Timestamp, key: &PaymentKey, is_received: bool) -> Result<(), SettleError> {
         payment::decide(&mut self.book, &self.identity, key, is_received).map(|()| self.settlement.send_at(now))
+    }
+
+    /// While paused, this node neither proposes nor countersigns statements. Metering and payments go on.
+    #[doc(hidden)]
+    pub fn pause_closing(&mut self, is_paused: bool) {
+        self.settlement.is_paused = is_paused;
+        self.absent_since = self.absent_since.filter(|_| is_paused);
     }
 
     /// Replaces the tariffs whose rebates new statements grant.

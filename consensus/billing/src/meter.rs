@@ -39,7 +39,7 @@ impl Meter {
         self.limit.map_or(at, |limit| limit.min(at))
     }
 
-    fn advance(&mut self, to: Timestamp) {
+    pub fn advance(&mut self, to: Timestamp) {
         let to = self.covered(to);
         let counter = match self.phase {
             Phase::Staging => &mut self.usage.staging_ms,

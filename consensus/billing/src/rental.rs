@@ -182,8 +182,10 @@ impl<S: Store> Billing<S> {
             && book.sale(run).is_some_and(|sale| !sale.is_settled)
             && let Some(sale) = book.sale_mut(run)
         {
-            let signed_until = sale.receipts.agreed().map(|receipt| receipt.until).unwrap_or_default();
-            let at = at.max(signed_until).max(sale.meter.read_at);
+            // The receipt's own `until` may be from before a step of the node's time.
+            let signed_ms = sale.receipts.agreed().map_or(0, |receipt| receipt.usage.running_ms);
+            let signed_until = sale.meter.read_at.0 + signed_ms.saturating_sub(sale.meter.usage.running_ms);
+            let at = at.max(Timestamp(signed_until));
             sale.drop_marks_after(at);
 
             self.seller.observe(book, at, Observation::Sent(run, result_bytes))?;

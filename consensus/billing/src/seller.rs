@@ -157,6 +157,15 @@ impl Seller {
         }
     }
 
+    /// Moves the times that are kept in memory by a step of the node's time.
+    pub fn step_timers(&mut self, step_ms: i64) {
+        let retries = self.retries.values_mut().map(|retry| &mut retry.at);
+        let others = [&mut self.checkpoint_at, &mut self.unreported.0];
+        for at in retries.chain(self.extended.values_mut()).chain(others) {
+            crate::step::shift(at, step_ms);
+        }
+    }
+
     /// Expects a report on each run that freezes without its lease, since this node has just started.
     pub fn await_reports(&mut self, book: &Book<impl Store>, now: Timestamp) {
         let is_expected = |run: &RunId| {

@@ -20,6 +20,8 @@ use cpi::ids::MemberId;
 pub const DAY_MS: u64 = 86_400_000;
 /// How far a partner's calendar may differ from this node's, through its time zone and its clock.
 pub(crate) const CALENDAR_SKEW_MS: u64 = 2 * DAY_MS;
+/// How much earlier than at its buyer a month may end at its provider, and still be closed at once.
+const CLOCK_SKEW_MS: u64 = 3_600_000;
 /// Initial and maximum interval between repeats of unanswered statements and payments.
 const RETRY_MS: (u64, u64) = (2_000, 30_000);
 
@@ -43,6 +45,8 @@ pub struct SettlementConfig {
 pub(crate) struct Settlement {
     config: SettlementConfig,
     pub tariffs: Tariffs,
+    /// Whether months must stay open for now.
+    pub is_paused: bool,
     /// Verified proposals. They are answered at the commit, when the totals include all earlier inputs.
     proposals: Vec<SignedStatement>,
     retry_at: Timestamp,
@@ -54,6 +58,7 @@ impl Settlement {
         Self {
             config,
             tariffs: Tariffs::default(),
+            is_paused: false,
             proposals: Vec::new(),
             retry_at: Timestamp(0),
             pause_ms: RETRY_MS.0,
@@ -105,6 +110,10 @@ impl Settlement {
         now: Timestamp,
         out: &mut Vec<(MemberId, Message)>,
     ) {
+        // Their providers repeat them.
+        if self.is_paused {
+            self.proposals.clear();
+        }
         for proposal in std::mem::take(&mut self.proposals) {
             out.extend(self.answer(book, me, now, proposal));
         }
@@ -112,7 +121,7 @@ impl Settlement {
         if now < self.retry_at && self.retry_at.0 <= now.0 + RETRY_MS.1 {
             return;
         }
-        for (key, _) in self.next_months(book).into_iter().filter(|(_, at)| *at <= now) {
+        for (key, _) in self.next_months(book).into_iter().filter(|(_, at)| *at <= now && !self.is_paused) {
             // The buyer may already have countersigned more than these totals include.
             match book.awaits_receipts(key) {
                 Ok(true) => {}
@@ -244,7 +253,10 @@ impl Settlement {
             .map(|(_, month)| month)
             .rfind(|month| !month.is_empty())
             .is_some_and(|month| month.agreed().is_none());
-        let response = if skips || key.period > self.config.calendar.period_of(Timestamp(now.0 + CALENDAR_SKEW_MS)) {
+        let has_begun = key.period <= self.config.calendar.period_of(Timestamp(now.0 + CALENDAR_SKEW_MS));
+        // A month that an operator closes early has a statement from before its end. This one has ended only at the provider.
+        let is_provider_ahead = now.0 + CLOCK_SKEW_MS < statement.until.0 && statement.until <= statement.issued_at;
+        let response = if skips || !has_begun || is_provider_ahead {
             Response::Refuse(Refusal::Period, own)
         } else if !own.matches(&statement.summary) {
             Response::Refuse(Refusal::Totals, own)

@@ -19,7 +19,7 @@ fn gauge(metrics: &Metrics, name: &str, help: &str) -> impl Fn(u64) + Send + Syn
 /// Exports the process's resource use and the free space on the data folder's disk.
 pub(super) fn watch(metrics: &Metrics, disk: DiskSpace) {
     gauge(metrics, "disk_free_min_bytes", "Free space below which the node takes no new work")(disk.free_bytes_min());
-    let started = u64::try_from(jiff::Timestamp::now().as_second()).unwrap_or_default();
+    let started = node_api::time::now_ms() / 1000;
     gauge(metrics, "process_start_time_seconds", "Start of the node, in Unix time")(started);
     let free = gauge(metrics, "disk_free_bytes", "Free space on the data folder's disk");
     let resident = gauge(metrics, "process_resident_memory_bytes", "Resident memory");

@@ -1,4 +1,4 @@
-//! Helpers for the composition root: signals, the wall clock, readiness, metrics, and updates to this member's registry
+//! Helpers for the composition root: signals, readiness, metrics, and updates to this member's registry
 //! record.
 
 use async_trait::async_trait;
@@ -6,7 +6,6 @@ use consensus_core::registry::Standing;
 use consensus_core::registry::command::MemberUpdate;
 use consensus_core::registry::internal::Command;
 use consensus_core::registry::propose_error::ProposeError;
-use consensus_core::time::Timestamp;
 use consensus_raft::{RegistryHandle, RegistryStatus};
 use cpi::ids::MemberId;
 use node_api::system::Check;
@@ -28,7 +27,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -36,11 +35,6 @@ use tokio_util::sync::CancellationToken;
 const ANNOUNCE_PAUSE: Duration = Duration::from_secs(2);
 /// Commit timeout for an update of this member's addresses or Raft id.
 const ANNOUNCE_WAIT: Duration = Duration::from_secs(10);
-
-/// The wall clock.
-pub(super) fn wall() -> Timestamp {
-    Timestamp(SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64))
-}
 
 /// This program's version as other members see it. The commit follows a plus sign if the build knows it.
 pub(crate) fn version() -> String {

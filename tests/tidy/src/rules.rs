@@ -93,6 +93,20 @@ const BANNED: &[(&str, &str)] = &[
     ("println!", "state machines return actions instead"),
 ];
 
+/// What reads the system's clock, which may be wrong.
+const SYSTEM_CLOCK: &[&str] =
+    &["SystemTime::now", "Timestamp::now", "Zoned::now", "UNIX_EPOCH.elapsed", "modified()?.elapsed"];
+/// The paths below `node/` that may read it.
+const READS_SYSTEM_CLOCK: &[&str] = &[
+    "base/api/src/time.rs",
+    // Clients have no guard.
+    "interfaces/",
+    "src/cli/",
+    // These seed a counter with microseconds, so that it exceeds that of a process which has just ended.
+    "base/identity/src/signer.rs",
+    "workloads/tasks/src/negotiation/read_model.rs",
+];
+
 /// Files below `node/` with unsupervised spawns, and how many. Each lasts for one request, run or connection, except
 /// the HTTP listener, whose failure `/readyz` could not report.
 const SHORT_LIVED_SPAWNS: &str = "
@@ -288,6 +302,23 @@ fn pure_code_uses_no_clock_io_or_global_randomness() {
         let code = source.code();
         for (word, why) in BANNED.iter().filter(|(word, _)| code.contains(word)) {
             problems.push(format!("{} names {word}: {why}", source.path));
+        }
+    }
+    fail_on(problems);
+}
+
+#[test]
+fn the_node_reads_one_clock() {
+    let mut problems = Vec::new();
+    for source in sources().iter().filter(|source| !source.is_test()) {
+        let Some(path) = source.path.strip_prefix("node/") else { continue };
+        if READS_SYSTEM_CLOCK.iter().any(|exempt| path.starts_with(exempt)) {
+            continue;
+        }
+
+        let code = source.code();
+        for call in SYSTEM_CLOCK.iter().filter(|call| code.contains(**call)) {
+            problems.push(format!("{} names {call}: read the time from node_api::time", source.path));
         }
     }
     fail_on(problems);

@@ -12,4 +12,5 @@ mod prepaid;
 mod random;
 mod recovery;
 mod scenarios;
+mod steps;
 mod world;

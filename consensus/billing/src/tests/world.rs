@@ -52,6 +52,8 @@ pub struct World {
     pub disputes: Vec<crate::Dispute>,
     in_flight: Vec<(Timestamp, usize)>,
     keys: Vec<[u8; 32]>,
+    /// How far each node's time is ahead of `now`.
+    pub steps_ms: [i64; 3],
     tasks: u128,
 }
 
@@ -111,12 +113,25 @@ impl World {
             disputes: Vec::new(),
             in_flight: Vec::new(),
             keys: (0..3).map(|node| identity(node).key.verifying_key().to_bytes()).collect(),
+            steps_ms: [0; 3],
             tasks: 0,
         }
     }
 
+    /// The time of one node.
+    pub fn clock(&self, node: usize) -> Timestamp {
+        Timestamp(self.now.0.saturating_add_signed(self.steps_ms[node]))
+    }
+
+    /// Steps the time of one node.
+    pub fn step(&mut self, node: usize, step_ms: i64) {
+        self.steps_ms[node] += step_ms;
+        self.nodes[node].billing.note_step(step_ms).unwrap();
+    }
+
     pub fn observe(&mut self, node: usize, observation: Observation) {
-        self.nodes[node].billing.observe(self.now, observation).unwrap();
+        let now = self.clock(node);
+        self.nodes[node].billing.observe(now, observation).unwrap();
     }
 
     /// Binds and starts a run at the usual price.
@@ -153,8 +168,9 @@ impl World {
     /// The buyer records the run's end.
     pub fn end_at_buyer(&mut self, deal: Deal, wall_ms: Option<u64>, is_lost: bool) {
         let disk = self.nodes[deal.buyer].disk.clone();
+        let at = self.clock(deal.buyer);
         let progress = disk.lock().tasks.get_mut(&deal.run.task).map(|facts| {
-            (facts.progress.ending, facts.progress.is_ended) = (Some(Ending { at: self.now, wall_ms, is_lost }), true);
+            (facts.progress.ending, facts.progress.is_ended) = (Some(Ending { at, wall_ms, is_lost }), true);
             facts.progress.clone()
         });
         self.observe(deal.buyer, Observation::Task(progress.unwrap()));
@@ -199,12 +215,14 @@ impl World {
     pub fn deliver(&mut self, from: usize, to: usize, message: &Message) -> Result<(), ReceiveError> {
         let message = Message::from_bytes(&message.to_bytes()).unwrap();
         let owns = |member: MemberId, key: &[u8; 32]| self.keys[member.0 as usize] == *key;
-        self.nodes[to].billing.receive(self.now, member(from), message, owns)
+        let now = self.clock(to);
+        self.nodes[to].billing.receive(now, member(from), message, owns)
     }
 
     /// Commits a node's changes and returns the number of rows written.
     pub fn commit(&mut self, from: usize) -> usize {
-        let commit = self.nodes[from].billing.commit(self.now);
+        let now = self.clock(from);
+        let commit = self.nodes[from].billing.commit(now);
         let written = commit.writes.len();
         self.changes.extend(commit.changes.into_iter().map(|change| (from, change)));
         self.disputes.extend(commit.disputes);
@@ -233,10 +251,11 @@ impl World {
                 }
             }
             for at in 0..self.nodes.len() {
+                let now = self.clock(at);
                 let node = &mut self.nodes[at];
                 if !node.is_down {
-                    if node.billing.poll_timeout().is_some_and(|due| due <= self.now) {
-                        node.billing.handle_timeout(self.now).unwrap();
+                    if node.billing.poll_timeout().is_some_and(|due| due <= now) {
+                        node.billing.handle_timeout(now).unwrap();
                     }
                     self.commit(at);
                 }

@@ -11,6 +11,7 @@ use node_api::access::{CSRF_HEADER, Rights};
 use node_api::auth::bearer;
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::ticket::TICKET_PREFIX;
+use node_api::time::internal::timestamp;
 use sha2::{Digest as _, Sha256};
 use std::sync::Arc;
 use std::time::Duration;
@@ -167,7 +168,7 @@ async fn revoked(authority: Arc<dyn Authority>, caller: Caller) {
     let Some(credential) = caller.credential() else { return std::future::pending().await };
     let mut changes = authority.changes();
     while authority.rights_of(&credential.id).is_some_and(|now| now.lacks(caller.rights()).is_empty()) {
-        let left = Duration::try_from(credential.expires.duration_since(jiff::Timestamp::now())).unwrap_or_default();
+        let left = Duration::try_from(credential.expires.duration_since(timestamp())).unwrap_or_default();
         if let Ok(Err(_closed)) = tokio::time::timeout(left + Duration::from_millis(10), changes.changed()).await {
             return;
         }

@@ -2,6 +2,7 @@
 
 use axum_server::tls_rustls::RustlsConfig;
 use cpi::ids::ContentDigest;
+use node_api::time::internal::timestamp;
 use node_config::certificate::Validity;
 use node_telemetry::background::Ticks;
 use std::io;
@@ -39,7 +40,7 @@ impl Certificate {
         let tried = [ContentDigest::of(&chain), ContentDigest::of(&secret)];
         let config = RustlsConfig::from_pem(chain.clone(), secret).await?;
         let validity = Validity::of(&chain)?;
-        if let Err(error) = validity.check(jiff::Timestamp::now()) {
+        if let Err(error) = validity.check(timestamp()) {
             tracing::error!(cert = %cert.display(), %error, "clients will refuse the TLS certificate; replace it");
         }
         let expiry = Arc::new(AtomicI64::new(validity.not_after.as_second()));
@@ -75,7 +76,7 @@ impl Certificate {
         }
         // Checked again at each poll, because a certificate that is not valid yet becomes valid.
         let validity = Validity::of(&chain)?;
-        validity.check(jiff::Timestamp::now())?;
+        validity.check(timestamp())?;
         self.tried = found;
         self.config.reload_from_pem(chain.clone(), secret).await?;
         self.shown = chain;

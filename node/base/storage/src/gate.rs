@@ -3,12 +3,15 @@
 //! The gate asks two things. Is this node the owner of the region's storage engine? A restored backup or a copied data
 //! folder may not be. Is its clock credible? The engine (`node-artifacts`) and the clock's guard (`node-clock`) report
 //! their verdicts here, and whoever is about to act calls [`check`] or [`allows`] first. An action that must wait is
-//! simply tried again in its next round: nothing is queued.
+//! tried again in its next round, or after [`wait`]: nothing is queued. docs/internals/gate.md lists every caller.
 //!
 //! A process runs one node, so there is one gate. It is open in programs that are no node.
 
 use node_api::problem::{ApiError, Code};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 static IS_OWNER: AtomicBool = AtomicBool::new(true);
 static IS_CLOCK_CREDIBLE: AtomicBool = AtomicBool::new(true);
@@ -72,6 +75,13 @@ pub fn check(action: Action) -> Result<(), Closed> {
 /// Whether `action` may be taken now.
 pub fn allows(action: Action) -> bool {
     check(action).is_ok()
+}
+
+/// Returns once `action` may be taken. A loop with a long period calls it first, so that it loses no round.
+pub async fn wait(action: Action) {
+    while !allows(action) {
+        node_telemetry::background::pause(POLL_INTERVAL).await;
+    }
 }
 
 /// Reports whether this node owns every store that it uses. A node without an engine does.

@@ -7,6 +7,7 @@ use jiff::civil::Date;
 use node_api::collection::ClassField;
 use node_api::partners::PartnerState;
 use node_api::pool_definitions::{PoolDefinitionView, PoolLifeCycle, PoolSource};
+use node_api::time::internal::timestamp;
 pub(crate) use node_api::time::now_ms;
 use node_config::internal::SoftwareSettings;
 use node_storage::{Table, tables};
@@ -52,11 +53,11 @@ pub async fn restore(records: &Records, plugins: &Plugins) -> Result<(), Restore
 
 /// The date in UTC.
 pub(crate) fn today() -> Date {
-    jiff::tz::Offset::UTC.to_datetime(jiff::Timestamp::now()).date()
+    jiff::tz::Offset::UTC.to_datetime(timestamp()).date()
 }
 
 pub(crate) fn now() -> String {
-    format!("{:.0}", jiff::Timestamp::now())
+    format!("{:.0}", timestamp())
 }
 
 type Rows<T> = BTreeMap<String, Arc<T>>;
@@ -188,5 +189,6 @@ impl State {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: POOLS, PARTNERS, PROVENANCE, SUBMISSIONS, PRECEDENCE, REQUIRE_CHIPS, SOFTWARE, ATTRIBUTES);
+node_storage::stored_tables!(
+    json: POOLS, PARTNERS, PROVENANCE, SUBMISSIONS, PRECEDENCE, REQUIRE_CHIPS, SOFTWARE, ATTRIBUTES
+);

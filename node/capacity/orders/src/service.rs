@@ -17,6 +17,7 @@ use jiff::Timestamp;
 use node_api::access::Owner;
 use node_api::orders::{OrderKind, OrderNotice, OrderTemplate, OrderView};
 use node_api::problem::{ApiError, Code};
+pub(crate) use node_api::time::internal::timestamp as now;
 use node_supply::operations::OperationRows;
 use node_supply::plugins::StoredPools;
 use node_tasks::records::TaskRecords;
@@ -68,10 +69,6 @@ pub(crate) struct Draft {
 }
 
 /// The current time, in whole milliseconds.
-pub(crate) fn now() -> Timestamp {
-    Timestamp::from_millisecond(Timestamp::now().as_millisecond()).unwrap_or_default()
-}
-
 impl Orders {
     /// Loads the orders and templates.
     pub fn open(parts: OrdersParts) -> Result<Self, OpenError> {

@@ -4,6 +4,7 @@ use crate::order::Order;
 use crate::service::{Orders, now};
 use jiff::{SignedDuration, Timestamp};
 use node_api::problem::ApiError;
+use node_storage::gate;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +52,9 @@ impl Orders {
         }
         ended.sort_unstable_by_key(|(at, _)| Reverse(*at));
         let kept = ended.partition_point(|(at, _)| now.duration_since(*at) < retention).min(ENDED_MAX);
-        draft.removed.extend(ended.drain(kept..).map(|(_, order)| order));
+        if gate::allows(gate::Action::ExpireRecords) {
+            draft.removed.extend(ended.drain(kept..).map(|(_, order)| order));
+        }
         self.commit(draft).await
     }
 }

@@ -15,6 +15,7 @@ use node_api::access::Owner;
 use node_api::places::Restrictions;
 use node_api::time::now_ms;
 use node_runs::channel::RunLease;
+use node_storage::gate::{self, Action};
 use node_tasks::service::datasets::copies_of;
 
 /// A task that is not stored this long after its submission was refused.
@@ -173,6 +174,7 @@ impl Datasets {
                 && matches!(self.parts.mesh.call(AWAITED, home, &task).await, Ok(false))
                 // The home may have claimed it just before it responded.
                 && COPIES.get(self.records(), &(home, id)).map_err(failed)?.is_some_and(|now| now.unclaimed.is_some())
+                && gate::allows(Action::ExpireData)
             {
                 self.drop_copy(home, id, copy.content).await?;
             }

@@ -8,6 +8,7 @@ use adapter_contract::vault::Secret;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::ContentDigest;
 use node_api::time::now_ms;
+use node_storage::gate::{self, Action};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -106,6 +107,8 @@ impl Catalog {
 
     /// Deletes the rows that are too old.
     pub async fn prune(&self) -> Result<(), StoreError> {
+        gate::wait(Action::ExpireRecords).await;
+
         let mut batch = RecordBatch::default();
         for entry in MODEL_SNAPSHOTS.rows(&self.records) {
             let (key, row) = entry?;
@@ -117,5 +120,4 @@ impl Catalog {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: MODEL_SNAPSHOTS);
+node_storage::stored_tables!(json: MODEL_SNAPSHOTS);

@@ -9,11 +9,12 @@ use adapter_contract::vault::Secret;
 use adapter_files::remote::internal::{self as remote, Headers, RetryPolicy, client_builder, is_expired_redirect};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{Hub, ModelSource};
+use node_api::time::internal::system_time;
 use reqwest::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderValue};
 use reqwest::{Client, Response, Url};
 use serde::de::DeserializeOwned;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// A request that moves no byte for this long has failed.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -100,7 +101,7 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let date = |name: &str| httpdate::parse_http_date(header(headers, name)?).ok();
     let seconds = header(headers, "retry-after").and_then(|text| text.parse().ok()).map(Duration::from_secs);
-    let until = || date("retry-after")?.duration_since(date("date").unwrap_or_else(SystemTime::now)).ok();
+    let until = || date("retry-after")?.duration_since(date("date").unwrap_or_else(system_time)).ok();
     let reset = || {
         let parts: Vec<&str> = header(headers, "ratelimit")?.split(';').map(str::trim).collect();
         let seconds: u64 = parts.iter().find_map(|part| part.strip_prefix("t="))?.parse().ok()?;

@@ -9,6 +9,7 @@ use cpi::task::job::TaskDocument;
 use node_api::access::{DEFAULT_PROJECT, Owner};
 use node_api::problem::{ApiError, Code};
 use node_api::secrets::SecretView;
+use node_api::time::internal::timestamp;
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -106,6 +107,12 @@ impl Secrets {
         Self { records, vault, writing: Arc::default() }
     }
 
+    /// The project and name of every secret whose row can be decoded.
+    #[doc(hidden)]
+    pub fn all_names(&self) -> Vec<(String, String)> {
+        SECRETS.rows(&self.records).keys().flatten().collect()
+    }
+
     /// A project's secrets, by name.
     pub(crate) fn list(&self, project: &str) -> Result<Vec<SecretView>, Reason> {
         let rows = SECRETS.rows(&self.records).within(project);
@@ -128,7 +135,7 @@ impl Secrets {
         };
         let kept = Row::read(&self.records, project, name).ok().flatten().map(|row| row.encrypted).filter(is_same);
         let row = Row {
-            updated_at: format!("{:.3}", jiff::Timestamp::now()),
+            updated_at: format!("{:.3}", timestamp()),
             updated_by: owner.user.to_owned(),
             size_bytes: value.expose().len(),
             encrypted: kept.unwrap_or_else(|| self.vault.encrypt(&SECRETS.key(&key), value.expose())),
@@ -182,5 +189,4 @@ impl Secrets {
     }
 }
 
-#[cfg(test)]
-golden::tables!(binary: SECRETS);
+node_storage::stored_tables!(binary: SECRETS);

@@ -14,6 +14,7 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
 use node_api::time::{now, rfc3339};
 use node_api::volumes::{VolumeState, VolumeView};
+use node_storage::gate::{self, Action};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -320,6 +321,7 @@ impl Hosting {
 
         match hosted.abandoned_at {
             Some(at) if now().0.saturating_sub(at.0) < ABANDONED_MS => Ok(()),
+            Some(_) if !gate::allows(Action::ExpireData) => Ok(()),
             Some(_) => {
                 drop(turn);
                 self.delete(None, id).await.map(drop)
@@ -340,6 +342,7 @@ impl Hosting {
         let is_due = |hosted: &Hosted| match hosted.status.state {
             _ if is_first || hosted.rent.is_due => true,
             VolumeState::Deleting => now().0.abs_diff(hosted.deleted_at.0) >= DELETE_EVERY_MS,
+            VolumeState::Deleted if !gate::allows(Action::ExpireRecords) => false,
             VolumeState::Deleted => now().0.saturating_sub(hosted.deleted_at.0) >= REMEMBERED_MS,
             _ => false,
         };
@@ -383,5 +386,4 @@ fn busy(error: node_tasks::negotiation::HandleError) -> Reason {
     Reason::new(ReasonCode::Busy, error.to_string())
 }
 
-#[cfg(test)]
-golden::tables!(json: HOSTED_VOLUMES);
+node_storage::stored_tables!(json: HOSTED_VOLUMES);

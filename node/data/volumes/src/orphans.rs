@@ -11,6 +11,7 @@ use cpi::reason::Reason;
 use node_api::time::now;
 use node_api::volumes::VolumeState;
 use node_mesh::{CallError, Endpoint};
+use node_storage::gate::{self, Action};
 use node_storage::internal::restore;
 use node_telemetry::background::{self, Ticks};
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,7 +103,7 @@ impl Volumes {
         let may_be_forgotten = last.is_some_and(|restore| ordered_at(id).0 <= restore.restored_at_ms);
         match status.state {
             VolumeState::Ready if may_be_forgotten => self.adopt(member, id, status, ordered_at(id)).await,
-            VolumeState::Lost => {
+            VolumeState::Lost if gate::allows(Action::RemoveOrphans) => {
                 self.parts.mesh.call(MANAGE, member, &Request::Delete(id)).await.map_err(failed)?.map(drop)
             }
             _ => Ok(()),

@@ -10,6 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use node_api::access::{InvitedUser, NewGrant, NewProjectInvitation, Permission, ProjectInvitation, Rights};
 use node_api::auth::OPERATOR;
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::timestamp;
 use node_http::audited;
 use node_http::caller::Caller;
 use serde::{Deserialize, Serialize};
@@ -64,8 +65,7 @@ impl Directory {
         let given = self.rights_in(&invitation.role, &invitation.project).ok()?;
         let may_grant = held.in_project(&invitation.project).has(Permission::Grant) && held.lacks(&given).is_empty();
         let creates_account = invitation.creates_account && held.region.has(Permission::Users);
-        (may_grant && Timestamp::now() < invitation.expires)
-            .then(|| Invitation { creates_account, ..invitation.clone() })
+        (may_grant && timestamp() < invitation.expires).then(|| Invitation { creates_account, ..invitation.clone() })
     }
 
     /// Finds a usable invitation by its code. A wrong code is audited as a denial.

@@ -9,6 +9,7 @@ use crate::sessions::Started;
 use jiff::{SignedDuration, Timestamp};
 use node_api::auth::{ApiKey, OPERATOR};
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::timestamp;
 use node_http::audited;
 use node_http::caller::Caller;
 use serde::{Deserialize, Serialize};
@@ -50,7 +51,7 @@ pub(crate) struct Links(Mutex<VecDeque<Link>>);
 
 impl Links {
     fn unexpired(&self) -> MutexGuard<'_, VecDeque<Link>> {
-        let (mut links, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Timestamp::now());
+        let (mut links, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), timestamp());
         links.retain(|link| now < link.expires);
         links
     }
@@ -112,7 +113,7 @@ impl Access {
         self.change(&Caller::operator(), |directory| {
             let parent = directory.tokens.get(&issuer.id);
             if let Some(parent) = parent {
-                directory.rights_through(parent, Timestamp::now())?;
+                directory.rights_through(parent, timestamp())?;
                 audited::note("issued_by", &issuer.id);
             } else if !issuer.id.starts_with(KEY_PREFIX) {
                 return Err(ApiError::new(

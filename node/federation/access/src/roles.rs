@@ -5,6 +5,7 @@ use crate::service::{Access, check_holds, check_name, check_text, exists, invali
 use node_api::access::Permission::{self, *};
 use node_api::access::{NewRole, Permissions, Rights, RoleChange, RoleView};
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::timestamp;
 use node_http::caller::Caller;
 
 const BUILT_IN: &[(&str, &str, &[Permission])] = &[
@@ -74,7 +75,7 @@ impl crate::directory::Directory {
     /// Whether a token has `permission`, and its user one of `roles`. A token that lists its permissions never does: the
     /// list cannot name the right that such a role gives.
     fn acts_in_role(&self, token: &Token, roles: &[&str], permission: Permission, project: Option<&str>) -> bool {
-        let Ok(rights) = self.rights_through(token, jiff::Timestamp::now()) else { return false };
+        let Ok(rights) = self.rights_through(token, timestamp()) else { return false };
         let held = project.map_or(rights.region, |project| rights.in_project(project));
         if token.permissions.is_some() || !held.has(permission) {
             return false;

@@ -9,6 +9,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use jiff::Timestamp;
 use node_api::access::{DEFAULT_PROJECT, Rights};
 use node_api::problem::{ApiError, Code, FieldError};
+use node_api::time::internal::timestamp;
 use node_http::authenticate::Authority;
 use node_http::caller::Caller;
 use node_storage::{Table, tables};
@@ -72,6 +73,18 @@ impl Access {
         Ok(Self(Shared::new(Inner { region: region.to_owned(), directory, records, changed, hasher, links })))
     }
 
+    /// The number of projects, with the default one.
+    #[doc(hidden)]
+    pub fn project_count(&self) -> usize {
+        self.read().projects.values().filter(|project| !project.removed).count()
+    }
+
+    /// The number of users.
+    #[doc(hidden)]
+    pub fn user_count(&self) -> usize {
+        self.read().users.len()
+    }
+
     /// The interface that the HTTP middleware uses.
     pub fn authority(&self) -> Arc<dyn Authority> {
         Arc::new(self.clone())
@@ -86,10 +99,10 @@ impl Access {
 
     /// Stores tokens' last uses and removes old tokens, periodically and once more when `stop` is cancelled.
     pub async fn maintain(self, stop: CancellationToken) {
-        let mut since = Timestamp::now();
+        let mut since = timestamp();
         while !stop.is_cancelled() {
             stop.run_until_cancelled(tokio::time::sleep(MAINTAIN_EVERY)).await;
-            let now = Timestamp::now();
+            let now = timestamp();
             match self.change(&Caller::operator(), |directory| Ok((directory.sweep_tokens(since, now), ()))).await {
                 Ok(()) => since = now,
                 Err(error) => tracing::warn!(error = error.detail, "failed to store the last uses of tokens"),
@@ -168,12 +181,12 @@ impl Access {
 
 impl Authority for Access {
     fn authenticate(&self, token: &[u8]) -> Result<Caller, ApiError> {
-        self.read().authenticate(token, Timestamp::now())
+        self.read().authenticate(token, timestamp())
     }
 
     fn rights_of(&self, token_id: &str) -> Option<Rights> {
         let directory = self.read();
-        directory.rights_through(directory.tokens.get(token_id)?, Timestamp::now()).ok()
+        directory.rights_through(directory.tokens.get(token_id)?, timestamp()).ok()
     }
 
     fn changes(&self) -> watch::Receiver<()> {
@@ -240,8 +253,7 @@ pub(crate) fn check_holds(caller: &Caller, rights: &Rights, action: &str) -> Res
 
 /// The current time in whole seconds.
 pub(crate) fn now() -> Timestamp {
-    Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default()
+    Timestamp::from_second(timestamp().as_second()).unwrap_or_default()
 }
 
-#[cfg(test)]
-golden::tables!(json: DIRECTORY, INVITATIONS; binary: SECRETS);
+node_storage::stored_tables!(json: DIRECTORY, INVITATIONS; binary: SECRETS);

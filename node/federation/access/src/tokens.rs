@@ -6,8 +6,10 @@ use jiff::{SignedDuration, Timestamp};
 use node_api::access::{IssuedToken, NewToken, Permission, Rights, TOKEN_PREFIX, TokenView, token_id};
 use node_api::auth::OPERATOR;
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::timestamp;
 use node_http::audited;
 use node_http::caller::{Caller, Credential};
+use node_storage::gate::{self, Action};
 use sha2::{Digest as _, Sha256};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -81,7 +83,7 @@ impl Token {
 
     fn view(&self, id: &str) -> TokenView {
         let last_used = Some(self.last_used.load(Ordering::Relaxed)).filter(|second| *second > 0);
-        let state = match (self.revoked, self.is_active(Timestamp::now())) {
+        let state = match (self.revoked, self.is_active(timestamp())) {
             (Some(_), _) => "revoked",
             (None, false) => "expired",
             (None, true) => "active",
@@ -182,7 +184,9 @@ impl Directory {
     /// The changes that store the uses since `since`, and remove tokens that ended long ago.
     pub fn sweep_tokens(&self, since: Timestamp, now: Timestamp) -> Vec<Change> {
         let change = |(id, token): (&String, &Token)| {
-            if now.duration_since(token.revoked.unwrap_or(token.ends())) > ENDED_KEPT {
+            if now.duration_since(token.revoked.unwrap_or(token.ends())) > ENDED_KEPT
+                && gate::allows(Action::ExpireRecords)
+            {
                 return Some(Change::Token(id.clone(), None));
             }
             let was_used = token.last_used.load(Ordering::Relaxed) >= since.as_second();

@@ -4,6 +4,7 @@ use data_encoding::HEXLOWER;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use jiff::Timestamp;
 use node_api::audit::AuditCheckpoint;
+use node_api::time::internal::timestamp;
 use node_http::audit::CHECKPOINT_FILE;
 use node_http::audit::chain::Head;
 use node_http::audit::reader::if_found;
@@ -29,7 +30,7 @@ pub(crate) fn sign(key: &SigningKey, region: &str, started: Timestamp, head: Hea
         region: region.to_owned(),
         seq: head.seq,
         hash: head.hash,
-        time: Timestamp::now(),
+        time: timestamp(),
         started,
         key: HEXLOWER.encode(key.verifying_key().as_bytes()),
         signature: String::new(),

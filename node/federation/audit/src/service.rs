@@ -11,6 +11,7 @@ use futures::StreamExt as _;
 use jiff::Timestamp;
 use node_api::audit::{AuditCheckpoint, AuditReport, AuditWitness};
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::{system_time, timestamp};
 use node_config::NodeConfig;
 use node_http::audit::reader::LogFile;
 use node_http::audit::{AuditLog, AuditWriter};
@@ -108,7 +109,7 @@ impl Audit {
             folder: config.data.dir.clone(),
             region: config.region.name.to_string(),
             interval: Duration::from_millis(config.audit.checkpoint_interval_ms),
-            started: Timestamp::now(),
+            started: timestamp(),
             covered: AtomicU64::new(0),
             readers: Arc::new(Semaphore::new(READERS_MAX)),
             exports: Arc::new(Semaphore::new(READERS_MAX)),
@@ -128,7 +129,7 @@ impl Audit {
         metrics.on_scrape(move |_| {
             let Some(audit) = weak.upgrade() else { return };
             let (head, written) = audit.log.head().borrow().clone();
-            age.set(written.elapsed().unwrap_or_default().as_secs().cast_signed());
+            age.set(system_time().duration_since(written).unwrap_or_default().as_secs().cast_signed());
             uncovered.set(head.seq.saturating_sub(audit.covered.load(Ordering::Relaxed)).cast_signed());
         });
         Ok((audit, writer))
@@ -181,7 +182,7 @@ impl Audit {
             let (folder, copy) = (self.folder.clone(), checkpoint.clone());
             let saved = spawn_blocking(move || checkpoint::save(&folder, &copy)).await;
             let saved = saved.map_err(io::Error::other).flatten().map_err(|error| error.to_string());
-            let saved = saved.and(self.store.keep(me, checkpoint, Timestamp::now()).await);
+            let saved = saved.and(self.store.keep(me, checkpoint, timestamp()).await);
             (member, saved.map_err(|message| CallError::Refused { member, message }))
         };
         let due: Vec<MemberId> = peers.map(|peer| peer.member).chain([me]).filter(is_due).collect();
@@ -297,7 +298,7 @@ impl Audit {
     async fn respond(&self, from: MemberId, request: Request) -> Result<Option<HeldPage>, String> {
         match request {
             Request::Keep(checkpoint) if self.is_signed_by(&checkpoint, from) => {
-                self.store.keep(from, &checkpoint, Timestamp::now()).await.map(|()| None)
+                self.store.keep(from, &checkpoint, timestamp()).await.map(|()| None)
             }
             Request::Keep(_) => Err("the checkpoint is not signed by the sender".to_owned()),
             Request::List { after } => self.store.page(from, &after, PAGE_ROWS).map(Some).map_err(|it| it.to_string()),

@@ -7,6 +7,7 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
 use jiff::Timestamp;
 use node_api::audit::AuditCheckpoint;
+use node_storage::gate::{self, Action};
 use node_storage::{Table, tables};
 use std::sync::{Mutex, PoisonError};
 
@@ -47,7 +48,7 @@ impl CheckpointStore {
                 return Err("too many restarts in this hour".to_owned());
             }
             let mut batch = RecordBatch::default();
-            if rows.is_empty() {
+            if rows.is_empty() && gate::allows(Action::ExpireRecords) {
                 let expired = hours(0, hour.saturating_sub(self.retention_hours));
                 expired.delete(&mut batch).map_err(|error| error.to_string())?;
             }
@@ -71,5 +72,4 @@ impl CheckpointStore {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: CHECKPOINTS);
+node_storage::stored_tables!(json: CHECKPOINTS);

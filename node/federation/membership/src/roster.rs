@@ -90,7 +90,7 @@ fn refresh(
     let Some(summary) = reader.summary() else { return };
     let by_votes = Arc::clone(&statuses.borrow_and_update());
     // Registry time advances only on writes, so also consult the wall clock.
-    let now = summary.time.max(Timestamp(jiff::Timestamp::now().as_millisecond().unsigned_abs()));
+    let now = summary.time.max(node_api::time::now());
     if let Some((revision, votes, expiry, was_admitted)) = &*seen
         && *was_admitted == is_admitted
         && *revision == summary.members_revision

@@ -21,6 +21,7 @@ use node_api::members::{
     MotionView, PolicyMotionView, PolicyRequest, PolicyView, RecoveryView,
 };
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::timestamp;
 use node_http::ports::MemberPort;
 use node_mesh::{MeshHandle, PeerView};
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,7 +114,7 @@ impl MemberService {
             Some(peer) if peer.connected => "connected",
             _ => "away",
         };
-        let now = Timestamp(jiff::Timestamp::now().as_millisecond().unsigned_abs());
+        let now = node_api::time::now();
         let own = self.own.as_ref().filter(|_| record.member == self.me);
         let proposals = seen.proposals.iter().filter(|open| open.motion.about() == Some(record.member));
         MemberView {
@@ -310,7 +311,7 @@ fn at(at: Timestamp) -> Option<String> {
 }
 
 fn ago(ms: u64) -> Option<String> {
-    let now = jiff::Timestamp::now().as_millisecond();
+    let now = timestamp().as_millisecond();
     jiff::Timestamp::from_millisecond(now.saturating_sub_unsigned(ms)).ok().map(|at| at.to_string())
 }
 

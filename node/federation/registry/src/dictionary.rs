@@ -32,6 +32,7 @@ use cpi::dictionary::{Dictionary, LoadDictionaryError};
 use cpi::ids::ContentDigest;
 use node_api::identifiers::ReleaseView;
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::timestamp;
 use node_api::time::rfc3339;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -79,7 +80,7 @@ impl DictionaryService {
 
     /// The UTC date used to check the validity of codes in requests. The registry's `apply` never uses it.
     pub fn today(&self) -> jiff::civil::Date {
-        jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC).date()
+        timestamp().to_zoned_datetime(jiff::tz::TimeZone::UTC).date()
     }
 
     /// Loads the registry's active release if it differs from the loaded one, and then returns its number.

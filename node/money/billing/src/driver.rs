@@ -18,9 +18,11 @@ use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::MemberId;
 use node_api::access::DEFAULT_PROJECT;
+use node_api::time::internal::read;
 use node_config::NodeConfig;
 use node_membership::known::KnownMembers;
 use node_mesh::{MeshHandle, StreamClass};
+use node_storage::gate::{self, Action};
 use node_supply::operations::service::OperationService;
 use node_tasks::negotiation::{NegotiationHandle, TaskReadModel};
 use node_telemetry::background;
@@ -132,6 +134,10 @@ pub(crate) fn start_driver(
         let mut billing = Billing::open(identity, settings, store.clone())?;
         // Statements that fall due in the replay need the tariffs.
         billing.set_tariffs(queue.queued_tariffs());
+        if !gate::allows(Action::CloseMonth) {
+            billing.pause_closing(true);
+            billing.doubt_absence();
+        }
         backlog::replay(&mut billing, &store)?;
         billing.note_extended_leases(crate::planned_stop::take(&store.records));
         let unsent = Unsent::default();
@@ -198,9 +204,15 @@ async fn drive(
         };
         let inbox = Arc::clone(&driver.inbox);
         let wait = async move {
+            let filled = async {
+                tokio::select! {
+                    () = inbox.filled.notified() => {}
+                    () = inbox.watch_steps() => {}
+                }
+            };
             match pause {
-                Some(pause) => drop(tokio::time::timeout(pause.min(SLEEP_MAX), inbox.filled.notified()).await),
-                None => inbox.filled.notified().await,
+                Some(pause) => drop(tokio::time::timeout(pause.min(SLEEP_MAX), filled).await),
+                None => filled.await,
             }
             tokio::time::sleep(GATHER).await;
         };
@@ -239,12 +251,18 @@ impl Driver {
     fn tick(&mut self) -> Result<(), StoreError> {
         // The state machine takes no input until its last commit is stored.
         self.flush()?;
+        let may_close = gate::allows(Action::CloseMonth);
         // Read the clock first, so that no observation of a later tick is older than this tick's meter readings.
-        let now = now();
+        let began = read();
+        let (inputs, steps_ms) = self.inbox.take_with_steps();
+        let now = Timestamp(began.now_ms.saturating_add_signed(steps_ms - began.steps_ms));
+
         let mut reads = Vec::new();
-        for input in self.inbox.take() {
+        for input in inputs {
             self.handle(input, &mut reads);
         }
+        // Only now, because the step that opened the gate is among the inputs.
+        self.billing.pause_closing(!may_close);
         if self.billing.poll_timeout().is_some()
             && let Err(error) = self.billing.handle_timeout(now)
         {
@@ -252,7 +270,13 @@ impl Driver {
         }
         self.unsent.commit = self.billing.commit(now);
         let written = self.flush();
-        reads.into_iter().for_each(|read| read(&mut self.billing));
+
+        // Budgets must not be judged by a time whose step the meters have yet to follow.
+        if read().steps_ms == steps_ms {
+            reads.into_iter().for_each(|read| read(&mut self.billing));
+        } else {
+            self.inbox.append(|push| reads.into_iter().for_each(|read| push(Input::Read(read))));
+        }
         written
     }
 
@@ -282,12 +306,21 @@ impl Driver {
             }
             Input::Tariffs(tariffs) => self.billing.set_tariffs(tariffs),
             Input::Read(read) => reads.push(read),
+            Input::Stepped(step_ms) => {
+                if let Err(error) = self.billing.note_step(step_ms) {
+                    tracing::error!(%error, step_ms, "failed to move the meters of machines by a step of the clock");
+                }
+            }
             Input::Decided(decision, reply) => {
                 let result = match decision {
                     Decision::Correct(run, amount, note) => self.billing.correct(now(), run, amount, &note),
                     Decision::Approve(run, amount) => self.billing.approve(run, &amount),
                     Decision::EndPeriod(run) => self.billing.end_period(run),
-                    Decision::Rent(volume, rental, periods) => {
+                    Decision::Rent(volume, rental, mut periods) => {
+                        // A period never ends before it began, which is in the future after a step back.
+                        for period in &mut periods {
+                            period.ended_at = period.ended_at.map(|at| at.min(now()));
+                        }
                         periods.iter().try_for_each(|it| self.billing.rent(volume, &rental, it)).map_err(Into::into)
                     }
                     Decision::Recover(recover) => recover(&mut self.billing),

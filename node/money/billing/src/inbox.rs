@@ -17,15 +17,18 @@ use consensus_core::negotiation::{
 };
 use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
+use node_api::time::internal::read;
 pub(crate) use node_api::time::now;
 use node_tasks::observer::RunObserver;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 /// Maximum number of queued inputs: many seconds of placement at its highest rate.
 const INPUTS_MAX: usize = 1 << 19;
 /// Maximum queued messages and their total size. Providers repeat what is dropped.
 const FRAMES_MAX: (usize, usize) = (4_096, 32 << 20);
+const STEP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An operator's decision.
 pub(crate) enum Decision {
@@ -60,6 +63,8 @@ pub(crate) enum Input {
     Decided(Decision, Reply),
     Tariffs(Tariffs),
     Read(Read),
+    /// The node's time has stepped by this many milliseconds. It precedes all inputs from after the step.
+    Stepped(i64),
 }
 
 #[derive(Default)]
@@ -69,6 +74,17 @@ struct Queue {
     frame_bytes: usize,
     dropped: usize,
     is_closed: bool,
+    /// The sum of the steps of the node's time that have been queued, or came before this inbox.
+    steps_ms: i64,
+}
+
+impl Queue {
+    fn follow_steps(&mut self, steps_ms: i64) {
+        let step_ms = steps_ms - std::mem::replace(&mut self.steps_ms, steps_ms);
+        if step_ms != 0 {
+            self.inputs.push(Input::Stepped(step_ms));
+        }
+    }
 }
 
 /// The inputs of billing. It exists before placement starts, so that it misses no run.
@@ -83,7 +99,13 @@ pub struct Inbox {
 impl Inbox {
     /// An empty inbox of member `me`.
     pub fn new(me: MemberId) -> Arc<Self> {
-        Arc::new(Self { me, queue: Shared::default(), uncommitted: Shared::default(), filled: Notify::new() })
+        let queue = Queue { steps_ms: read().steps_ms, ..Queue::default() };
+        Arc::new(Self {
+            me,
+            queue: Shared::new(Mutex::new(queue)),
+            uncommitted: Shared::default(),
+            filled: Notify::new(),
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
@@ -97,11 +119,20 @@ impl Inbox {
             return;
         }
         let was_empty = queue.inputs.is_empty();
+        queue.follow_steps(read().steps_ms);
         produce(&mut |input| {
             if queue.inputs.len() < INPUTS_MAX { queue.inputs.push(input) } else { queue.dropped += 1 }
         });
         if was_empty && !queue.inputs.is_empty() {
             self.filled.notify_one();
+        }
+    }
+
+    /// Queues a step of the node's time although no input follows, so that the open runs are moved before a crash.
+    pub(crate) async fn watch_steps(&self) {
+        loop {
+            node_telemetry::background::pause(STEP_POLL_INTERVAL).await;
+            self.append(|_| {});
         }
     }
 
@@ -130,9 +161,15 @@ impl Inbox {
 
     /// Removes all inputs, oldest first.
     pub(crate) fn take(&self) -> Vec<Input> {
-        let Queue { inputs, dropped, .. } = {
+        self.take_with_steps().0
+    }
+
+    /// Like [`Self::take`], and also returns the sum of the steps of the node's time up to the last of the inputs.
+    pub(crate) fn take_with_steps(&self) -> (Vec<Input>, i64) {
+        let Queue { inputs, dropped, steps_ms, .. } = {
             let mut queue = self.lock();
-            let empty = Queue { is_closed: queue.is_closed, ..Queue::default() };
+            queue.follow_steps(read().steps_ms);
+            let empty = Queue { is_closed: queue.is_closed, steps_ms: queue.steps_ms, ..Queue::default() };
             std::mem::replace(&mut *queue, empty)
         };
         if dropped > 0 {
@@ -146,7 +183,7 @@ impl Inbox {
             _ => None,
         });
         self.uncommitted.lock().unwrap_or_else(PoisonError::into_inner).extend(observed);
-        inputs
+        (inputs, steps_ms)
     }
 
     /// Removes the observations of runs that [`Self::take`] has returned since the last call.

@@ -6,6 +6,7 @@ use consensus_credit::{Evidence, Subject};
 use node_api::partners::PartnerState;
 use node_api::problem::ApiError;
 use node_billing::evidence::QUEUE;
+use node_storage::gate::{self, Action};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -28,7 +29,7 @@ impl Credit {
                 self.parts.queue.observer().outage(at);
             }
             last_tick = at;
-            if pruned.is_none_or(|pruned| pruned.elapsed() >= PRUNE_EVERY) {
+            if pruned.is_none_or(|pruned| pruned.elapsed() >= PRUNE_EVERY) && gate::allows(Action::ExpireRecords) {
                 Self::warn_on("remove old records", self.change(|_, draft| draft.prune()).await);
                 pruned = Some(Instant::now());
             }

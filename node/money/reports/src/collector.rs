@@ -13,6 +13,7 @@ use cpi::dictionary::Dictionary;
 use cpi::ids::TaskId;
 use node_api::access::Owner;
 use node_api::products::Product;
+use node_storage::gate::{self, Action};
 use node_storage::{Key, Table, tables};
 use node_tasks::negotiation::{TaskEntry, TaskReadModel};
 use std::collections::BTreeMap;
@@ -65,7 +66,9 @@ impl Collector {
                 MORE_SITES.set(&mut batch, &(number as u32), parts.get(number));
             }
         }
-        self.rollups.prune(now_ms / 1000, &mut batch)?;
+        if gate::allows(Action::ExpireRecords) {
+            self.rollups.prune(now_ms / 1000, &mut batch)?;
+        }
         self.rollups.add(additions, batch)
     }
 
@@ -249,5 +252,4 @@ fn totals(receipt: &Receipt, mark: &Mark, g_per_kwh: Option<u32>) -> impl Iterat
     .chain(measures.map(move |(_, figure)| (figure, measure.and_then(|of| of.micro).map(i128::from), billed_ms)))
 }
 
-#[cfg(test)]
-golden::tables!(binary: SITES, MORE_SITES, TASKS, RECEIPTS);
+node_storage::stored_tables!(binary: SITES, MORE_SITES, TASKS, RECEIPTS);

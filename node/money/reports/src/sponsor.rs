@@ -8,6 +8,7 @@ use consensus_core::time::Timestamp;
 use consensus_store::StoreError;
 use jiff::civil::Date;
 use node_api::problem::{ApiError, Code, FieldError};
+use node_api::time::internal::timestamp;
 use node_api::time::rfc3339;
 use node_billing::Accounts;
 use node_http::caller::Caller;
@@ -155,7 +156,7 @@ impl Reports {
         if amount_micro == 0 {
             return Err(invalid("amount_micro", "the amount is zero"));
         }
-        let today = self.parts.time_zone.to_datetime(jiff::Timestamp::now()).date();
+        let today = self.parts.time_zone.to_datetime(timestamp()).date();
         let day = paid_on.map_or(Some(today), |text| text.parse::<Date>().ok());
         let day = day.filter(|day| day.year() >= 2000 && *day <= today);
         let day = day.ok_or_else(|| invalid("paid_on", format!("expected a date from 2000-01-01 to {today}")))?;
@@ -202,8 +203,7 @@ impl Reports {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: MARGINS, PAYOUTS);
+node_storage::stored_tables!(json: MARGINS, PAYOUTS);
 
 #[cfg(test)]
 mod tests {

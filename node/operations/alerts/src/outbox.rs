@@ -8,6 +8,7 @@ use consensus_store::{RecordBatch, StoreError};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use jiff::Timestamp;
 use node_api::alerts::AlertDelivery;
+use node_api::time::internal::timestamp;
 use node_storage::{Table, tables};
 use node_webhook::{Backoff, Failure, GIVE_UP, TEXT_BYTES_MAX, plain_text};
 use serde::{Deserialize, Serialize};
@@ -75,7 +76,7 @@ impl Alerts {
         text: &str,
         json: &impl Serialize,
     ) {
-        let queued_at = Timestamp::now();
+        let queued_at = timestamp();
         let key = format!("{webhook}\n{:020}.{:08x}", queued_at.as_nanosecond(), rand::random::<u32>());
         let (text, json) = (self.headed(text), serde_json::to_string(json).expect("plain data"));
         OUTBOX.put(batch, &key, &Message { webhook, queued_at, text, json, alert });
@@ -138,7 +139,7 @@ impl Alerts {
                 }
                 Err(failure) => failure,
             };
-            let (webhook, now) = (&message.webhook, Timestamp::now());
+            let (webhook, now) = (&message.webhook, timestamp());
             let expired = page.partition_point(|(_, one)| now.duration_since(one.queued_at).unsigned_abs() > GIVE_UP);
             if expired > 0 {
                 self.settle(&page[..expired], AlertDelivery::Failed, Some(&failure)).await?;
@@ -203,8 +204,7 @@ impl Alerts {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: OUTBOX);
+node_storage::stored_tables!(json: OUTBOX);
 
 #[cfg(test)]
 mod tests {

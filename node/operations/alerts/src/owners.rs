@@ -3,8 +3,8 @@
 use crate::service::text_of;
 use crate::{Alerts, NewAlert, Webhook};
 use consensus_store::RecordBatch;
-use jiff::Timestamp;
 use node_api::alerts::{AffectedTask, AlertDetails};
+use node_api::time::internal::timestamp;
 use std::collections::BTreeSet;
 
 /// The secrets of a project that hold its webhook and its mail addresses.
@@ -42,7 +42,7 @@ impl Alerts {
         let kind = event.kind;
 
         let mut table = self.table();
-        let id = table.record(event, Timestamp::now()).id;
+        let id = table.record(event, timestamp()).id;
         if let Some(row) = table.row_mut(id).filter(|row| row.alert.count == 1) {
             row.project = Some(project.to_owned());
             self.report(&mut table, kind, id);

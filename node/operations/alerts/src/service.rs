@@ -6,9 +6,9 @@ use crate::{Fault, OwnerChannels, Webhook};
 use adapter_contract::vault::Vault;
 use consensus_core::internal::Shared;
 use consensus_store::{RecordBatch, Records, StoreError};
-use jiff::Timestamp;
 use node_api::alerts::{AlertDelivery, AlertDetails, AlertState, AlertView, NewAlert};
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::timestamp;
 use node_config::NodeConfig;
 use node_telemetry::metrics::Metrics;
 use node_webhook::Notify;
@@ -87,7 +87,7 @@ impl Alerts {
     /// Reports an event. It waits for neither the disk nor the webhook, and a repeat only updates memory.
     pub fn raise(&self, event: NewAlert) {
         let (kind, mut table) = (event.kind, self.table());
-        let AlertView { id, count, .. } = *table.record(event, Timestamp::now());
+        let AlertView { id, count, .. } = *table.record(event, timestamp());
         if count == 1 {
             self.report(&mut table, kind, id);
         }
@@ -99,7 +99,7 @@ impl Alerts {
         self.0.faults.get_or_create(&[("kind", kind)]).set(faults.len() as i64);
 
         let mut table = self.table();
-        for id in table.observe(kind, delays, faults, period, Timestamp::now()) {
+        for id in table.observe(kind, delays, faults, period, timestamp()) {
             self.report(&mut table, kind, id);
         }
     }
@@ -173,7 +173,7 @@ impl Alerts {
             let alert = table.get_mut(id).ok_or_else(|| missing(id))?;
             alert.state = AlertState::Acknowledged;
             alert.acknowledged_by.get_or_insert_with(|| user.to_owned());
-            alert.acknowledged_at.get_or_insert_with(|| format!("{:.0}", Timestamp::now()));
+            alert.acknowledged_at.get_or_insert_with(|| format!("{:.0}", timestamp()));
             table.details(id).ok_or_else(|| missing(id))
         })
         .await

@@ -11,6 +11,7 @@
 
 use crate::error::{BackupError, at};
 use adapter_files::store::Hasher;
+use node_api::time::internal::timestamp;
 use serde::{Deserialize, Serialize};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -110,7 +111,7 @@ impl<W: Write> Writer<W> {
         header.set_entry_type(tar::EntryType::Regular);
         header.set_size(size);
         header.set_mode(mode);
-        header.set_mtime(jiff::Timestamp::now().as_second().unsigned_abs());
+        header.set_mtime(timestamp().as_second().unsigned_abs());
         header.set_cksum();
         self.out.write_all(header.as_bytes()).map_err(BackupError::Write)?;
         begin_entry(&mut self.hash, name, size);

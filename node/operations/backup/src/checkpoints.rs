@@ -4,13 +4,15 @@ use crate::archive::{CONFIG, REGISTRY};
 use crate::error::{BackupError, at};
 use consensus_raft::RegistryHandle;
 use consensus_store::Records;
+use node_api::time::internal::system_ms;
 use node_config::internal::Config;
 use node_config::{AddedKeys, NodeConfig};
+use node_storage::gate::{self, Action};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The folder of checkpoints in the data folder.
 pub(crate) const FOLDER: &str = "checkpoints";
@@ -99,9 +101,15 @@ fn link_files(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn remove_old(parent: &Path) {
+    if !gate::allows(Action::ExpireFiles) {
+        return;
+    }
+
+    // The kernel dates the folders by the system's clock.
+    let now = UNIX_EPOCH + Duration::from_millis(system_ms());
     for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
         let modified = entry.metadata().and_then(|metadata| metadata.modified());
-        if modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > AGE_MAX)) {
+        if modified.is_ok_and(|at| now.duration_since(at).is_ok_and(|age| age > AGE_MAX)) {
             // A failure is retried at the next backup.
             let _ = std::fs::remove_dir_all(entry.path());
         }

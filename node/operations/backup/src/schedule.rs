@@ -1,7 +1,7 @@
 //! Makes backups on a schedule, and raises alerts about old and failed ones.
 
 use crate::archive::{CONFIG, REGISTRY};
-use crate::create::{Sources, create_file};
+use crate::create::{Sources, create_file, has_engine};
 use crate::error::{BackupError, at};
 use crate::escrow::Depositor;
 use crate::last::LastBackup;
@@ -11,7 +11,9 @@ use cpi::ids::MemberId;
 use jiff::Timestamp;
 use node_alerts::{Alerts, Fault};
 use node_api::backups::BackupStatus;
+use node_api::time::internal::timestamp;
 use node_config::internal::{BackupSection, Config};
+use node_storage::gate::{self, Action};
 use node_telemetry::background;
 use node_telemetry::internal::spawn_blocking;
 use node_telemetry::metrics::Metrics;
@@ -56,7 +58,7 @@ pub struct Schedule {
 
 /// A time in the future counts too, so that a wrong clock cannot end the schedule.
 fn age_s(time: Timestamp) -> u64 {
-    Timestamp::now().as_second().abs_diff(time.as_second())
+    timestamp().as_second().abs_diff(time.as_second())
 }
 
 fn age_max_s(section: &BackupSection) -> u64 {
@@ -70,7 +72,7 @@ fn age_max_s(section: &BackupSection) -> u64 {
 impl Schedule {
     /// `signing_key` is this node's public one.
     pub fn new(checkpoints: Checkpoints, depositor: Depositor, me: MemberId, signing_key: [u8; 32]) -> Self {
-        Self { checkpoints, depositor, me, signing_key, started_at: Timestamp::now(), error: Arc::default() }
+        Self { checkpoints, depositor, me, signing_key, started_at: timestamp(), error: Arc::default() }
     }
 
     /// Makes the scheduled backups and watches all, until `stop` is cancelled.
@@ -170,7 +172,7 @@ fn write(config: &Config, checkpoint: &Path) -> Result<(), ScheduleError> {
     }
 
     // The chunks in an engine are useless without their lists, which are among the artifacts.
-    let artifacts = config.backup.artifacts || !config.storage.url.is_empty();
+    let artifacts = config.backup.artifacts || !config.storage.url.is_empty() || has_engine(&config.data.dir);
     if artifacts && could_fill_data_disk(&folder, &config.data.dir).map_err(at(&folder))? {
         return Err(ScheduleError::SameDisk);
     }
@@ -190,13 +192,18 @@ fn write(config: &Config, checkpoint: &Path) -> Result<(), ScheduleError> {
         vault_key,
         artifacts,
     };
-    let file = folder.join(format!("{region}-{}.tar", Timestamp::now().strftime(TIME_FORMAT)));
+    let file = folder.join(format!("{region}-{}.tar", timestamp().strftime(TIME_FORMAT)));
     let summary = create_file(&sources, &file)?;
 
     let written = BufReader::new(File::open(&file).map_err(at(&file))?);
     Backup::open(written).and_then(Backup::verify).inspect_err(|_| drop(std::fs::remove_file(&file)))?;
     LastBackup::store(&sources, &summary, Some(&file))?;
     tracing::info!(file = %file.display(), bytes = summary.bytes, "wrote a backup");
+
+    // The next backup makes up for a rotation that must wait.
+    if !gate::allows(Action::ExpireRecords) {
+        return Ok(());
+    }
 
     let older = list(&folder, region)?.into_iter().filter(|other| other.path != file);
     for old in older.skip(config.backup.keep.saturating_sub(1) as usize) {

@@ -4,6 +4,7 @@ use crate::relay::{Relay, SendError, SetupError, is_address};
 use consensus_store::{RecordBatch, Records, StoreError};
 use jiff::{SignedDuration, Timestamp};
 use node_alerts::{Alerts, NewAlert};
+use node_api::time::internal::timestamp;
 use node_config::MailSection;
 use node_storage::{Table, tables};
 use node_telemetry::metrics::Metrics;
@@ -45,7 +46,7 @@ pub(crate) struct Queued {
 
 impl Queued {
     pub(crate) fn new(to: &str, subject: &str, body: &str) -> Self {
-        let queued_at = Timestamp::now();
+        let queued_at = timestamp();
         let id = format!("{:018}.{:016x}", queued_at.as_microsecond(), rand::random::<u64>());
         Self { id, queued_at, to: to.to_owned(), subject: subject.to_owned(), body: body.to_owned() }
     }
@@ -141,7 +142,7 @@ impl Mailer {
             count("sent");
             return Ok(());
         };
-        let (age, to) = (Timestamp::now().duration_since(mail.queued_at), &mail.to);
+        let (age, to) = (timestamp().duration_since(mail.queued_at), &mail.to);
         let next_step = format!("Check the address and `[mail]`, then run `causeway mail test {to}`.");
         if matches!(error, SendError::Rejected(_)) || age > GIVE_UP {
             count("dropped");
@@ -171,5 +172,4 @@ impl Mailer {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: OUTBOX);
+node_storage::stored_tables!(json: OUTBOX);

@@ -5,6 +5,7 @@ use crate::layout::{Layout, create_folder, found};
 use crate::link::Secret;
 use adapter_contract::vault::replace_file;
 use consensus_core::pair::State;
+use node_api::time::internal::timestamp;
 use serde::{Deserialize, Serialize};
 use std::io;
 
@@ -51,6 +52,6 @@ impl Stored {
     }
 
     pub fn valid_invitation(&self) -> Option<Secret> {
-        self.invitation.clone().filter(|(_, until)| *until > jiff::Timestamp::now()).map(|(secret, _)| secret)
+        self.invitation.clone().filter(|(_, until)| *until > timestamp()).map(|(secret, _)| secret)
     }
 }

@@ -7,7 +7,7 @@ use node_config::is_guarded;
 use reqwest::{StatusCode, Url};
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// Timeout for one request, and the longest wait for its turn.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
@@ -93,7 +93,7 @@ impl Sender {
     /// Posts `text` to a chat service, or `json` to any other receiver, once.
     pub async fn post(&self, receiver: &Receiver, text: &str, json: &[u8]) -> Result<(), Failure> {
         let (mut url, secret) = (receiver.url.clone(), receiver.secret.as_ref().map(Secret::expose));
-        let (chat, now) = (Chat::of(&url), SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+        let (chat, now) = (Chat::of(&url), Duration::from_millis(node_api::time::now_ms()));
         let request = if let Some(chat) = chat {
             tokio::time::sleep(self.take_turn(&url, chat.interval())?).await;
             let body = chat.request(&mut url, text, secret, now);

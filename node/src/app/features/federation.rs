@@ -69,10 +69,11 @@ pub(super) async fn members(app: &mut App) -> anyhow::Result<()> {
 
 pub(super) async fn admission(app: &mut App) -> anyhow::Result<()> {
     let registry = Arc::new(app.registry.clone());
-    let invitations = Invitations::open(app.me, app.records.clone(), app.signer.clone(), registry.clone(), parts::wall);
+    let invitations =
+        Invitations::open(app.me, app.records.clone(), app.signer.clone(), registry.clone(), node_api::time::now);
     let invitations = app.provide(Arc::new(invitations.context("reading this member's invitations")?));
     let (genesis, key) = (app.membership.genesis.clone(), app.identity.transport_key());
-    let admission = AdmissionHandler::new(app.me, genesis, key, app.signer.clone(), registry, parts::wall);
+    let admission = AdmissionHandler::new(app.me, genesis, key, app.signer.clone(), registry, node_api::time::now);
     let admission = Arc::new(admission.with_invitations(invitations));
     let witness = Arc::new(WitnessHandler::new(app.registry.clone(), admission.clone()));
     app.late.join.set(Arc::new(ConsentHandler::new(app.me, app.registry.clone(), app.get()?, witness)));

@@ -8,6 +8,7 @@ use node_backup::internal::{Depositor, Holder, Schedule};
 use node_billing::{Accounts, Bookings};
 use node_membership::roster::Members;
 use node_registry::dictionary::DictionaryService;
+use node_storage::gate::{self, Action};
 use node_tasks::records::TaskRecords;
 use node_telemetry::background;
 use std::sync::Arc;
@@ -19,6 +20,8 @@ pub(super) async fn escrow(app: &mut App) -> anyhow::Result<()> {
 
     let state = (holder, app.get::<Members>()?);
     background::every("escrow_expiry", Duration::from_secs(60), &app.stop, state, |(holder, members)| async move {
+        gate::wait(Action::RemoveOrphans).await;
+
         let records = members.borrow().clone();
         let mut expelled = records.iter().filter(|record| record.standing == Standing::Expelled);
         expelled.try_for_each(|record| holder.forget(record.member))

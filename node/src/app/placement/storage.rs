@@ -2,14 +2,16 @@
 
 use consensus_core::negotiation::HostInput;
 use consensus_store::Records;
+use node_api::time::internal::system_time;
 use node_artifacts::internal::Upkeep;
 use node_artifacts::{ArtifactStore, Retention};
+use node_storage::gate::{self, Action};
 use node_storage::internal::restore::is_catching_up;
 use node_tasks::negotiation::{NegotiationHandle, TaskReadModel};
 use node_telemetry::background;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{JoinError, spawn_blocking};
 use tokio_util::sync::CancellationToken;
@@ -59,7 +61,9 @@ pub(super) fn keep_chunks(store: &ArtifactStore, records: &Records, stop: &Cance
 pub(super) async fn collect(
     (store, tasks, retention): (ArtifactStore, Arc<TaskReadModel>, Retention),
 ) -> Result<(), JoinError> {
-    let collect = move || store.collect_except(SystemTime::now(), retention, |run| tasks.is_leased(run));
+    gate::wait(Action::ExpireFiles).await;
+
+    let collect = move || store.collect_except(system_time(), retention, |run| tasks.is_leased(run));
     match spawn_blocking(collect).await? {
         Ok(0) => {}
         Ok(removed) => tracing::info!(removed, "removed expired artifacts"),

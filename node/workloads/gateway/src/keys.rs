@@ -9,6 +9,8 @@ use http::StatusCode;
 use jiff::Timestamp;
 use node_api::gateway::{KEY_PREFIX, ServiceKeyView};
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::timestamp;
+use node_storage::gate::{self, Action};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -86,11 +88,11 @@ impl Key {
 
     /// `None` if it does not expire.
     pub fn time_left(&self) -> Option<Duration> {
-        self.expires_at.map(|at| Duration::try_from(at.duration_since(Timestamp::now())).unwrap_or_default())
+        self.expires_at.map(|at| Duration::try_from(at.duration_since(timestamp())).unwrap_or_default())
     }
 
     pub fn check_expiry(&self) -> Result<(), Rejection> {
-        let Some(at) = self.expires_at.filter(|at| *at <= Timestamp::now()) else { return Ok(()) };
+        let Some(at) = self.expires_at.filter(|at| *at <= timestamp()) else { return Ok(()) };
         Err(Rejection::new(StatusCode::UNAUTHORIZED, "invalid_api_key", format!("key {} expired at {at}", self.name)))
     }
 
@@ -190,10 +192,11 @@ impl Keys {
 
     /// Removes the key `name` if it has expired, and any other a while after that. Until then, callers learn why it fails.
     async fn remove_expired(&self, service: &str, name: &str) -> Result<(), ApiError> {
-        let now = Timestamp::now();
+        let now = timestamp();
         let is_due = |key: &Key| {
             let kept_s = if key.name == name { 0 } else { EXPIRED_KEPT_S };
             key.service == service
+                && (key.name == name || gate::allows(Action::ExpireRecords))
                 && key.expires_at.is_some_and(|at| at <= now && now.as_second() - at.as_second() >= kept_s)
         };
         let due: Vec<String> =
@@ -235,8 +238,7 @@ impl Keys {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: KEYS);
+node_storage::stored_tables!(json: KEYS);
 
 #[cfg(test)]
 mod tests {

@@ -3,6 +3,7 @@
 use crate::call::{Outcome, Report};
 use jiff::Timestamp;
 use node_api::gateway::{Traffic, TrafficPoint};
+use node_api::time::internal::timestamp;
 use node_telemetry::metrics::{self, Direction, Metrics, State};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -79,7 +80,7 @@ pub(crate) struct History(VecDeque<Step>);
 
 impl History {
     fn current(&mut self) -> &mut Step {
-        let began_s = Timestamp::now().as_second() / STEP_S * STEP_S;
+        let began_s = timestamp().as_second() / STEP_S * STEP_S;
         if self.0.back().is_none_or(|last| last.began_s < began_s) {
             if self.0.len() == STEPS_MAX {
                 self.0.pop_front();

@@ -5,6 +5,7 @@ use adapter_contract::sync::lock;
 use consensus_store::{RecordBatch, Records, StoreError};
 use jiff::Timestamp;
 use node_api::gateway::{ServiceUsage, UsageCounts};
+use node_api::time::internal::timestamp;
 use node_storage::{Table, tables};
 use node_telemetry::background::Ticks;
 use std::collections::BTreeMap;
@@ -19,11 +20,11 @@ const STORE_EVERY: Duration = Duration::from_secs(2);
 const DAY_S: i64 = 24 * 3600;
 
 fn today() -> u32 {
-    (Timestamp::now().as_second() / DAY_S) as u32
+    (timestamp().as_second() / DAY_S) as u32
 }
 
 pub(crate) fn seconds_to_midnight() -> u64 {
-    (DAY_S - Timestamp::now().as_second() % DAY_S).unsigned_abs()
+    (DAY_S - timestamp().as_second() % DAY_S).unsigned_abs()
 }
 
 /// One caller's counts at one service, of the day on which its requests began.
@@ -115,5 +116,4 @@ impl Accounts {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: USAGE);
+node_storage::stored_tables!(json: USAGE);

@@ -4,6 +4,7 @@ use crate::executor::RunExecutor;
 use crate::job::{Done, Phase};
 use adapter_contract::contract::{Adapter, RunKey, RunState, RunStatus};
 use node_artifacts::PinOwner;
+use node_storage::gate::{self, Action};
 use node_telemetry::internal::{spawn_blocking, spawn_task};
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +115,7 @@ impl RunExecutor {
 
     /// Cancels and removes orphaned runs in all backends. Runs once, `UNCLAIMED_KEPT` after startup.
     pub(super) fn sweep(&mut self) {
-        if self.swept || self.begun.elapsed() < UNCLAIMED_KEPT {
+        if self.swept || self.begun.elapsed() < UNCLAIMED_KEPT || !gate::allows(Action::RemoveOrphans) {
             return;
         }
         self.swept = true;

@@ -3,6 +3,7 @@
 use consensus_core::negotiation::{Negotiator, QueueHistory};
 use consensus_core::time::Timestamp;
 use consensus_store::Records;
+use node_api::time::now;
 use node_storage::{Table, tables};
 use node_tasks::negotiation::NegotiationHandle;
 use serde::{Deserialize, Serialize};
@@ -17,10 +18,6 @@ const PAUSE_PER_ENTRY: Duration = Duration::from_millis(5);
 struct Row {
     at: Timestamp,
     history: QueueHistory,
-}
-
-fn now() -> Timestamp {
-    Timestamp(jiff::Timestamp::now().as_millisecond().unsigned_abs())
 }
 
 /// Reads the stored history. Apply the result to the negotiator before its first input.
@@ -47,5 +44,4 @@ pub async fn keep_history(records: Records, negotiation: NegotiationHandle) {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: HISTORY);
+node_storage::stored_tables!(json: HISTORY);

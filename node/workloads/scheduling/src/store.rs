@@ -4,6 +4,7 @@ use consensus_core::negotiation::{CreditPolicy, Policy, Weights};
 use consensus_store::{Records, StoreError};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::scheduling::{SchedulingPolicy, SchedulingView, SchedulingWeights, with_settings};
+use node_api::time::internal::timestamp;
 use node_config::{NegotiationSection, NodeConfig, WeightsSection};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
@@ -88,7 +89,7 @@ impl StoredPolicy {
         let overrides = policy.differences(&policy_of(&self.file.negotiation));
         let current = with_settings(&self.file.negotiation, &overrides)
             .map_err(|error| ApiError::new(Code::Invalid, error.to_string()))?;
-        let updated_at = Some(jiff::Timestamp::now());
+        let updated_at = Some(timestamp());
         let row = Row { revision: self.row.revision + 1, overrides, updated_at, updated_by: Some(user.to_owned()) };
         let revised = Self { current, row, ..self.clone() };
         let mut errors = node_config::validate(&revised.config()).into_iter().filter_map(|problem| {
@@ -192,5 +193,4 @@ fn policy_of(section: &NegotiationSection) -> SchedulingPolicy {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: POLICY);
+node_storage::stored_tables!(json: POLICY);

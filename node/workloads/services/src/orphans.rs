@@ -9,6 +9,7 @@ use consensus_core::negotiation::TaskRecord;
 use consensus_core::negotiation::recovery::UNVERIFIED_OWNER;
 use cpi::task::{Durability, TaskDocument};
 use node_api::problem::ApiError;
+use node_storage::gate::{self, Action};
 
 /// A task that was recovered from its provider has lost its key.
 fn may_be_replica(task: &TaskRecord) -> bool {
@@ -34,6 +35,7 @@ impl Services {
         for (task, document) in self.tasks.own_tasks(None, may_be_replica).await? {
             let is_known = self.all.lock().await.values().any(|entry| entry.has_replica(&task));
             if !is_known && is_replica(&document) {
+                gate::wait(Action::RemoveOrphans).await;
                 tracing::warn!(task_id = %task.task, "cancelling a replica that belongs to no service");
                 self.tasks.cancel(USER, task.task).await?;
             }

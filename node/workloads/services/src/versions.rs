@@ -9,6 +9,7 @@ use cpi::task::job::CapacityKind;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::services::{ReplicaState, ServiceSpec, ServiceView};
+use node_api::time::internal::timestamp;
 use node_api::time::now_ms;
 use node_secrets::Secrets;
 use node_storage::internal::restore;
@@ -183,7 +184,7 @@ impl Services {
             }
         };
 
-        let created_at = format!("{:.3}", jiff::Timestamp::now());
+        let created_at = format!("{:.3}", timestamp());
         let mut passed = RecordBatch::default();
         let mut template = None;
         if is_new {

@@ -67,7 +67,7 @@ impl Streams {
 
         let raised = self.tasks.records().task_extensions(id).ok()?.get(tags::RUN_LIMIT);
         let limit_ms = raised.filter(|(run, _)| *run == fence).map_or(task.record.need.max_runtime_ms, |(_, ms)| ms);
-        let elapsed_ms = jiff::Timestamp::now().as_millisecond().unsigned_abs().saturating_sub(started.0);
+        let elapsed_ms = node_api::time::now_ms().saturating_sub(started.0);
         Some(RunClock { limit_ms, left_ms: limit_ms.saturating_sub(elapsed_ms) })
     }
 

@@ -10,6 +10,7 @@ use consensus_store::{Records, StoreError};
 use cpi::ids::MemberId;
 use futures::FutureExt as _;
 use node_api::audit::{AuditEntry, AuditOutcome};
+use node_api::time::internal::timestamp;
 use node_billing::Accounts;
 use node_http::audit::AuditLog;
 use node_membership::known::KnownMembers;
@@ -200,7 +201,7 @@ impl Provider {
             return;
         }
         let mut entry = AuditEntry {
-            time: jiff::Timestamp::now(),
+            time: timestamp(),
             principal,
             method: "GET".to_owned(),
             route: route.to_owned(),
@@ -215,5 +216,4 @@ impl Provider {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: CLOSED_POOLS);
+node_storage::stored_tables!(json: CLOSED_POOLS);

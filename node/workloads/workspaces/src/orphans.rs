@@ -9,6 +9,7 @@ use cpi::ids::TaskId;
 use cpi::task::job::TaskDocument;
 use node_api::problem::ApiError;
 use node_api::workspaces::WorkspaceState;
+use node_storage::gate::{self, Action};
 
 /// Who cancels such tasks, in their histories.
 const USER: &str = "workspace-controller";
@@ -27,6 +28,7 @@ fn home_of(task: &TaskDocument) -> Option<TaskId> {
 
 impl Workspaces {
     pub(crate) async fn adopt_orphans(self) -> Result<(), ApiError> {
+        let mut orphans = Vec::new();
         for (task, document) in self.tasks.own_tasks(None, may_be_workspace).await? {
             let Some(home) = home_of(&document) else { continue };
             let key = self.workspace_with(&task, &document.name, home)?;
@@ -35,12 +37,16 @@ impl Workspaces {
                 None => Some(task.task),
             };
 
-            if let Some(id) = unwanted {
-                tracing::warn!(task_id = %id, "cancelling a task that belongs to no workspace");
-                self.tasks.cancel(USER, id).await?;
-            }
+            orphans.extend(unwanted);
         }
-        self.renew_pins().await
+        self.renew_pins().await?;
+
+        for id in orphans {
+            gate::wait(Action::RemoveOrphans).await;
+            tracing::warn!(task_id = %id, "cancelling a task that belongs to no workspace");
+            self.tasks.cancel(USER, id).await?;
+        }
+        Ok(())
     }
 
     /// Pins the inputs of every workspace again. One whose inputs are gone reports that at its next start.

@@ -13,6 +13,7 @@ use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_api::spending::SpendKind;
 use node_api::tasks::TaskView;
+use node_api::time::internal::timestamp;
 use node_api::volumes::NewVolume;
 use node_api::workspaces::{WorkspaceSpec, WorkspaceState, WorkspaceView};
 use node_storage::internal::restore;
@@ -248,7 +249,7 @@ impl Workspaces {
             pin: None,
             region,
             created_by: owner.user.to_owned(),
-            created_at: format!("{:.3}", jiff::Timestamp::now()),
+            created_at: format!("{:.3}", timestamp()),
             task: None,
             without_chips: false,
             was_idle: false,
@@ -417,5 +418,4 @@ impl Workspaces {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: WORKSPACES);
+node_storage::stored_tables!(json: WORKSPACES);

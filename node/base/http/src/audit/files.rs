@@ -4,7 +4,9 @@ use super::chain::{Head, Link, SEQ_MAX};
 use super::reader::{LogFile, NUMBER_MAX, file_name, if_found};
 use super::{CHECKPOINT_FILE, FILE, RESTORE_MARKER, event};
 use node_api::audit::{AuditCheckpoint, AuditEntry};
+use node_api::time::internal::system_time;
 use node_config::AuditSection;
+use node_storage::gate::{self, Action};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::fs::{File, OpenOptions, Permissions};
@@ -104,7 +106,7 @@ impl Files {
             return Err(error);
         }
         self.current.bytes += text.len() as u64;
-        (self.head, self.written) = (head, SystemTime::now());
+        (self.head, self.written) = (head, system_time());
         entries.drain(..count);
         Ok(())
     }
@@ -113,6 +115,12 @@ impl Files {
         // Stop at the first free number, so that repeating an interrupted rotation shifts no file twice.
         let free = (1..NUMBER_MAX).find(|number| !self.path(*number).exists());
         let free = free.ok_or_else(|| io::Error::other("expired files of the audit log cannot be deleted"))?;
+
+        // The file's time decides when it expires, and the kernel took it from a clock that may be wrong.
+        if let Err(error) = self.current.file.set_modified(self.written) {
+            tracing::debug!(%error, "failed to set the time of a file of the audit log");
+        }
+
         for number in (0..free).rev() {
             std::fs::rename(self.path(number), self.path(number + 1))?;
         }
@@ -123,13 +131,14 @@ impl Files {
 
     /// Deletes the files past retention, oldest first. Each deletion is recorded in the log beforehand.
     fn expire(&mut self) -> io::Result<()> {
-        if !self.expiry_due {
+        if !self.expiry_due || !gate::allows(Action::ExpireRecords) {
             return Ok(());
         }
         let age_max = Duration::from_secs(u64::from(self.config.retention_days) * 86_400);
         for number in (1..=NUMBER_MAX).rev() {
             let Some(file) = if_found(File::open(self.path(number)))? else { continue };
-            let is_old = !age_max.is_zero() && file.metadata()?.modified()?.elapsed().is_ok_and(|age| age > age_max);
+            let age = system_time().duration_since(file.metadata()?.modified()?).unwrap_or_default();
+            let is_old = !age_max.is_zero() && age > age_max;
             if number < self.config.files_max && !is_old {
                 break;
             }

@@ -14,6 +14,7 @@ use chain::Head;
 use coalesce::Coalescer;
 use files::Files;
 use node_api::audit::{AuditEntry, AuditOutcome};
+use node_api::time::internal::timestamp;
 use node_config::AuditSection;
 use node_telemetry::internal::spawn_blocking;
 use node_telemetry::metrics::Metrics;
@@ -75,7 +76,7 @@ pub struct FlushError {
 /// An event of the log itself. `detail` is an object.
 fn event(name: &str, detail: Value) -> AuditEntry {
     let detail = if let Value::Object(fields) = detail { fields } else { serde_json::Map::new() };
-    AuditEntry { event: Some(name.to_owned()), time: jiff::Timestamp::now(), detail, ..AuditEntry::default() }
+    AuditEntry { event: Some(name.to_owned()), time: timestamp(), detail, ..AuditEntry::default() }
 }
 
 /// A handle for submitting audit records. Cheap to clone.

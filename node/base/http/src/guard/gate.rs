@@ -11,6 +11,7 @@ use hashlink::LruCache;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use node_api::problem::ApiError;
+use node_api::time::internal::timestamp;
 use node_config::NodeConfig;
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -71,7 +72,7 @@ impl PasswordGate {
         if verified != Ok(false) {
             lock(passwords).refund(attempt);
             if verified.is_ok() {
-                guard.familiar.visit(&key(), host, Timestamp::MAX, Timestamp::now());
+                guard.familiar.visit(&key(), host, Timestamp::MAX, timestamp());
             }
             return verified;
         }

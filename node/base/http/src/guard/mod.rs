@@ -31,7 +31,9 @@ use limits::{Allowance, Limits};
 use node_api::alerts::NewAlert;
 use node_api::auth::CALLBACK_ROUTE;
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::timestamp;
 use node_config::NodeConfig;
+use node_storage::gate::{Action, allows};
 use node_telemetry::internal::spawn_blocking;
 use probes::Probes;
 use std::hash::Hash;
@@ -91,13 +93,14 @@ impl Guard {
         let mut prune_at = Instant::now();
         while !stop.is_cancelled() {
             stop.run_until_cancelled(node_telemetry::background::pause(FLUSH_EVERY)).await;
-            let (guard, prunes) = (self.clone(), Instant::now() >= prune_at);
+            let guard = self.clone();
+            let prunes = Instant::now() >= prune_at && allows(Action::ExpireRecords);
             if prunes {
                 prune_at = Instant::now() + PRUNE_EVERY;
             } else if guard.0.familiar.is_flushed() {
                 continue;
             }
-            let work = move || if prunes { guard.0.familiar.prune(Timestamp::now()) } else { guard.0.familiar.flush() };
+            let work = move || if prunes { guard.0.familiar.prune(timestamp()) } else { guard.0.familiar.flush() };
             if let Ok(Err(error)) = spawn_blocking(work).await {
                 tracing::warn!(%error, "failed to store the known networks of tokens");
             }
@@ -120,7 +123,7 @@ impl Guard {
 
     fn check_network(&self, caller: &Caller, address: IpAddr) {
         let (key, expires) = caller.credential().map_or(("api.key", Timestamp::MAX), |one| (&one.id, one.expires));
-        if self.0.detects_new_networks && self.0.familiar.visit(key, network(address), expires, Timestamp::now()) {
+        if self.0.detects_new_networks && self.0.familiar.visit(key, network(address), expires, timestamp()) {
             (self.0.raise)(probes::new_network(caller, address));
         }
     }

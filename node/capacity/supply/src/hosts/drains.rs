@@ -7,6 +7,7 @@ use cpi::reason::{Reason, ReasonCode};
 use jiff::Timestamp;
 use node_api::hosts::{DEADLINE_S_MAX, DrainRequest};
 use node_api::problem::{ApiError, FieldError};
+use node_api::time::internal::timestamp;
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -51,7 +52,7 @@ pub(super) struct Cordons {
 impl Drain {
     /// The time until its deadline, if it has one.
     pub fn left_ms(&self) -> Option<u64> {
-        let left_ms = self.deadline_ms.saturating_sub(Timestamp::now().as_millisecond());
+        let left_ms = self.deadline_ms.saturating_sub(timestamp().as_millisecond());
         (self.deadline_ms != NO_DEADLINE).then_some(left_ms.max(0).unsigned_abs())
     }
 
@@ -84,7 +85,7 @@ pub(crate) fn deadline_of(request: &DrainRequest) -> Result<Option<Timestamp>, A
             format!("expected at most {DEADLINE_S_MAX} (90 days)"),
         )));
     }
-    Ok(request.deadline_s.map(|seconds| Timestamp::now() + std::time::Duration::from_secs(seconds)))
+    Ok(request.deadline_s.map(|seconds| timestamp() + std::time::Duration::from_secs(seconds)))
 }
 
 impl Hosts {
@@ -165,5 +166,4 @@ impl Hosts {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: DRAINS);
+node_storage::stored_tables!(json: DRAINS);

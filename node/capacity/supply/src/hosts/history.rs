@@ -6,6 +6,8 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::ids::TaskId;
 use node_api::chips::ChipFaultView;
 use node_api::hosts::HostFault;
+use node_api::time::internal::timestamp;
+use node_storage::gate::{self, Action};
 use node_storage::{Table, tables};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +45,8 @@ impl RunChips {
 
 /// Deletes the oldest records of runs' chips once they have expired.
 pub(super) async fn sweep(records: &Records) -> Result<(), StoreError> {
+    gate::wait(Action::ExpireRecords).await;
+
     let cutoff_ms = node_api::time::now_ms().saturating_sub(RUN_CHIPS_KEPT_MS);
     let oldest = RUN_CHIPS.rows(records).page(SWEPT_MAX)?;
 
@@ -97,7 +101,7 @@ impl OpenFaults {
         let uids: BTreeSet<&String> = self.0.keys().chain(current.0.keys()).collect();
         for uid in uids.into_iter().filter(|uid| self.0.get(*uid) != current.0.get(*uid)) {
             let mut history = CHIP_HISTORY.get(records, uid)?.unwrap_or_default();
-            let now = format!("{:.0}", jiff::Timestamp::now());
+            let now = format!("{:.0}", timestamp());
 
             update(&mut history, current.0.get(uid).map_or(&[][..], Vec::as_slice), &now);
             CHIP_HISTORY.put(batch, uid, &history);
@@ -145,8 +149,7 @@ impl Hosts {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: CHIP_HISTORY, RUN_CHIPS);
+node_storage::stored_tables!(json: CHIP_HISTORY, RUN_CHIPS);
 
 #[cfg(test)]
 mod tests {

@@ -1,9 +1,11 @@
 //! What is out of service on one host, as follows from its reports and its operator's commands.
 
+use super::chips::HostPlace;
 use super::history::RunChips;
 use adapter_contract::contract::RunKey;
 use adapter_contract::host::{ChipReport, HostReport, Problem, Severity};
 use node_api::hosts::{HostFault, HostPart, HostState};
+use node_api::time::internal::timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +48,10 @@ pub(super) struct Host {
     pub models: BTreeMap<String, String>,
     /// A worker's pool.
     pub pool: Option<String>,
+    /// A copy of a worker's place, so that a lookup needs no lock but this host's. `None` before its first connection.
+    pub place: Option<HostPlace>,
+    /// A worker's new devices, which its class does not count yet. They have no identifiers until it does.
+    pub unplaced: BTreeSet<String>,
     pub faults: Vec<HostFault>,
     pub report: HostReport,
     /// The runs in `report` whose chips are stored.
@@ -57,7 +63,9 @@ pub(super) struct Host {
     /// Until then, a failed run does not start the operator's check.
     pub next_check_at: Option<std::time::Instant>,
     /// What is on disk.
-    pub stored: Row,
+    stored: Row,
+    /// Whether `chips` or `models` may differ from `stored`. Comparing them at each poll would visit every chip.
+    has_unstored_chips: bool,
 }
 
 impl Host {
@@ -74,6 +82,18 @@ impl Host {
         }
     }
 
+    /// Its row, unless that is on disk.
+    pub fn unstored_row(&self) -> Option<Row> {
+        let has_same_faults = self.faults.iter().filter(|fault| is_lasting(fault)).eq(&self.stored.faults);
+        (self.has_unstored_chips || !has_same_faults).then(|| self.row())
+    }
+
+    /// Records that `row` is on disk. The host may have changed since it was taken.
+    pub fn note_stored(&mut self, row: Row) {
+        self.has_unstored_chips = row.chips != self.chips || row.models != self.models;
+        self.stored = row;
+    }
+
     /// Puts a part into a state for `reason`, or ends that state if there is none. A quarantine keeps its first reason.
     pub fn set(&mut self, part: Part<'_>, state: HostState, reason: Option<&str>) {
         match (self.faults.iter().position(|fault| part_of(fault) == part && fault.state == state), reason) {
@@ -88,7 +108,7 @@ impl Host {
                 let mut fault = HostFault::default();
                 (fault.host, fault.part, fault.chip) = (self.name.clone(), part.0, part.1.map(str::to_owned));
                 (fault.state, fault.reason) = (state, reason.to_owned());
-                (fault.since, fault.planned) = (format!("{:.0}", jiff::Timestamp::now()), state == HostState::Excluded);
+                (fault.since, fault.planned) = (format!("{:.0}", timestamp()), state == HostState::Excluded);
                 tracing::warn!(subject = fault.subject(), state = state.name(), reason, "out of service");
                 self.faults.push(fault);
                 self.faults.sort_by_key(|fault| (fault.part, fault.state));
@@ -105,16 +125,27 @@ impl Host {
         }
     }
 
-    pub fn apply(&mut self, report: HostReport) {
+    /// Returns the devices whose model was not known before.
+    pub fn apply(&mut self, report: HostReport) -> Vec<String> {
         self.set(MACHINE, HostState::ShuttingDown, report.is_shutting_down.then_some(""));
         self.apply_problem((HostPart::Disk, None), report.disk.as_ref());
+
+        let mut new_devices = Vec::new();
         for chip in &report.chips {
+            if self.models.get(&chip.id) == Some(&chip.model) {
+                continue;
+            }
             if self.chips.len() < CHIPS_MAX {
-                self.chips.insert(chip.id.clone());
+                self.has_unstored_chips |= self.chips.insert(chip.id.clone());
             }
             if self.chips.contains(&chip.id) && !chip.model.is_empty() {
                 self.models.insert(chip.id.clone(), chip.model.clone());
+                self.has_unstored_chips = true;
+                new_devices.push(chip.id.clone());
             }
+        }
+        if self.pool.is_some() {
+            self.unplaced.extend(new_devices.iter().cloned());
         }
 
         let is_listed = |run: &RunKey| report.chips.iter().any(|chip| chip.runs.contains(run));
@@ -128,6 +159,7 @@ impl Host {
         }
         self.report = report;
         self.update_availability();
+        new_devices
     }
 
     pub fn set_unready(&mut self, why: Option<String>) {
@@ -164,6 +196,7 @@ impl Host {
         if let Some(id) = chip.filter(|id| self.chip(id).is_none()) {
             self.chips.remove(id);
             self.models.remove(id);
+            self.has_unstored_chips = true;
         }
         Ok(())
     }
@@ -283,6 +316,23 @@ mod tests {
         host.put_back(Some("a")).and(host.put_back(Some("c"))).unwrap();
         host.apply(rebooted);
         assert_eq!((host.faults.len(), host.chips.len()), (0, 2));
+    }
+
+    #[test]
+    fn a_row_is_written_only_after_a_change() {
+        let mut host = Host::default();
+        assert_eq!(host.apply(report(&[("a", None)])), ["a"]);
+        let first = host.unstored_row().unwrap();
+
+        // A chip appears during the write.
+        assert_eq!(host.apply(report(&[("a", None), ("b", None)])), ["b"]);
+        host.note_stored(first);
+        host.note_stored(host.unstored_row().unwrap());
+
+        host.apply(report(&[("a", None), ("b", None)]));
+        assert_eq!(host.unstored_row(), None);
+        host.apply(report(&[("a", None), ("b", Some(Severity::Broken))]));
+        assert!(host.unstored_row().is_some());
     }
 
     #[test]

@@ -9,6 +9,7 @@ use consensus_core::negotiation::{OwnPool, PlatformLimits, Restrictions};
 use cpi::resource::{Firmness, PoolSpec, ServerClass, VolumePlace};
 use cpi::task::job::JobFeatures;
 use node_api::collection::ClassField;
+use node_api::time::internal::timestamp;
 use node_config::NodeConfig;
 use node_runs::backends::Backends;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,6 @@ const SERVERS_MAX: u64 = 1_000_000;
 #[derive(Default)]
 pub(super) struct InventoryState {
     pub(super) down: BTreeMap<String, String>,
-    pub(super) pools: Vec<OwnPool>,
     pub(super) restrictions: Restrictions,
     pub(super) details: BTreeMap<String, consensus_core::catalogue::PoolDetails>,
     /// The pools that plugins reported, with the classes of `offers`.
@@ -74,7 +74,7 @@ impl InventoryState {
             listed.entry(&server.pool).or_default().push(server);
         }
 
-        self.reported_at.insert(name.to_owned(), jiff::Timestamp::now());
+        self.reported_at.insert(name.to_owned(), timestamp());
         self.confirmed.insert(name.to_owned());
         let own: BTreeSet<&String> = own.iter().collect();
         for mut pool in pools.into_iter().filter(|pool| own.contains(&pool.name)) {
@@ -258,8 +258,6 @@ mod tests {
         let pools = declared.iter().map(|pool| PoolSpec { classes: vec![class.clone()], ..pool.clone() }).collect();
         let mut seen = InventoryState::default();
         seen.take("a", &["shared".to_owned(), "held".to_owned()], pools, None, false);
-        // The negotiator has not been updated yet.
-        assert!(seen.pools.is_empty());
         let shared = shared_pools(&declared, &Backends::new(declared.clone()), &seen, "a");
         assert_eq!(shared, [PoolSpec { classes: vec![class], ..pool("shared", Firmness::Estimate) }]);
     }

@@ -8,6 +8,7 @@ use adapter_host::{WORKERS_MAX, is_name};
 use cpi::ids::ContentDigest;
 use cpi::task::job::JobFeatures;
 use node_api::problem::{ApiError, Code, FieldError};
+use node_api::time::internal::timestamp;
 use node_api::workers::{InviteWorker, WorkerInvitation};
 use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
@@ -55,7 +56,7 @@ impl Workers {
             token: token.encode(),
             pool: request.pool,
             address: token.address,
-            expires_at: format!("{:.0}", jiff::Timestamp::now() + ttl),
+            expires_at: format!("{:.0}", timestamp() + ttl),
         })
     }
 
@@ -94,7 +95,7 @@ impl Workers {
         let record = Record {
             name: name.clone(),
             pool: pool.clone(),
-            joined_at: format!("{:.0}", jiff::Timestamp::now()),
+            joined_at: format!("{:.0}", timestamp()),
             is_drained: false,
             slot: None,
             features: JobFeatures::NONE,

@@ -14,6 +14,7 @@ use node_api::time::now_ms;
 use node_api::volume_snapshots::SnapshotOrder;
 use node_api::volumes::VolumeState;
 use node_mesh::CallError;
+use node_storage::gate::{self, Action};
 use node_storage::internal::restore;
 use node_tasks::service::volume_moves::{RESTORE_KEY_PREFIX, SNAPSHOT_KEY_PREFIX};
 use node_telemetry::background;
@@ -287,6 +288,10 @@ impl Snapshots {
 
     /// Deletes the oldest scheduled snapshots. One that a task reads stays until the next rotation.
     async fn rotate(&self, (project, name): &Key, row: &Row) {
+        if !gate::allows(Action::ExpireData) {
+            return;
+        }
+
         let excess = row.rotating.len().saturating_sub(row.settings.keep.unwrap_or(KEPT_DEFAULT) as usize);
         for version in &row.rotating[..excess] {
             let reference = format!("{}@{version}", dataset_of(name));

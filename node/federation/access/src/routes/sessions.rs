@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use node_api::access::{Identity, NewSession, Session};
 use node_api::problem::ApiError;
+use node_api::time::internal::timestamp;
 use node_http::authenticate::{csrf_token, session_cookie};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Service};
@@ -40,8 +41,7 @@ pub(super) fn session_response(
     as_cookie: bool,
 ) -> Response {
     let Started { user, token, expires } = started;
-    let cookie =
-        as_cookie.then(|| set_cookie(state, scheme, &token, expires.as_second() - jiff::Timestamp::now().as_second()));
+    let cookie = as_cookie.then(|| set_cookie(state, scheme, &token, expires.as_second() - timestamp().as_second()));
     let session = Session {
         csrf_token: as_cookie.then(|| csrf_token(&token)),
         token: (!as_cookie).then_some(token),

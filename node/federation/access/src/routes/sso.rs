@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use node_api::access::{DeviceLogin, DevicePending, DevicePoll, LoginMethods, Session};
 use node_api::problem::{ApiError, Code};
+use node_api::time::internal::timestamp;
 use node_http::address::client_address;
 use node_http::authenticate::{cookie, session_cookie};
 use node_http::extract::{Json, Query, Service};
@@ -111,8 +112,7 @@ pub(super) async fn callback(
 ) -> Result<Response, ApiError> {
     let finished = configured(&state)?.finish_browser(address, binding(&headers), query).await;
     let (started, url) = finished.inspect_err(log_failure)?;
-    let cookie =
-        set_cookie(&state, scheme, &started.token, started.expires.as_second() - jiff::Timestamp::now().as_second());
+    let cookie = set_cookie(&state, scheme, &started.token, started.expires.as_second() - timestamp().as_second());
     Ok((PRIVATE, cookie, Redirect::to(&url)).into_response())
 }
 

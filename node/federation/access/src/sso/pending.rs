@@ -3,7 +3,7 @@
 use chacha20poly1305::aead::{Aead as _, Payload};
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
 use data_encoding::BASE64URL_NOPAD;
-use jiff::Timestamp;
+use node_api::time::internal::timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -26,11 +26,11 @@ pub(super) struct Key {
 
 impl Key {
     pub fn generate(lifetime_s: u64) -> Self {
-        Self { expires: Timestamp::now().as_second().saturating_add_unsigned(lifetime_s), seed: rand::random() }
+        Self { expires: timestamp().as_second().saturating_add_unsigned(lifetime_s), seed: rand::random() }
     }
 
     pub fn is_expired(&self) -> bool {
-        Timestamp::now().as_second() >= self.expires
+        timestamp().as_second() >= self.expires
     }
 
     fn derive(&self, purpose: &str) -> String {

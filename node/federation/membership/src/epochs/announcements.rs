@@ -84,7 +84,7 @@ impl EpochAnnouncements {
                 return Err(error);
             }
         }
-        let clock = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or_default();
+        let clock = node_api::time::now_ms();
         if last.at.0 > clock.saturating_add(AHEAD_MS_MAX) {
             return Err("the recovery is dated more than a day ahead of this node's clock".to_owned());
         }

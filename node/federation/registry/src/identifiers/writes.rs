@@ -8,7 +8,6 @@ use consensus_core::registry::command::{COMMAND_BYTES_MAX, REGISTRATIONS_MAX};
 use consensus_core::registry::internal::Command;
 use consensus_core::registry::pending::{Change, PendingView};
 use consensus_core::registry::{IdentifierState, ItemOutcome, NewerRegistration, Refusal, Registration, Response};
-use consensus_core::time::Timestamp;
 use cpi::identifier::{Cpi, CpiError, CpiErrorKind, NewerCpi, Relayed};
 use cpi::ids::StableKey;
 use node_api::identifiers::{IdentifierView, RegistrationAck};
@@ -214,7 +213,7 @@ impl IdentifierService {
             text: Some(text.to_owned()),
             expected_revision,
             sequence: 0,
-            since: Timestamp(jiff::Timestamp::now().as_millisecond().unsigned_abs()),
+            since: node_api::time::now(),
         };
         WrittenIdentifier { view: pending_view(&self.registry.reader(), &claim), committed: false }
     }

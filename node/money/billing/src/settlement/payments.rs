@@ -9,6 +9,7 @@ use consensus_core::time::Timestamp;
 use cpi::ids::MemberId;
 use node_api::billing::payment::{NewPayment, PaymentClaim, PaymentDirection, PaymentStatus, PaymentView};
 use node_api::problem::{ApiError, FieldError};
+use node_api::time::internal::timestamp;
 use node_api::time::rfc3339;
 use std::collections::BTreeSet;
 
@@ -72,7 +73,7 @@ impl Settlements {
 
     /// Noon of a day in this region's time zone, so that the date is the same in most others.
     fn noon(&self, day: &str) -> Result<Timestamp, ApiError> {
-        let today = self.calendar.0.to_datetime(jiff::Timestamp::now()).date();
+        let today = self.calendar.0.to_datetime(timestamp()).date();
         let date = day.parse::<jiff::civil::Date>().ok().filter(|date| date.year() >= 2000 && *date <= today);
         let noon = date.and_then(|date| self.calendar.0.to_timestamp(date.at(12, 0, 0, 0)).ok());
         let noon = noon.ok_or_else(|| invalid("paid_on", format!("expected a date from 2000-01-01 to {today}")))?;

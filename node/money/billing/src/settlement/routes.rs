@@ -21,6 +21,7 @@ use node_api::problem::{ApiError, Code, FieldError};
 use node_http::caller::Caller;
 use node_http::extract::{Json, Path, Query, Service};
 use node_http::state::AppState;
+use node_storage::gate::{self, Action};
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
@@ -174,7 +175,10 @@ async fn statement(
 async fn close(service: AfterBody, Json(request): Json<ClosePeriod>) -> Result<StatusCode, ApiError> {
     let invalid = |error: PeriodError| ApiError::field(FieldError::new("period", error.to_string()));
     let decision = Decision::Close(request.period.parse().map_err(invalid)?);
-    service?.0.accounts.decide(decision).await.map(|()| StatusCode::NO_CONTENT)
+    let accounts = service?.0.accounts;
+    gate::check(Action::CloseMonth)?;
+
+    accounts.decide(decision).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 /// As the buyer, countersigns a disputed statement.
@@ -194,6 +198,8 @@ async fn approve(
     if id.buyer != accounts.me {
         return Err(ApiError::new(Code::Conflict, format!("only the buyer, {}, can approve {id}", id.buyer)));
     }
+    gate::check(Action::CloseMonth)?;
+
     accounts
         .decide(Decision::ApproveStatement(id.provider, id.period, issued_at))
         .await

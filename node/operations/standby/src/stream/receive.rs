@@ -6,6 +6,7 @@ use crate::link::{Link, invalid};
 use adapter_contract::vault::replace_file;
 use adapter_files::space::Ledger;
 use consensus_store::{RecordBatch, Records};
+use node_api::time::internal::system_time;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
@@ -66,7 +67,7 @@ impl<'a> Replica<'a> {
             create_folder(&folder)?;
             for entry in std::fs::read_dir(folder)? {
                 let entry = entry?;
-                if entry.metadata()?.modified()?.elapsed().is_ok_and(|age| age > INCOMING_AGE_MAX) {
+                if system_time().duration_since(entry.metadata()?.modified()?).is_ok_and(|age| age > INCOMING_AGE_MAX) {
                     remove(&entry.path())?;
                 }
             }

@@ -21,6 +21,7 @@ use crate::traffic::History;
 use adapter_contract::sync::lock;
 use http::StatusCode;
 use models::Homes;
+use node_api::time::internal::timestamp;
 use node_config::ServiceGatewaySection;
 use slot::Slot;
 use std::sync::{Arc, Mutex};
@@ -145,7 +146,7 @@ impl Service {
             project: project.to_owned(),
             name: name.to_owned(),
             id: crate::service_id(project, name),
-            created_s: jiff::Timestamp::now().as_second(),
+            created_s: timestamp().as_second(),
             history: Mutex::default(),
             state: Mutex::default(),
             homes: Mutex::default(),

@@ -25,7 +25,7 @@ use consensus_core::negotiation::recovery::submission_proof;
 use consensus_core::negotiation::{
     Attempt, Digest, Input, Message, Negotiator, PersistId, PlanResult, Record, RowExtensions,
 };
-use consensus_core::time::{Monotonic, Now, Timestamp};
+use consensus_core::time::{Monotonic, Now};
 use consensus_store::StoreError;
 use cpi::ids::{MemberId, PlanId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -35,7 +35,7 @@ use node_runs::channel::{RunCommand, RunReport};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -234,8 +234,7 @@ impl Driver {
     }
 
     pub(super) fn now(&self) -> Now {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_millis() as u64);
-        Now { mono: Monotonic(self.clock.elapsed().as_millis() as u64), wall: Timestamp(wall) }
+        Now { mono: Monotonic(self.clock.elapsed().as_millis() as u64), wall: node_api::time::now() }
     }
 
     pub(super) fn input(&mut self, input: Input) {

@@ -10,6 +10,7 @@ use cpi::ids::{ContentDigest, RegionName, TaskId};
 use cpi::task::job::{ARRAY_INDEX_VARIABLE, DATASET_SCHEME, DatasetInput, DatasetRef, Environment};
 use cpi::task::{TaskDocument, is_variable_name};
 use node_api::access::Owner;
+use node_storage::gate::{self, Action};
 use node_storage::{Table, tables};
 use node_telemetry::internal::spawn_blocking;
 use serde::{Deserialize, Serialize};
@@ -284,7 +285,7 @@ impl TaskService {
             None => idle_ms > DAY_MS,
         };
 
-        if is_due {
+        if is_due && gate::allows(Action::ExpireData) {
             self.catalogue()?.remove(project, &reference).await.map_err(TaskError::Refused)?;
             BUILDS.remove(self.build_records(), &key).await.map_err(unreadable)?;
             tracing::info!(project, environment = key.1, "deleted an unused environment");
@@ -293,5 +294,4 @@ impl TaskService {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: BUILDS);
+node_storage::stored_tables!(json: BUILDS);

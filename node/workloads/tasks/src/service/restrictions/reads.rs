@@ -7,6 +7,7 @@ use crate::service::{TaskService, origin_of_id};
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::Reason;
 use node_api::audit::{AuditEntry, AuditOutcome};
+use node_api::time::internal::timestamp;
 use node_http::audit::AuditLog;
 use node_mesh::{CallError, Endpoint};
 use node_storage::{Table, tables};
@@ -136,7 +137,7 @@ impl TaskService {
         let task = read.task.and_then(|id| self.get(id).ok());
 
         let mut entry = AuditEntry {
-            time: jiff::Timestamp::now(),
+            time: timestamp(),
             principal: if user.contains('@') { user } else { format!("{user}@{region}") },
             method: "GET".to_owned(),
             route: printable(&read.route),
