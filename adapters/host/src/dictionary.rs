@@ -13,6 +13,20 @@ use tonic::{Code, Status};
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// The latest release with its JSON. Encoding it for each of a thousand workers that connect would stall the node.
+static ENCODED: Mutex<Option<(Arc<Dictionary>, Vec<u8>)>> = Mutex::new(None);
+
+fn encode(release: &Arc<Dictionary>) -> serde_json::Result<Vec<u8>> {
+    let mut encoded = lock(&ENCODED);
+    if let Some((_, json)) = encoded.as_ref().filter(|(known, _)| Arc::ptr_eq(known, release)) {
+        return Ok(json.clone());
+    }
+
+    let json = serde_json::to_vec(&release.to_document())?;
+    *encoded = Some((Arc::clone(release), json.clone()));
+    Ok(json)
+}
+
 /// Tracks which release a plugin process has.
 pub(super) struct DictionarySender {
     client: Client,
@@ -59,9 +73,8 @@ impl DictionarySender {
     }
 
     /// A plugin without the service keeps its own dictionary, which is no failure.
-    async fn send(&self, release: &Dictionary) -> Result<(), Status> {
-        let document_json =
-            serde_json::to_vec(&release.to_document()).map_err(|error| Status::internal(error.to_string()))?;
+    async fn send(&self, release: &Arc<Dictionary>) -> Result<(), Status> {
+        let document_json = encode(release).map_err(|error| Status::internal(error.to_string()))?;
 
         let mut client = self.client.dictionaries.clone();
         let call = client.set_dictionary(proto::DictionaryRelease { document_json });

@@ -1,17 +1,16 @@
 //! Derives a chip's identifier from its *parent*: the identifier of its pool that describes its server.
 
 use adapter_contract::sync::lock;
+use consensus_core::negotiation::OwnPool;
 use cpi::dictionary::Dictionary;
 use cpi::identifier::{Cpi, CpiFields, PathFields};
 use cpi::ids::StableKey;
 use node_api::workers::WORKERS_BACKEND;
+use node_registry::identifiers::derived::{CONFIGURED_PREFIX, STORED_PREFIX};
 use node_supply::hosts::{HostPlace, chip_uid, host_address};
 use node_supply::plugins::Plugins;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
-
-const CACHE_TTL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Parent {
@@ -33,6 +32,10 @@ impl Parent {
         });
         fields.build().ok()
     }
+}
+
+fn chips_per_server(cpi: &Cpi) -> u64 {
+    cpi.chips().map(|(_, count)| u64::from(count)).sum::<u64>() / u64::from(cpi.servers().max(1))
 }
 
 /// The identifiers of this region's pools of workers, and of its `local` ones.
@@ -57,9 +60,8 @@ impl Parents {
     pub(crate) fn of(&self, place: &HostPlace, model: &str) -> Option<&Parent> {
         let distance = |cpi: &Cpi| {
             let Some((_, size)) = &place.class else { return [0; 4] };
-            let chips = cpi.chips().map(|(_, count)| u64::from(count)).sum::<u64>() / u64::from(cpi.servers().max(1));
             [
-                chips.abs_diff(size.chip_milli / 1000),
+                chips_per_server(cpi).abs_diff(size.chip_milli / 1000),
                 u64::from(cpi.cores()).abs_diff(size.cpu_milli.div_ceil(1000)),
                 cpi.memory().memory_bytes().unwrap_or(0).abs_diff(size.memory_bytes >> 30 << 30),
                 (cpi.server_storage().storage_bytes().unwrap_or(0) / 1_000_000_000)
@@ -73,28 +75,41 @@ impl Parents {
             (lacks_model, distance(cpi), cpi.service_type() != "JB", pool, cpi.stable_key())
         })
     }
+
+    /// Like [`Self::of`], but `None` while a worker's new class awaits its derived identifier. Until then, the closest
+    /// one is that of another class, and the worker's chips are not on offer.
+    pub(crate) fn offering(&self, place: &HostPlace, model: &str) -> Option<&Parent> {
+        let parent = self.of(place, model)?;
+        let Some((_, size)) = &place.class else { return Some(parent) };
+
+        let partition = parent.cpi.extension("PN").unwrap_or_default();
+        let is_derived = [CONFIGURED_PREFIX, STORED_PREFIX].iter().any(|prefix| partition.starts_with(prefix));
+        (!is_derived || chips_per_server(&parent.cpi) == size.chip_milli / 1000).then_some(parent)
+    }
 }
 
-/// Listing the pools visits every worker, so requests share the result for a moment.
+/// The parents, with the pools that they were parsed from.
 #[derive(Default)]
-pub(crate) struct ParentCache(Mutex<Option<(Instant, Arc<Parents>)>>);
+pub(crate) struct ParentCache(Mutex<(Arc<Vec<OwnPool>>, Arc<Parents>)>);
 
 impl ParentCache {
     pub(crate) fn get(&self, plugins: &Plugins) -> Arc<Parents> {
         let mut cached = lock(&self.0);
-        if let Some((_, parents)) = cached.as_ref().filter(|(at, _)| at.elapsed() < CACHE_TTL) {
+        let pools = plugins.shared_own_pools();
+        let (source, parents) = &*cached;
+        if Arc::ptr_eq(source, &pools) {
             return Arc::clone(parents);
         }
 
         let mut parents = Parents::default();
-        for pool in plugins.own_pools() {
+        for pool in pools.iter() {
             if [WORKERS_BACKEND, "local"].contains(&pool.spec.backend.as_str()) {
                 parents.add(&pool.spec.name, &pool.spec.identifiers);
             }
         }
 
         let parents = Arc::new(parents);
-        *cached = Some((Instant::now(), Arc::clone(&parents)));
+        *cached = (pools, Arc::clone(&parents));
         parents
     }
 }
@@ -117,6 +132,20 @@ mod tests {
         let mut parents = Parents::default();
         parents.add("gpu", identifiers);
         parents.of(&place, "NVH800S80").unwrap().chip("gpu3", "0", "NVH800S80", &Dictionary::first()).unwrap()
+    }
+
+    #[test]
+    fn a_worker_that_gained_chips_waits_for_the_identifier_of_its_new_class() {
+        let pool = "cpi:1:PCAUSEWAY-GI6450-G210200-B01.IC-JB-U-U-U-NVH800S80_8.GP-INX8480P-64-2048G-30T-1";
+        let derived = Cpi::seal(&format!("{pool}~PN{STORED_PREFIX}0123456789AB")).unwrap();
+        let mut parents = Parents::default();
+        parents.add("gpu", &[derived.to_string()]);
+
+        for (chip_milli, is_offered) in [(8000, true), (9000, false)] {
+            let class = Some(("c".to_owned(), Quantity { chip_milli, ..Quantity::default() }));
+            let place = HostPlace { pools: vec!["gpu".to_owned()], class, can_confine: true };
+            assert_eq!(parents.offering(&place, "NVH800S80").is_some(), is_offered);
+        }
     }
 
     #[test]

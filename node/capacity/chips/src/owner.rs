@@ -152,28 +152,42 @@ impl Chips {
         Ok(results)
     }
 
+    /// Locks only the hosts that have had the chip, so it does not wait for work on the others.
     fn look_up(&self, viewer: &Viewer, asked: &Cpi) -> Result<ChipView, Refusal> {
+        let orphaned = || Refusal::Unknown("the identifier is not under a pool of workers or a `local` one".to_owned());
+        let path = asked.path().ok_or_else(orphaned)?;
         let parent = parent_keys(asked).find_map(|key| viewer.parents.by_key.get(&key));
-        let Some((parent, path)) = parent.zip(asked.path()) else {
-            return Err(Refusal::Unknown("the identifier is not under a pool of workers or a `local` one".to_owned()));
-        };
-        viewer.check(&parent.pool)?;
+        parent.map_or(Ok(()), |parent| viewer.check(&parent.pool))?;
 
         let mut chips = self.parts.hosts.chips_with_uid(path.chip_uid);
         chips.sort_by_key(|chip| (!chip.is_present, host_address(&chip.host) != path.address));
 
+        let mut successor = None;
         for chip in chips {
             let place = self.parts.hosts.place_of(&chip.host).unwrap_or_default();
-            let is_in_pool = viewer.parents.of(&place, &chip.model).is_some_and(|own| own.pool == parent.pool);
+            let Some(own) = viewer.parents.of(&place, &chip.model) else { continue };
 
-            if is_in_pool
-                && let Some((cpi, view)) = self.view(parent, chip)
+            if let Some(parent) = parent.filter(|parent| parent.pool == own.pool)
+                && let Some((cpi, view)) = self.view(parent, chip.clone())
                 && cpi.stable_key() == asked.stable_key()
             {
                 return Ok(view);
             }
+
+            // Its worker has a new class, as after chips were added, or it was moved to another pool.
+            if successor.is_none() && viewer.check(&own.pool).is_ok() {
+                successor = self.view(own, chip).map(|(cpi, _)| cpi);
+            }
         }
-        Err(Refusal::Unknown(format!("pool {} has no {} chip {}", parent.pool, path.chip_model, path.chip_uid)))
+
+        let chip = format!("{} chip {}", path.chip_model, path.chip_uid);
+        Err(match (successor, parent) {
+            (Some(successor), _) => {
+                Refusal::Unknown(format!("this identifier was replaced; its successor is {successor}"))
+            }
+            (None, Some(parent)) => Refusal::Unknown(format!("pool {} has no {chip}", parent.pool)),
+            (None, None) => orphaned(),
+        })
     }
 
     /// The hosts with visible chips that match `selection`, by name from `first_host`.
@@ -200,7 +214,8 @@ impl Chips {
 
             let mut chips = Vec::new();
             for chip in all.into_iter().filter(|chip| !self.has_moved(chip)) {
-                let parent = viewer.parents.of(&place, &chip.model).filter(|parent| viewer.check(&parent.pool).is_ok());
+                let parent = viewer.parents.offering(&place, &chip.model);
+                let parent = parent.filter(|parent| viewer.check(&parent.pool).is_ok());
                 let named = parent.and_then(|parent| self.view(parent, chip));
                 chips.extend(named.filter(|(cpi, view)| matches(cpi, view)).map(|(_, view)| view));
             }
@@ -286,5 +301,4 @@ fn check_named(parents: &Parents, pool: &str) -> Result<(), Refusal> {
     Err(Refusal::Unknown(why))
 }
 
-#[cfg(test)]
-golden::tables!(json: CHIP_PRIVACY);
+node_storage::stored_tables!(json: CHIP_PRIVACY);

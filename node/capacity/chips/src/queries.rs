@@ -52,7 +52,8 @@ impl Chips {
         named.max_by_key(|(_, member)| member.active).map(|(id, _)| *id)
     }
 
-    /// The owner of a chip, and the registry's entry of its pool.
+    /// The owner of a chip, and the registry's entry of its pool. That may be retired: the owner then names the chip's
+    /// successor.
     pub(crate) fn parent_of(&self, chip: &Cpi) -> Result<(MemberId, ResolvedView), ApiError> {
         let entries =
             parent_keys(chip).filter_map(|key| self.parts.identifiers.resolve(&Selector::Key(key), None).ok());
@@ -60,12 +61,6 @@ impl Chips {
             let key = chip.stable_key();
             return Err(ApiError::new(Code::NotFound, format!("neither chip {key} nor its pool is registered")));
         };
-
-        if parent.identifier.state != "active" {
-            let IdentifierView { key, state, owner_region, .. } = &parent.identifier;
-            let error = ApiError::new(Code::NotFound, format!("the identifier {key} of the chip's pool is {state}"));
-            return Err(error.hint(format!("`causeway chip list {owner_region}/` shows the present identifiers.")));
-        }
         Ok((parent.identifier.owner.parse().map_err(internal)?, parent))
     }
 
@@ -88,6 +83,12 @@ impl Chips {
 
     /// Describes a chip by the identifier that its owner returned, which has the pool's present attributes.
     fn describe(&self, asked: &Cpi, parent: ResolvedView, chip: ChipView) -> Result<ResolvedChip, ApiError> {
+        if parent.identifier.state != "active" {
+            let IdentifierView { key, state, owner_region, .. } = &parent.identifier;
+            let error = ApiError::new(Code::NotFound, format!("the identifier {key} of the chip's pool is {state}"));
+            return Err(error.hint(format!("`causeway chip list {owner_region}/` shows the present identifiers.")));
+        }
+
         let key = asked.stable_key();
         let current = Cpi::parse(&chip.cpi).ok().filter(|cpi| cpi.stable_key() == key);
         let current = current.ok_or_else(|| internal("the chip's owner returned another chip"))?;

@@ -63,15 +63,29 @@ pub async fn run(workers: u64) -> anyhow::Result<Value> {
     }
     times.sort_unstable();
 
-    let percentile_ms = |percent: usize| times[(times.len() - 1) * percent / 100].as_secs_f64() * 1e3;
+    let mut control_times = Vec::new();
+    for _ in 0..times.len() {
+        let begun = Instant::now();
+        control(&other, &chips[0]).await?;
+        control_times.push(begun.elapsed());
+    }
+    control_times.sort_unstable();
+
+    let percentile_ms =
+        |times: &[Duration], percent: usize| times[(times.len() - 1) * percent / 100].as_secs_f64() * 1e3;
     Ok(json!({
         "chips": count,
         "identifiers_before": before,
         "identifiers_after": registered(&owner).await?,
         "round_trip_ms": ROUND_TRIP.as_secs_f64() * 1e3,
-        "resolve_p50_ms": percentile_ms(50),
-        "resolve_p99_ms": percentile_ms(99),
-        "resolve_max_ms": percentile_ms(100),
+        "resolve_p50_ms": percentile_ms(&times, 50),
+        "resolve_p90_ms": percentile_ms(&times, 90),
+        "resolve_p99_ms": percentile_ms(&times, 99),
+        "resolve_max_ms": percentile_ms(&times, 100),
+        "control_p50_ms": percentile_ms(&control_times, 50),
+        "control_p90_ms": percentile_ms(&control_times, 90),
+        "control_p99_ms": percentile_ms(&control_times, 99),
+        "control_max_ms": percentile_ms(&control_times, 100),
     }))
 }
 
@@ -83,6 +97,14 @@ async fn registered(client: &Client) -> anyhow::Result<u64> {
 async fn listed(client: &Client) -> anyhow::Result<Vec<Value>> {
     let query = vec![("pool", Some("machines".to_owned())), ("limit", Some("1000".to_owned()))];
     Ok(items(&client.list("/v1/chips", query, true).await?))
+}
+
+/// A call that takes the same way to the chip's owner, which refuses it without reading any chip.
+async fn control(client: &Client, chip: &Value) -> anyhow::Result<()> {
+    let query = vec![("region", chip["region"].as_str().map(str::to_owned)), ("pool", Some("missing".to_owned()))];
+    let response = format!("{:?}", client.get("/v1/chips", query).await);
+    anyhow::ensure!(response.contains("there is no pool missing"), "the owner did not refuse the call: {response}");
+    Ok(())
 }
 
 async fn resolve(client: &Client, chip: &Value) -> anyhow::Result<()> {

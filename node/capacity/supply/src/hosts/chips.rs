@@ -2,7 +2,6 @@
 
 use super::host::Host;
 use super::{Hosts, LOCAL};
-use adapter_contract::internal::CONFINEMENT_FEATURE;
 use consensus_core::negotiation::{Attempt, TakenChips};
 use cpi::ids::ContentDigest;
 use cpi::resource::Quantity;
@@ -66,7 +65,7 @@ pub struct HostChip {
 
 impl Host {
     fn chip_state(&self, device: &str) -> Option<HostChip> {
-        let model = self.models.get(device)?.clone();
+        let model = self.models.get(device).filter(|_| !self.unplaced.contains(device))?.clone();
         let report = self.report.chips.iter().find(|chip| chip.id == device);
 
         let own_fault = self.faults.iter().find(|fault| fault.chip.as_deref() == Some(device));
@@ -111,26 +110,23 @@ impl Hosts {
             return Some(HostPlace { pools: self.plugins.backends().pools_of(LOCAL), ..HostPlace::default() });
         }
 
-        let (pool, class, features) = self.plugins.workers().place_of(host)?;
-        Some(HostPlace { pools: vec![pool], class: Some(class), can_confine: features.contains(CONFINEMENT_FEATURE) })
+        self.table.with(host, |host| host.place.clone())
     }
 
     /// The chips that a confined task must wait for.
     pub(super) fn taken_chips(&self) -> TakenChips {
         let mut taken = TakenChips::default();
-        for name in self.table.names_with_chips() {
-            self.table.with(&name, |host| {
-                let faulty = host.faults.iter().filter_map(|fault| fault.chip.as_deref());
-                taken.uids.extend(faulty.map(|device| chip_uid(&name, device)));
+        self.table.for_each(|host| {
+            let faulty = host.faults.iter().filter_map(|fault| fault.chip.as_deref());
+            taken.uids.extend(faulty.map(|device| chip_uid(&host.name, device)));
 
-                for chip in &host.report.chips {
-                    taken.runs.extend(chip.runs.iter().map(|run| Attempt { task: run.task, fence: run.fence }));
-                    if chip.runs.iter().any(|run| !host.ended_runs.contains(run)) {
-                        taken.uids.insert(chip_uid(&name, &chip.id));
-                    }
+            for chip in host.report.chips.iter().filter(|chip| !chip.runs.is_empty()) {
+                taken.runs.extend(chip.runs.iter().map(|run| Attempt { task: run.task, fence: run.fence }));
+                if chip.runs.iter().any(|run| !host.ended_runs.contains(run)) {
+                    taken.uids.insert(chip_uid(&host.name, &chip.id));
                 }
-            });
-        }
+            }
+        });
         taken
     }
 }
@@ -147,6 +143,24 @@ mod tests {
 
         assert_eq!(chip_uid("a", "0"), "SB0E8DE8D4E6B1207F386");
         assert_ne!(chip_uid("a", "0"), chip_uid("b", "0"));
+    }
+
+    #[test]
+    fn a_workers_new_chip_is_unknown_until_its_class_counts_it() {
+        let mut chip = adapter_contract::host::ChipReport::default();
+        chip.id = "0".to_owned();
+        chip.model = "M".to_owned();
+        let mut report = adapter_contract::host::HostReport::default();
+        report.chips.push(chip);
+
+        let mut host = Host::default();
+        host.pool = Some("workers".to_owned());
+        host.apply(report.clone());
+        assert!(host.chip_state("0").is_none());
+
+        host.unplaced.clear();
+        host.apply(report);
+        assert!(host.chip_state("0").is_some());
     }
 
     #[test]

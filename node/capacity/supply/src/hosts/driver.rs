@@ -10,11 +10,14 @@ use node_api::problem::ApiError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::task::coop::consume_budget;
 use tokio_util::task::AbortOnDropHandle;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// With more hosts than this, those without a fault take turns.
 const CHECKS_PER_POLL_MAX: usize = 250;
+/// The time between the checks of one poll. Started together, they would queue ahead of every request to the node.
+const CHECK_SPACING: Duration = Duration::from_millis(3);
 /// A worker that is back within this time, as after a restart of its process or of the node, is not reported to origins.
 const RECONNECT_TIME: Duration = Duration::from_secs(20);
 /// A worker that is offline for longer after its shutdown counts as lost.
@@ -49,7 +52,12 @@ pub(super) async fn run(hosts: Arc<Hosts>) {
 impl Driver {
     async fn poll(&mut self, hosts: &Hosts) -> Result<(), ApiError> {
         let machines = hosts.machines();
-        machines.iter().for_each(|machine| note_connection(hosts, machine));
+        for machine in &machines {
+            note_connection(hosts, machine);
+            // With thousands of hosts, other tasks must get the thread in between.
+            consume_budget().await;
+        }
+
         self.announce_workers(hosts, &machines).await?;
         self.announce_taken_chips(hosts).await?;
         let has_faults = !hosts.table.faults().is_empty();
@@ -70,6 +78,8 @@ impl Driver {
         let turns = machines.len().div_ceil(CHECKS_PER_POLL_MAX);
         self.polls += 1;
         for (position, machine) in machines.iter().enumerate() {
+            consume_budget().await;
+
             let near = by_server.get(&machine.server.as_ref().map(|(_, server)| *server));
             let own = near.into_iter().flatten().copied().filter(|lease| machine.has(lease));
             let (ended, active): (Vec<_>, Vec<_>) = own.partition(|lease| lease.phase == LeasePhase::Ended);
@@ -102,7 +112,11 @@ impl Driver {
                 // In the background, so that a slow worker does not delay the others. Its monitor reports failed calls.
                 let (table, name, adapter) =
                     (Arc::clone(&hosts.table), machine.name.clone(), Arc::clone(&machine.adapter));
-                let check = async move { drop(table.check(&name, adapter.as_ref(), request).await) };
+                let delay = CHECK_SPACING * (position / turns) as u32;
+                let check = async move {
+                    tokio::time::sleep(delay).await;
+                    drop(table.check(&name, adapter.as_ref(), request).await);
+                };
                 self.checks.entry(machine.name.clone()).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(check)));
             }
         }
@@ -112,15 +126,20 @@ impl Driver {
 
     /// Tells the provider which server each worker is, so that it can keep tasks with their volumes.
     async fn announce_workers(&mut self, hosts: &Hosts, machines: &[Machine]) -> Result<(), ApiError> {
-        let server_of = |machine: &Machine| {
-            let (class, server) = machine.server.clone()?;
-            Some((machine.name.clone(), (machine.pools.first()?.clone(), class, server)))
-        };
-        let workers: BTreeMap<_, _> = machines.iter().filter_map(server_of).collect();
-        if workers != self.workers {
-            hosts.send(HostInput::Workers(workers.clone())).await?;
-            self.workers = workers;
+        // Both are sorted by name, so an unchanged list is recognised without a copy.
+        let current = machines.iter().filter_map(|machine| {
+            let (class, server) = machine.server.as_ref()?;
+            Some((&machine.name, machine.pools.first()?, class, *server))
+        });
+        let announced = self.workers.iter().map(|(name, (pool, class, server))| (name, pool, class, *server));
+        if current.clone().eq(announced) {
+            return Ok(());
         }
+
+        let workers = current.map(|(name, pool, class, server)| (name.clone(), (pool.clone(), class.clone(), server)));
+        let workers: BTreeMap<_, _> = workers.collect();
+        hosts.send(HostInput::Workers(workers.clone())).await?;
+        self.workers = workers;
         Ok(())
     }
 

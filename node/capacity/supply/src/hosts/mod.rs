@@ -168,11 +168,11 @@ impl Hosts {
             sent.0 = withheld;
         }
         let mut in_use = BTreeMap::new();
-        for machine in self.machines() {
-            for RunKey { task, fence } in self.table.with(&machine.name, |host| host.runs_on_faulty_chips()) {
+        self.table.for_each(|host| {
+            for RunKey { task, fence } in host.runs_on_faulty_chips() {
                 *in_use.entry(Attempt { task, fence }).or_insert(0) += 1;
             }
-        }
+        });
         if in_use != sent.1 {
             self.send(HostInput::FaultyInUse(in_use.clone())).await?;
             sent.1 = in_use;
@@ -181,7 +181,12 @@ impl Hosts {
     }
 
     fn withheld_chips(&self) -> WithheldChips {
-        let (mut withheld, pools) = (WithheldChips::new(), self.plugins.own_pools());
+        let mut withheld = WithheldChips::new();
+        if self.table.faults().iter().all(|fault| fault.chip.is_none()) {
+            return withheld;
+        }
+
+        let pools = self.plugins.own_pools();
         for machine in self.machines() {
             if self.table.faults_of(&machine.name).iter().all(|fault| fault.chip.is_none()) {
                 continue;

@@ -1,6 +1,9 @@
 //! The state of all hosts, and its rows.
+//!
+//! Each host has its own lock, and the table's locks are held only to find hosts. So work that visits thousands of
+//! hosts delays a lookup of a chip by the time for one of them.
 
-use super::chips::chip_uid;
+use super::chips::{HostPlace, chip_uid};
 use super::history::OpenFaults;
 use super::host::{Host, Row};
 use adapter_contract::contract::{Adapter, AdapterError};
@@ -10,24 +13,30 @@ use consensus_store::{RecordBatch, Records, StoreError};
 use node_api::hosts::{HostFault, NODE_HOST};
 use node_storage::{Table, tables};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 const HOSTS: Table<String, Row> = Table::versioned::<1>(tables::HOSTS).skipping_damaged();
 
 pub(crate) struct HostTable {
     pub(super) records: Records,
-    hosts: Mutex<BTreeMap<String, Host>>,
+    hosts: Mutex<BTreeMap<String, Arc<Mutex<Host>>>>,
     /// The hosts and devices by a chip's unique id. It may still have a device that its host has forgotten.
     chip_index: Mutex<BTreeMap<String, BTreeSet<(String, String)>>>,
+    /// The workers with [`Host::unplaced`] devices. Changed only under the host's lock.
+    unplaced: Mutex<BTreeSet<String>>,
     saving: tokio::sync::Mutex<OpenFaults>,
+}
+
+fn shared(name: String, row: Row) -> Arc<Mutex<Host>> {
+    Arc::new(Mutex::new(Host::new(name, row)))
 }
 
 impl HostTable {
     pub(crate) fn open(records: Records) -> Result<Self, StoreError> {
-        let hosts = HOSTS.rows(&records).map(|row| row.map(|(name, row)| (name.clone(), Host::new(name, row))));
+        let hosts = HOSTS.rows(&records).map(|row| row.map(|(name, row)| (name.clone(), shared(name, row))));
         let hosts = Mutex::new(hosts.collect::<Result<_, _>>()?);
         let saving = tokio::sync::Mutex::new(OpenFaults::load(&records)?);
-        let table = Self { records, hosts, chip_index: Mutex::default(), saving };
+        let table = Self { records, hosts, chip_index: Mutex::default(), unplaced: Mutex::default(), saving };
 
         table.add(NODE_HOST, None);
         for name in table.names_with_chips() {
@@ -38,12 +47,34 @@ impl HostTable {
 
     /// `pool` is that of a worker.
     pub(crate) fn add(&self, name: &str, pool: Option<&str>) {
-        let mut hosts = lock(&self.hosts);
-        let host = hosts.entry(name.to_owned()).or_insert_with(|| Host::new(name.to_owned(), Row::default()));
-        host.pool = pool.map(str::to_owned);
+        lock(&self.hosts).entry(name.to_owned()).or_insert_with(|| shared(name.to_owned(), Row::default()));
+        self.with(name, |host| host.pool = pool.map(str::to_owned));
     }
 
-    fn index_chips(&self, name: &str, devices: BTreeSet<String>) {
+    pub(crate) fn set_place(&self, name: &str, place: Option<HostPlace>) {
+        self.with(name, |host| host.place = place);
+    }
+
+    /// The workers that have new devices, which their class does not count yet.
+    pub(crate) fn names_with_unplaced_devices(&self) -> BTreeSet<String> {
+        lock(&self.unplaced).clone()
+    }
+
+    pub(crate) fn unplaced_devices(&self, name: &str) -> BTreeSet<String> {
+        self.with(name, |host| host.unplaced.clone())
+    }
+
+    /// Records that a worker's class was chosen after it had reported `devices`.
+    pub(crate) fn note_placed(&self, name: &str, devices: &BTreeSet<String>) {
+        self.with(name, |host| {
+            host.unplaced.retain(|device| !devices.contains(device));
+            if host.unplaced.is_empty() {
+                lock(&self.unplaced).remove(name);
+            }
+        });
+    }
+
+    fn index_chips(&self, name: &str, devices: impl IntoIterator<Item = String>) {
         for device in devices {
             let uid = chip_uid(name, &device);
             lock(&self.chip_index).entry(uid).or_default().insert((name.to_owned(), device));
@@ -56,7 +87,9 @@ impl HostTable {
     }
 
     pub(super) fn names_with_chips(&self) -> Vec<String> {
-        lock(&self.hosts).values().filter(|host| !host.chips.is_empty()).map(|host| host.name.clone()).collect()
+        let mut names = Vec::new();
+        self.for_each(|host| names.extend((!host.chips.is_empty()).then(|| host.name.clone())));
+        names
     }
 
     /// The ids of a host's devices that have one of these unique ids.
@@ -68,24 +101,41 @@ impl HostTable {
     pub(crate) async fn remove(&self, name: &str) -> Result<(), StoreError> {
         let _one = self.saving.lock().await;
         HOSTS.remove(&self.records, name).await?;
+        let devices = self.with(name, |host| host.chips.clone());
         lock(&self.hosts).remove(name);
-        lock(&self.chip_index).retain(|_, places| {
+        lock(&self.unplaced).remove(name);
+
+        for uid in devices.iter().map(|device| chip_uid(name, device)) {
+            let mut index = lock(&self.chip_index);
+            let places = index.entry(uid.clone()).or_default();
             places.retain(|(host, _)| host != name);
-            !places.is_empty()
-        });
+            if places.is_empty() {
+                index.remove(&uid);
+            }
+        }
         Ok(())
     }
 
     /// Reads or changes a host. One that was removed meanwhile has no state.
     pub(super) fn with<T>(&self, name: &str, change: impl FnOnce(&mut Host) -> T) -> T {
-        change(lock(&self.hosts).get_mut(name).unwrap_or(&mut Host::default()))
+        let host = lock(&self.hosts).get(name).cloned().unwrap_or_default();
+        change(&mut lock(&host))
+    }
+
+    /// Reads each host in turn, by name.
+    pub(super) fn for_each(&self, mut read: impl FnMut(&Host)) {
+        let hosts: Vec<_> = lock(&self.hosts).values().cloned().collect();
+        for host in hosts {
+            read(&lock(&host));
+        }
     }
 
     /// Writes the rows that have changed.
     pub(super) async fn save(&self) -> Result<(), StoreError> {
         let mut recorded_faults = self.saving.lock().await;
-        let changed = |host: &Host| Some((host.name.clone(), host.row())).filter(|(_, row)| *row != host.stored);
-        let rows: Vec<_> = lock(&self.hosts).values().filter_map(changed).collect();
+        let mut rows = Vec::new();
+        self.for_each(|host| rows.extend(host.unstored_row().map(|row| (host.name.clone(), row))));
+
         let mut batch = RecordBatch::default();
         rows.iter().for_each(|(name, row)| HOSTS.put(&mut batch, name, row));
 
@@ -94,7 +144,7 @@ impl HostTable {
         self.records.commit(batch).await?;
 
         *recorded_faults = current_faults;
-        rows.into_iter().for_each(|(name, row)| self.with(&name, |host| host.stored = row));
+        rows.into_iter().for_each(|(name, row)| self.with(&name, |host| host.note_stored(row)));
         Ok(())
     }
 
@@ -118,9 +168,11 @@ impl HostTable {
         request.excluded_chips = self.with(name, |host| host.excluded_chips());
         let report = adapter.check_host(request).await?;
         let (new_devices, new_runs) = self.with(name, |host| {
-            let known = host.chips.clone();
-            host.apply(report.clone());
-            (&host.chips - &known, host.unrecorded_runs())
+            let new_devices = host.apply(report.clone());
+            if !host.unplaced.is_empty() {
+                lock(&self.unplaced).insert(name.to_owned());
+            }
+            (new_devices, host.unrecorded_runs())
         });
         self.index_chips(name, new_devices);
 
@@ -144,9 +196,10 @@ impl HostTable {
     }
 
     pub(crate) fn faults(&self) -> Vec<HostFault> {
-        lock(&self.hosts).values().flat_map(|host| &host.faults).cloned().collect()
+        let mut faults = Vec::new();
+        self.for_each(|host| faults.extend_from_slice(&host.faults));
+        faults
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: HOSTS);
+node_storage::stored_tables!(json: HOSTS);

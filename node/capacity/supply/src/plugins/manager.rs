@@ -16,6 +16,7 @@ use adapter_host::{
     PluginHost, Versions,
 };
 use adapter_runner::{GatewayError, RunnerGateway};
+use arc_swap::ArcSwap;
 use consensus_core::internal::Shared;
 use consensus_core::negotiation::OwnPool;
 use consensus_store::{Records, StoreError};
@@ -78,6 +79,8 @@ pub struct Plugins {
     pub(super) added_gateway: Shared<Mutex<Option<super::OpenGateway>>>,
     pub(super) dictionary: Arc<dyn Fn() -> Arc<Dictionary> + Send + Sync>,
     pub(super) seen: Shared<Mutex<InventoryState>>,
+    /// See [`Self::own_pools`]. Not in `seen`, whose lock is held while every worker is visited.
+    pub(super) sent_pools: Shared<ArcSwap<Vec<OwnPool>>>,
     pub(super) others: Shared<Mutex<Others>>,
     /// In-memory copy of the persisted swap records.
     pub(super) swapped: Shared<tokio::sync::Mutex<BTreeMap<String, Versions>>>,
@@ -188,10 +191,8 @@ impl Plugins {
         host.forget_programs();
         let host = Arc::new(host);
         let workers = Workers::open(Arc::clone(&host), rows.clone(), config.plugin_address(), hosts)?;
-        let seen = InventoryState {
-            pools: own_pools(&config.pools, &backends, &InventoryState::default()),
-            ..InventoryState::default()
-        };
+        let seen = InventoryState::default();
+        let pools = own_pools(&config.pools, &backends, &seen);
         Ok(Arc::new(Self {
             host: Shared::new(host),
             workers: Shared::new(workers),
@@ -207,6 +208,7 @@ impl Plugins {
             added_gateway: Shared::new(Mutex::new(added_gateway)),
             dictionary,
             seen: Shared::new(Mutex::new(seen)),
+            sent_pools: Shared::new(ArcSwap::from_pointee(pools)),
             others: Shared::default(),
             swapped: Shared::new(tokio::sync::Mutex::new(swapped)),
             require_chips: Mutex::default(),
@@ -250,13 +252,19 @@ impl Plugins {
 
     /// This region's pools as last sent to the negotiator, or as it should start with.
     pub fn own_pools(&self) -> Vec<OwnPool> {
-        lock(&self.seen).pools.clone()
+        self.shared_own_pools().to_vec()
+    }
+
+    /// Like [`Self::own_pools`], without a lock or a copy. The pointer stays the same until the pools change.
+    #[doc(hidden)]
+    pub fn shared_own_pools(&self) -> Arc<Vec<OwnPool>> {
+        self.sent_pools.load_full()
     }
 
     /// A server class of this region as it is now, with the compute class of its pool.
     pub fn server_class(&self, pool: &str, class: &str) -> Option<(ComputeClass, ServerClass)> {
-        let seen = lock(&self.seen);
-        let spec = &seen.pools.iter().find(|own| own.spec.name == pool)?.spec;
+        let pools = self.shared_own_pools();
+        let spec = &pools.iter().find(|own| own.spec.name == pool)?.spec;
         Some((spec.class, spec.classes.iter().find(|servers| servers.name == class)?.clone()))
     }
 

@@ -220,7 +220,7 @@ impl Plugins {
         }
         let (declared, restrictions) = self.pools_and_restrictions().await;
         let mut seen = lock(&self.seen);
-        seen.pools = own_pools(&declared, &self.backends, &seen);
+        self.sent_pools.store(Arc::new(own_pools(&declared, &self.backends, &seen)));
         seen.restrictions.clone_from(&restrictions);
         restrictions
     }

@@ -30,7 +30,7 @@ impl Plugins {
             let plugins = self.host.last_health().len();
             let is_idle = plugins == 0 && lock(&self.seen).worker_slots.is_empty();
             // A poll compares every pool and worker, so with hundreds of them it runs less often.
-            let scaled = Duration::from_millis((lock(&self.seen).pools.len() + plugins) as u64);
+            let scaled = Duration::from_millis((self.shared_own_pools().len() + plugins) as u64);
             let pause = if is_idle { IDLE_POLL_INTERVAL } else { scaled.clamp(POLL_INTERVAL, IDLE_POLL_INTERVAL) };
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -82,7 +82,8 @@ impl Plugins {
                 }
             }
         }
-        for name in health.keys() {
+        // Not all of `health`, which also has each worker.
+        for name in config.adapters.plugin.iter().map(|plugin| &plugin.name) {
             // The host may have rolled back a plugin that failed soon after a swap.
             if let Err(error) = self.keep_versions(name).await {
                 tracing::warn!(adapter = %name, %error, "failed to persist plugin version; will retry");
@@ -173,10 +174,11 @@ impl Plugins {
         let (pools, mut interim) = {
             let seen = lock(&self.seen);
             let pools = own_pools(&declared, &self.backends, &seen);
-            if pools == seen.pools && restrictions == seen.restrictions {
+            let is_changed = pools != *self.shared_own_pools();
+            if !is_changed && restrictions == seen.restrictions {
                 return Ok(());
             }
-            ((pools != seen.pools).then_some(pools), seen.restrictions.clone())
+            (is_changed.then_some(pools), seen.restrictions.clone())
         };
         if let Some(pools) = pools {
             tracing::info!(pools = pools.len(), "pool inventory changed");
@@ -185,7 +187,7 @@ impl Plugins {
             negotiation.feed(Input::Restrict(interim.clone())).await?;
             lock(&self.seen).restrictions = interim;
             negotiation.feed(Input::Pools(pools.clone())).await?;
-            lock(&self.seen).pools = pools;
+            self.sent_pools.store(Arc::new(pools));
         }
         negotiation.feed(Input::Restrict(restrictions.clone())).await?;
         lock(&self.seen).restrictions = restrictions;

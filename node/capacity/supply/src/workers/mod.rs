@@ -33,7 +33,6 @@ use adapter_host::{PluginAdapter, PluginHost};
 use consensus_core::internal::Shared;
 use consensus_core::negotiation::{Attempt, LeaseRecord, Negotiator};
 use cpi::reason::ReasonCode;
-use cpi::resource::Quantity;
 use cpi::task::job::JobFeatures;
 use node_storage::{Table, tables};
 use node_tasks::negotiation::{NegotiationHandle, ProviderRun};
@@ -149,6 +148,7 @@ impl Workers {
 
     fn add(&self, record: Record) {
         self.hosts.add(&record.name, Some(&record.pool));
+        self.hosts.set_place(&record.name, record.place());
         let adapter = self.host.add_worker(&record.name, self.worker_events.clone());
         let worker = Worker {
             record,
@@ -178,6 +178,7 @@ impl Workers {
     /// Persists a changed record. The caller holds `writing`.
     async fn store(&self, record: Record) -> Result<(), consensus_store::StoreError> {
         WORKERS.store(self.rows.records(), &record.name, &record).await?;
+        self.hosts.set_place(&record.name, record.place());
         self.update(&record.name.clone(), |worker| worker.record = record);
         Ok(())
     }
@@ -224,25 +225,18 @@ impl Workers {
 
     /// The workers that have connected at least once, as hosts.
     pub(crate) fn machines(&self) -> Vec<Machine> {
-        let machine = |Worker { record, adapter, problem, seen_at, .. }| {
+        let machine = |Worker { record, adapter, problem, seen_at, .. }: &Worker| {
             Some(Machine {
-                server: Some(record.slot.map(|slot| (slot.class, slot.server))?),
-                name: record.name,
-                pools: vec![record.pool],
+                server: Some(record.slot.as_ref().map(|slot| (slot.class.clone(), slot.server))?),
+                name: record.name.clone(),
+                pools: vec![record.pool.clone()],
                 offline_for: adapter.connection().is_none().then(|| seen_at.elapsed()),
-                adapter: Arc::new(adapter),
-                problem,
+                adapter: Arc::new(adapter.clone()),
+                problem: problem.clone(),
                 is_drained: record.is_drained,
             })
         };
-        self.all().into_iter().filter_map(machine).collect()
-    }
-
-    /// The pool of a worker that has connected at least once, its class with that one's size, and its features.
-    pub(crate) fn place_of(&self, name: &str) -> Option<(String, (String, Quantity), JobFeatures)> {
-        let record = self.get(name)?.record;
-        let slot = record.slot?;
-        Some((record.pool, (slot.class, slot.hardware.capacity), record.features))
+        lock(&self.workers).values().filter_map(machine).collect()
     }
 
     /// The names of a known run's workers, by rank.
@@ -311,5 +305,4 @@ impl Workers {
     }
 }
 
-#[cfg(test)]
-golden::tables!(json: WORKERS);
+node_storage::stored_tables!(json: WORKERS);

@@ -24,10 +24,13 @@ impl Workers {
         let mut checks: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
         loop {
             checks.retain(|_, check| !check.is_finished());
+            let with_new_devices = self.hosts.names_with_unplaced_devices();
             for (name, worker) in lock(&self.workers).iter_mut() {
                 let Some(connection) = worker.adapter.connection() else { continue };
                 worker.seen_at = Instant::now();
-                if worker.checked != Some(connection) || worker.checked_at.elapsed() > RECHECK_INTERVAL {
+
+                let is_stale = worker.checked_at.elapsed() > RECHECK_INTERVAL || with_new_devices.contains(name);
+                if worker.checked != Some(connection) || is_stale {
                     // In the background, so that a slow worker does not delay the others.
                     let check = || tokio::spawn(Arc::clone(&self).check_connection(worker.clone(), connection));
                     checks.entry(name.clone()).or_insert_with(check);
@@ -90,10 +93,16 @@ impl Workers {
             return Err(format!("stopping {orphans} runs that were given up while it was offline"));
         }
         self.hosts.check(&worker.record.name, adapter, Default::default()).await.map_err(|error| error.to_string())?;
+
+        // Read before the inventory, which therefore counts them.
+        let new_devices = self.hosts.unplaced_devices(&worker.record.name);
         let pools = adapter.inventory().await.map_err(|error| error.to_string())?;
         let class = pools.into_iter().flat_map(|pool| pool.classes).next();
         let class = class.ok_or("it reports no usable hardware; its chip may be missing from the dictionary")?;
-        self.place(&worker.record.name, Hardware { capacity: class.per_server, chip: class.chip }).await
+        self.place(&worker.record.name, Hardware { capacity: class.per_server, chip: class.chip }).await?;
+
+        self.hosts.note_placed(&worker.record.name, &new_devices);
+        Ok(())
     }
 
     /// Stores the worker's features, and gives it a slot that matches its hardware.

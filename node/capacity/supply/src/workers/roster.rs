@@ -4,6 +4,8 @@
 //! long as it is enrolled, and the negotiator's table of free capacity describes the real machines one to one. The
 //! number of a removed worker stays closed until another worker takes it.
 
+use crate::hosts::HostPlace;
+use adapter_contract::internal::CONFINEMENT_FEATURE;
 use cpi::resource::{ChipModel, Quantity, ServerClass};
 use cpi::task::job::JobFeatures;
 use serde::{Deserialize, Serialize};
@@ -67,6 +69,16 @@ pub(crate) struct WorkerClass {
 }
 
 impl Record {
+    /// `None` before the first connection.
+    pub fn place(&self) -> Option<HostPlace> {
+        let slot = self.slot.as_ref()?;
+        Some(HostPlace {
+            pools: vec![self.pool.clone()],
+            class: Some((slot.class.clone(), slot.hardware.capacity)),
+            can_confine: self.features.contains(CONFINEMENT_FEATURE),
+        })
+    }
+
     pub fn is_server(&self, pool: &str, class: &str, server: u32) -> bool {
         self.pool == pool && self.slot.as_ref().is_some_and(|slot| slot.class == class && slot.server == server)
     }
