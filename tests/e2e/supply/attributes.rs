@@ -51,6 +51,12 @@ async fn identifiers_follow_the_attributes_and_the_pool_counts_once() {
     let successor = only_match(&ring, "service = JB and cpu_model = AMEP9554").await;
     let path = format!("/v1/identifiers/{}", key(&jobs));
     ring.wait_for(0, &path, |old| old["successor"] == successor["key"]).await;
+
+    // The portal's form states attributes too, and a search takes an ordinary address.
+    let class = json!({ "servers": "1", "cores": "8", "memory": "32G" });
+    let form = json!({ "pool": "hall", "backend": "fake", "classes": [class] });
+    client.post("/v1/pool-form?services=JB&address=192.0.2.1", form).await.unwrap();
+    only_match(&ring, "address = 192.0.2.1").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

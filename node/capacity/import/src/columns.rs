@@ -36,6 +36,9 @@ pub(crate) enum Column {
     /// The unit of a plain count, of the price, or of both.
     Unit,
     Carbon,
+    ServiceTypes,
+    ExternalBandwidth,
+    ComputingAddress,
     /// Free text, which may state the unit of the row's prices.
     Remark,
     Ignored,
@@ -73,6 +76,10 @@ const HEADERS: &[(Column, &str, &str, &str)] = &[
     (Column::PriceUnit, "price_unit", "", "priceunit billingunit billingperiod billingcycle billing period 计费单位 计价单位 价格单位 计费周期 计费方式 周期"),
     (Column::Unit, "unit", "", "unit units 单位 数量单位 计量单位"),
     (Column::Carbon, "carbon", "", "carbon carbonintensity carbongperkwh 碳强度 碳排放强度"),
+    // In an inventory, a plain `bandwidth` or `address` is that of one server.
+    (Column::ServiceTypes, "service_types", "", "servicetypes 算力服务类型"),
+    (Column::ExternalBandwidth, "external_bandwidth", "", "externalbandwidth 对外带宽"),
+    (Column::ComputingAddress, "computing_address", "", "computingaddress 算力地址"),
     (Column::Remark, "remark", "", "note notes remark remarks comment comments 备注 说明"),
     (Column::Ignored, "ignore", "", "no 序号"),
 ];

@@ -34,7 +34,7 @@ pub use totals::{ImportTotals, ImportedChips};
 
 use cpi::dictionary::Dictionary;
 use cpi::resource::{ComputeClass, Firmness, ServerClass};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A valid example.
 pub const TEMPLATE: &str = include_str!("../template.csv");
@@ -80,6 +80,18 @@ pub struct Settings {
     pub carbon_g_per_kwh: Option<u32>,
 }
 
+/// What a pool's rows state for its identifiers, as written. Each is `None` if no row states it.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Attributes {
+    /// A list of service types.
+    pub services: Option<String>,
+    /// The external bandwidth.
+    pub bandwidth: Option<String>,
+    /// The computing address.
+    pub address: Option<String>,
+}
+
 /// A pool as the file describes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pool {
@@ -114,6 +126,9 @@ pub struct Reading {
     pub other_names: BTreeSet<String>,
     /// The headers that were ignored because they are unknown.
     pub unknown_headers: Vec<String>,
+    /// The attributes of each pool.
+    #[doc(hidden)]
+    pub attributes: BTreeMap<String, Attributes>,
 }
 
 /// Reads a file. `sheet` selects a sheet of a workbook in which several have a header row.

@@ -1,13 +1,13 @@
 //! Gathers rows into pools. A pool has one price list, so rows with different prices become several pools.
 
-use crate::columns::Column;
+use crate::columns::{Column, split_unit};
 use crate::findings::Findings;
 use crate::header::Header;
 use crate::prices::{CHIP, CORE, KINDS, MEMORY, Price, Prices};
 use crate::record::Record;
 use crate::units::Currency;
 use crate::values::{self, slug};
-use crate::{Pool, Settings, quote};
+use crate::{Attributes, Pool, Settings, quote};
 use cpi::resource::ServerClass;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +28,7 @@ pub(crate) struct PoolRows {
     pub(crate) written: String,
     /// Without prices.
     settings: Settings,
+    pub(crate) attributes: Attributes,
     /// The currency that prices name, with the first such cell.
     currency: Option<(Currency, usize, Column)>,
     /// The first price that names no currency.
@@ -65,6 +66,18 @@ impl PoolRows {
         merge(record, Column::Firmness, &mut settings.firmness, values::firmness);
         merge(record, Column::Currency, &mut settings.currency, values::currency);
         merge(record, Column::Carbon, &mut settings.carbon_g_per_kwh, values::count);
+
+        // A bare number has the unit of its header, as in `external_bandwidth (Gbps)`.
+        let header = record.header;
+        let heading = header.index(Column::ExternalBandwidth).map_or("", |index| &header.cells[index]);
+        let unit = split_unit(heading).1.trim_matches(|c: char| !c.is_ascii_alphabetic());
+        let bandwidth = |text: &str| Ok(format!("{text}{}", if text.parse::<f64>().is_ok() { unit } else { "" }));
+
+        let attributes = &mut self.attributes;
+        merge(record, Column::ServiceTypes, &mut attributes.services, |text| Ok(text.to_owned()));
+        merge(record, Column::ExternalBandwidth, &mut attributes.bandwidth, bandwidth);
+        merge(record, Column::ComputingAddress, &mut attributes.address, |text| Ok(text.to_owned()));
+
         for Price { column, currency, .. } in prices {
             let Some(own) = *currency else {
                 self.bare_price.get_or_insert((record.number, *column));

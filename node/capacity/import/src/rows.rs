@@ -10,7 +10,7 @@ use crate::pools::{Line, PoolRows};
 use crate::record::Record;
 use crate::remarks::Remarks;
 use crate::values::{self, is_blank, slug};
-use crate::{Import, Pool, Problem, ROWS_MAX, Reading, hardware, prices, quote};
+use crate::{Import, Problem, ROWS_MAX, Reading, hardware, prices, quote};
 use cpi::ids::ContentDigest;
 use cpi::resource::{ChipModel, ServerClass};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,9 +81,10 @@ pub(crate) fn read(header: &Header, grid: &Grid, rules: &Rules, models: &Models)
         let which = if unselected > 0 { "that --only selects" } else { "below its header" };
         findings.refuse(None, "file".to_owned(), format!("has no rows {which}"));
     }
-    let (pools, other_names) = finish(reader.pools, header, rules, &mut findings);
-    let notes = [findings.finish()?, rules.unused()].concat();
-    Ok(Reading { unknown_headers: header.unknown.clone(), import: Import { pools, rows: count, notes }, other_names })
+    let mut reading = finish(reader.pools, header, rules, &mut findings);
+    reading.import.rows = count;
+    reading.import.notes = [findings.finish()?, rules.unused()].concat();
+    Ok(reading)
 }
 
 fn is_remark(row: &Row) -> bool {
@@ -114,13 +115,9 @@ fn is_another_price(header: &Header, row: &Row) -> bool {
         && Column::PRICES.into_iter().filter_map(|column| header.index(column)).any(is_own)
 }
 
-/// Returns the pools by name, and the other names that they would have with other prices.
-fn finish(
-    all: BTreeMap<String, PoolRows>,
-    header: &Header,
-    rules: &Rules,
-    findings: &mut Findings,
-) -> (Vec<Pool>, BTreeSet<String>) {
+/// Divides the pools by price. The result lacks the number of rows and the notes.
+fn finish(all: BTreeMap<String, PoolRows>, header: &Header, rules: &Rules, findings: &mut Findings) -> Reading {
+    let mut attributes = BTreeMap::new();
     let (mut pools, mut other_names, is_whole) = (BTreeMap::new(), BTreeSet::new(), findings.refusals == 0);
     for (name, mut rows) in all {
         rows.settle_currency(header, rules.currency.as_deref(), findings);
@@ -130,7 +127,9 @@ fn finish(
         }
         rows.settle_prices(header, findings);
         other_names.extend(rows.possible_names(&name));
+        let stated = std::mem::take(&mut rows.attributes);
         let parts = rows.into_pools(&name);
+        attributes.extend(parts.iter().map(|pool| (pool.name.clone(), stated.clone())));
         if parts.len() > 1 {
             let names: Vec<&str> = parts.iter().take(20).map(|pool| pool.name.as_str()).collect();
             let message = format!("pool {name} has {} price lists, and becomes a pool for each", parts.len());
@@ -149,7 +148,9 @@ fn finish(
         }
     }
     other_names.retain(|name| !pools.contains_key(name));
-    (pools.into_values().collect(), other_names)
+
+    let import = Import { pools: pools.into_values().collect(), ..Import::default() };
+    Reading { import, other_names, unknown_headers: header.unknown.clone(), attributes }
 }
 
 /// Makes a valid name of any text. If letters are lost, a digest of the text keeps names apart.

@@ -1,5 +1,6 @@
 """Submit tasks to a Causeway node, follow them and fetch their outputs."""
 
+from ._chips import Chip
 from ._machines import Machine
 from ._places import Policy, Restrictions
 from ._spending import Approval, Cost, Estimate
@@ -39,6 +40,7 @@ __all__ = [
     "BookingOffer",
     "CausewayError",
     "Checkpoint",
+    "Chip",
     "Client",
     "Cost",
     "Dataset",

@@ -1,5 +1,6 @@
 //! Files as people save them, files that are wrong, and files past the limits.
 
+mod attributes;
 mod lists;
 mod units;
 

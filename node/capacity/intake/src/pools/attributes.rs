@@ -1,7 +1,7 @@
 //! A pool's attributes: the fields of its identifiers that no backend observes, and its network.
 //!
-//! They lie outside its definition, so an import keeps them, and the pools of plugins and of the configuration file
-//! can have them too.
+//! They lie outside its definition, so an import keeps those that it does not state, and the pools of plugins and of
+//! the configuration file can have them too.
 
 use super::{check, proposal};
 use crate::Intake;
@@ -10,13 +10,15 @@ use crate::state::State;
 use cpi::dictionary::Dictionary;
 use cpi::identifier::{Cpi, CpiFields};
 use node_api::pool_definitions::{
-    PoolAttributesChange, PoolAttributesView, PoolDefinition, PoolDefinitionView, PoolLifeCycle,
+    ImportResult, PoolAttributesChange, PoolAttributesView, PoolDefinition, PoolDefinitionView, PoolLifeCycle,
 };
 use node_api::problem::{ApiError, Code, FieldError};
 use node_config::Network;
 use node_http::caller::Caller;
+use node_import::Attributes;
 use node_registry::identifiers::derived::PRIMARY_SERVICE;
 use node_supply::plugins::PoolAttributes;
+use std::collections::BTreeMap;
 
 /// A value is checked and normalised by writing it into this identifier.
 const SAMPLE: &str = "cpi:1:PSAMPLE01-GI6450-G110100-A01.GC-JB-U-U-U-0.RS-GENCPU-1-U-U-1";
@@ -75,6 +77,49 @@ fn parse_service(text: &str, dictionary: &Dictionary) -> Result<String, ApiError
 fn parse_network(text: &str) -> Result<Network, ApiError> {
     let known = [Network::Host, Network::Outbound, Network::None].into_iter().find(|one| one.as_str() == text);
     known.ok_or_else(|| wrong("network", format!("{text:?} is not a network: expected host, outbound or none")))
+}
+
+/// The change that a file or a form asks for. An empty value is not stated.
+fn change_of(stated: &Attributes) -> PoolAttributesChange {
+    let filled = |text: &Option<String>| text.clone().filter(|text| !text.trim().is_empty());
+    let list = |text: String| {
+        let items = text.split([',', ';', '/', '、']).map(str::trim);
+        items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+    };
+
+    PoolAttributesChange {
+        services: filled(&stated.services).map(list),
+        bandwidth: filled(&stated.bandwidth),
+        address: filled(&stated.address),
+        network: None,
+    }
+}
+
+/// The changes in words, as a preview lists them.
+fn differences(old: &PoolAttributes, new: &PoolAttributes) -> Vec<String> {
+    let services = |of: &PoolAttributes| of.services.iter().cloned().reduce(|list, code| format!("{list}, {code}"));
+    let values = [
+        ("service types", services(old), services(new)),
+        ("external bandwidth", old.bandwidth.clone(), new.bandwidth.clone()),
+        ("computing address", old.address.clone(), new.address.clone()),
+    ];
+
+    let changed = values.into_iter().filter(|(_, old, new)| old != new).map(|(label, old, new)| {
+        let old = old.map(|old| format!("{old} -> ")).unwrap_or_default();
+        format!("{label}: {old}{}", new.as_deref().unwrap_or("removed"))
+    });
+    changed.collect()
+}
+
+/// Adds the changes of attributes, by pool, to those of the definitions.
+pub(super) fn list_changes(result: &mut ImportResult, mut changes: BTreeMap<String, Vec<String>>) {
+    for pool in &mut result.pools {
+        let own = changes.remove(&pool.pool).unwrap_or_default();
+        if !own.is_empty() && pool.action == "none" {
+            "change".clone_into(&mut pool.action);
+        }
+        pool.changes.extend(own);
+    }
 }
 
 /// Fails if a pool has a network that its backend cannot enforce.
@@ -162,6 +207,36 @@ impl Intake {
         Ok(())
     }
 
+    /// Like [`Self::state_attributes`], for a file or a form. Returns the changes in words. `review` is whether the
+    /// caller asks for one.
+    pub(super) fn collect_attributes(
+        &self,
+        state: &mut State,
+        caller: &Caller,
+        name: &str,
+        definition: &PoolDefinition,
+        stated: &Attributes,
+        review: bool,
+    ) -> Result<Vec<String>, ApiError> {
+        if state.current_pool(name).is_none() {
+            // A removed plugin or an earlier configuration may have had a pool of this name.
+            state.attributes.remove(name);
+        }
+
+        let change = change_of(stated);
+        if change == PoolAttributesChange::default() {
+            return Ok(Vec::new());
+        }
+        if review {
+            let detail = "service types, a bandwidth and an address cannot wait for a review";
+            return Err(conflict(detail.to_owned()).hint("Leave them out, and set them with `causeway pool change`."));
+        }
+
+        let old = state.attributes.get(name).cloned().unwrap_or_default();
+        self.state_attributes(state, caller, name, definition, change)?;
+        Ok(differences(&old, &state.attributes[name]))
+    }
+
     /// Refuses a change that would have no effect on a pool that is not defined at run time.
     fn check_effective(&self, name: &str, change: &PoolAttributesChange) -> Result<(), ApiError> {
         let plugins = &self.parts.plugins;
@@ -214,6 +289,17 @@ mod tests {
         assert_eq!(parse_address("192.0.2.1").unwrap().unwrap(), "IC0000201");
         assert_eq!(parse_address("nhall3").unwrap().unwrap(), "NHALL3");
         assert_eq!(parse_service("bare metal", &Dictionary::first()).unwrap(), "BM");
+    }
+
+    #[test]
+    fn a_file_or_a_form_changes_only_what_it_states() {
+        let stated =
+            Attributes { services: Some("VM; bare metal".to_owned()), bandwidth: Some(String::new()), address: None };
+        let services = Some(vec!["VM".to_owned(), "bare metal".to_owned()]);
+        assert_eq!(change_of(&stated), PoolAttributesChange { services, ..PoolAttributesChange::default() });
+
+        let new = PoolAttributes { bandwidth: Some("400G".to_owned()), ..PoolAttributes::default() };
+        assert_eq!(differences(&PoolAttributes::default(), &new), ["external bandwidth: 400G"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::import::{Defaults, definition};
 use super::proposal::{Handling, Proposal};
 use super::provenance::Origin;
-use super::{check, visibility};
+use super::{attributes, check, visibility};
 use crate::Intake;
 use cpi::resource::ChipKind;
 use node_api::access::Permission;
@@ -25,6 +25,12 @@ pub(crate) struct FormQuery {
     /// Hold the changes for a review, even if that is not required.
     #[serde(default)]
     review: bool,
+    /// The service types of the pool's identifiers, separated by commas. Default: unchanged, like the next two.
+    services: Option<String>,
+    /// The pool's external bandwidth, such as `400G`.
+    bandwidth: Option<String>,
+    /// The pool's computing address: an IP address, or `N` and a node id.
+    address: Option<String>,
 }
 
 /// Each field's English and Chinese title, its unit, and an example.
@@ -150,7 +156,7 @@ impl Intake {
     pub(crate) async fn submit_form(
         &self,
         caller: &Caller,
-        FormQuery { dry_run, review }: FormQuery,
+        FormQuery { dry_run, review, services, bandwidth, address }: FormQuery,
         form: PoolForm,
     ) -> Result<ImportResult, ApiError> {
         let PoolForm { pool, backend, partner, compute_class, firmness, currency, classes, revision, .. } = form;
@@ -164,7 +170,7 @@ impl Intake {
         let read = node_import::form::read(&settings, &classes, &self.parts.dictionary.current());
         let node_import::Import { mut pools, rows, notes } = read.map_err(check::unreadable)?;
         let pool = pools.pop().unwrap_or_default();
-        let (draft, name) = (self.draft().await, pool.name.clone());
+        let (mut draft, name) = (self.draft().await, pool.name.clone());
         let state = self.state();
         let old = state.current_pool(&name).map(|old| &old.definition).filter(|old| visibility(&state, caller)(old));
         let defaults = Defaults { partner: check::own_partner(&state, caller), ..Defaults::default() };
@@ -174,8 +180,13 @@ impl Intake {
             error.field_errors.iter_mut().for_each(|one| one.field = form_field(&one.field).to_owned());
             error
         })?;
-        let proposal = Proposal { origin: Origin::new(PoolSource::Form, caller), pools: [(name, new)].into() };
-        let result = self.propose(draft, caller, proposal, Handling { dry_run, review, note: None }).await?;
+
+        let stated = node_import::Attributes { services, bandwidth, address };
+        let changes = self.collect_attributes(&mut draft.state, caller, &name, &new, &stated, review)?;
+
+        let proposal = Proposal { origin: Origin::new(PoolSource::Form, caller), pools: [(name.clone(), new)].into() };
+        let mut result = self.propose(draft, caller, proposal, Handling { dry_run, review, note: None }).await?;
+        attributes::list_changes(&mut result, [(name, changes)].into());
         Ok(ImportResult { rows, notes: [notes, result.notes].concat(), ..result })
     }
 }

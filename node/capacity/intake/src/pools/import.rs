@@ -2,7 +2,7 @@
 
 use super::proposal::{Handling, Proposal};
 use super::provenance::Origin;
-use super::{check, import_review, visibility};
+use super::{attributes, check, import_review, visibility};
 use crate::Intake;
 use bytes::Bytes;
 use cpi::resource::ServerClass;
@@ -94,9 +94,10 @@ impl Intake {
         if query.file_name.as_ref().is_some_and(|name| name.len() > 255 || name.contains(char::is_control)) {
             return Err(ApiError::parameter("file_name", "expected at most 255 bytes of text"));
         }
-        let Reading { import, other_names, unknown_headers, .. } = self.read_file(file, query.options()).await?;
+        let Reading { import, other_names, unknown_headers, attributes: stated, .. } =
+            self.read_file(file, query.options()).await?;
         let Import { pools, rows, mut notes } = import;
-        let (draft, configured) = (self.draft().await, self.configured_pools());
+        let (mut draft, configured) = (self.draft().await, self.configured_pools());
         let before = self.state();
         let partner = query.partner.or_else(|| check::own_partner(&before, caller));
         let defaults = Defaults { backend: query.backend, partner, currency: query.currency };
@@ -104,6 +105,7 @@ impl Intake {
         let place = |pool: &str| format!("row {}, pool {pool}", first_rows[pool]);
         let (mut specs, mut definitions, mut problems) = (Vec::new(), BTreeMap::new(), Vec::new());
         let (mut free, mut diskless) = (0, 0);
+        let mut attribute_changes = BTreeMap::new();
         let is_visible = visibility(&before, caller);
         for pool in pools {
             let name = pool.name.clone();
@@ -115,8 +117,14 @@ impl Intake {
                     .push(FieldError::new(place(&name), "has no backend: add the column `backend`, or use --backend"));
                 continue;
             };
-            match check::may_define(&before, &configured, caller, &name, &new) {
-                Ok(()) => specs.push(new.to_spec(&name)),
+            let checked = check::may_define(&before, &configured, caller, &name, &new).and_then(|()| {
+                self.collect_attributes(&mut draft.state, caller, &name, &new, &stated[&name], query.review)
+            });
+            match checked {
+                Ok(changes) => {
+                    specs.push(new.to_spec(&name));
+                    attribute_changes.insert(name.clone(), changes);
+                }
                 Err(error) if error.code == Code::Denied => {
                     return Err(ApiError { detail: format!("{}: {}", place(&name), error.detail), ..error });
                 }
@@ -151,7 +159,8 @@ impl Intake {
         }));
         let origin = Origin { file: query.file_name, ..Origin::new(PoolSource::Import, caller) };
         let handling = Handling { dry_run: query.dry_run, review: query.review, note: None };
-        let result = self.propose(draft, caller, Proposal { origin, pools: definitions }, handling).await?;
+        let mut result = self.propose(draft, caller, Proposal { origin, pools: definitions }, handling).await?;
+        attributes::list_changes(&mut result, attribute_changes);
         Ok(ImportReport {
             result: ImportResult { rows, notes: [notes, result.notes].concat(), ..result },
             totals,

@@ -1,5 +1,6 @@
 //! Resolves, searches and counts identifiers on the local replica. Writes are in `writes`.
 
+mod addresses;
 #[doc(hidden)]
 pub mod derived;
 mod error;
@@ -319,7 +320,7 @@ impl IdentifierService {
     pub fn search(&self, find: &FindIdentifiers) -> Result<(Vec<IdentifierView>, Option<Vec<u8>>), IdentifierError> {
         let query = SearchQuery {
             prefix: find.prefix.clone(),
-            filter: find.filter.as_deref().map(Filter::parse).transpose()?,
+            filter: find.filter.as_deref().map(addresses::parse_filter).transpose()?,
             retired: find.retired || find.only_retired,
             owner: None,
             limit: find.limit,
@@ -341,7 +342,7 @@ impl IdentifierService {
 
     /// Returns all members' pending changes that this node knows of, ordered by identifier text.
     pub fn waiting(&self, find: &FindIdentifiers) -> Result<Vec<IdentifierView>, IdentifierError> {
-        let filter = find.filter.as_deref().map(Filter::parse).transpose()?;
+        let filter = find.filter.as_deref().map(addresses::parse_filter).transpose()?;
         let prefix = find.prefix.as_deref().map(normal_prefix);
         let (reader, dictionary) = (self.registry.reader(), self.dictionary.current());
         let matches = |view: &IdentifierView| {
@@ -424,7 +425,7 @@ impl IdentifierService {
         if filter.is_none() && group_by.len() < 2 {
             return sums::over_all(&reader, &self.dictionary.current(), group_by, dimension);
         }
-        let filter = filter.map(Filter::parse).transpose()?;
+        let filter = filter.map(addresses::parse_filter).transpose()?;
         let pools = self.pools_for(filter.as_ref());
         sums::over_filter(&reader, &self.dictionary.current(), group_by, filter, &statuses(&pools))
     }

@@ -90,7 +90,9 @@ fn path_filter(path: &str) -> Result<String, ApiError> {
     };
     let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
     let plain = |part: &&str| part.bytes().all(|b| b.is_ascii_alphanumeric());
-    if parts.len() > 4 || parts[0].is_empty() || path.len() > 160 || !parts.iter().all(plain) {
+    let has_ip_address = parts[0].parse::<std::net::IpAddr>().is_ok();
+    let is_plain = parts.iter().skip(usize::from(has_ip_address)).all(plain);
+    if parts.len() > 4 || parts[0].is_empty() || path.len() > 160 || !is_plain {
         return Err(wrong());
     }
     let fields = ["address", "chip_type", "chip_model", "chip_uid"];

@@ -39,8 +39,35 @@ const networkLabel = labels({
 
 type Stated = Schema['PoolAttributesView'];
 
-function Editor({ pool, stated }: { pool: Definition; stated: Stated }): ReactNode {
+function IdentifierFields(): ReactNode {
   const { data: services = [] } = useTable('service_types');
+  return (
+    <>
+      <Form.Item name="services" label={t.services} extra={t.servicesHelp}>
+        <Select mode="multiple" options={services.map((entry) => ({ value: entry.code, label: nameOf(entry) }))} />
+      </Form.Item>
+      <Form.Item name="bandwidth" label={t.bandwidth}>
+        <Input placeholder="400G" />
+      </Form.Item>
+      <Form.Item name="address" label={t.address} extra={t.addressHelp}>
+        <Input placeholder="NHALL3" />
+      </Form.Item>
+    </>
+  );
+}
+
+/** The attributes in the form for a new pool. */
+export function NewAttributes(): ReactNode {
+  return (
+    <Panel title={t.title}>
+      <div className="fields">
+        <IdentifierFields />
+      </div>
+    </Panel>
+  );
+}
+
+function Editor({ pool, stated }: { pool: Definition; stated: Stated }): ReactNode {
   const { can } = useAccess();
   const hasNetwork = pool.definition.backend === 'local' && pool.revision > 0 && can('adapters');
   const initialValues: Schema['PoolAttributesChange'] = {
@@ -60,15 +87,7 @@ function Editor({ pool, stated }: { pool: Definition; stated: Stated }): ReactNo
         http.POST('/v1/pool-definitions/{pool}/attributes', { params: { path: { pool: pool.name } }, body: values })
       }
     >
-      <Form.Item name="services" label={t.services} extra={t.servicesHelp}>
-        <Select mode="multiple" options={services.map((entry) => ({ value: entry.code, label: nameOf(entry) }))} />
-      </Form.Item>
-      <Form.Item name="bandwidth" label={t.bandwidth}>
-        <Input placeholder="400G" />
-      </Form.Item>
-      <Form.Item name="address" label={t.address} extra={t.addressHelp}>
-        <Input placeholder="NHALL3" />
-      </Form.Item>
+      <IdentifierFields />
       {hasNetwork && (
         <Form.Item name="network" label={t.network}>
           <Select options={['host', 'outbound', 'none'].map((value) => ({ value, label: networkLabel(value) }))} />

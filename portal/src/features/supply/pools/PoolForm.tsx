@@ -12,6 +12,7 @@ import { required, showFieldErrors } from '@/ui/forms';
 import { Page, Panel } from '@/ui/Page';
 import { ErrorAlert, Loaded } from '@/ui/states';
 import { definitionPath } from '../shared';
+import { NewAttributes } from './Attributes';
 import { Changes, Notes } from './Changes';
 import { names, type Definition } from './labels';
 
@@ -51,7 +52,7 @@ interface FormSchema {
   items?: FormSchema;
 }
 
-type Values = Schema['PoolForm'];
+type Values = Schema['PoolForm'] & { services?: string[]; bandwidth?: string; address?: string };
 
 function title(schema: FormSchema): string {
   return pick([schema.title, schema['x-title-zh']]);
@@ -150,10 +151,13 @@ function Editor({ schema, current }: { schema: FormSchema; current?: Definition 
   const [review, setReview] = useState(false);
   const { message } = App.useApp();
   const navigate = useNavigate();
-  const post = (values: Values, dry_run: boolean): Promise<Schema['ImportResult']> =>
+  const post = (
+    { services, bandwidth, address, ...values }: Values,
+    dry_run: boolean,
+  ): Promise<Schema['ImportResult']> =>
     body(
       http.POST('/v1/pool-form', {
-        params: { query: { dry_run, review } },
+        params: { query: { dry_run, review, services: services?.join(','), bandwidth, address } },
         body: { ...values, revision: current?.revision },
       }),
     );
@@ -218,6 +222,7 @@ function Editor({ schema, current }: { schema: FormSchema; current?: Definition 
           </Form.List>
         </Panel>
       )}
+      {!current && <NewAttributes />}
       <Notes notes={preview.data?.notes} />
       {preview.data && (
         <Panel title={names.preview} flush>
