@@ -58,7 +58,7 @@ async fn every_refusal_has_its_reason_and_a_drain_names_and_stops_a_machine() {
     let growth = patch(&federation.origin(), "/v1/machines/box", json!({ "cpu_milli": 4000 })).await;
     let refusal = growth.unwrap_err().to_string();
     assert!(refusal.contains("the quota of project default"), "{refusal}");
-    assert!(refusal.contains("the machine needs 2 more"), "{refusal}");
+    assert!(refusal.contains("the machine needs 2 (beyond what the machine has now)"), "{refusal}");
 
     // Without a deadline, a drain only waits.
     ring.wait_for_output(PROVIDER, "pool drain vms --timeout 2s", &id).await;

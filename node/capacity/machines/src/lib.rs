@@ -92,8 +92,8 @@ fn words(reason: &Reason) -> String {
 
 /// Rewords a quota's refusal of a resize, whose amount is what the machine would gain.
 fn of_growth(reason: Reason) -> Reason {
-    if reason.code == ReasonCode::QuotaExceeded && reason.detail.contains("the machine needs") {
-        return Reason::new(reason.code, format!("{} more", reason.detail));
+    if reason.code == ReasonCode::QuotaExceeded {
+        return Reason::new(reason.code, format!("{} (beyond what the machine has now)", reason.detail));
     }
     reason
 }
@@ -115,10 +115,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_quotas_refusal_of_a_resize_says_more() {
+    fn only_a_quotas_refusal_of_a_resize_speaks_of_growth() {
         let detail = "the quota of project lab on cores is 3, with 2 in use; the machine needs 2";
         let refusal = of_growth(Reason::new(ReasonCode::QuotaExceeded, detail));
-        assert!(refusal.detail.ends_with("the machine needs 2 more"), "{refusal}");
+        assert!(refusal.detail.ends_with("the machine needs 2 (beyond what the machine has now)"), "{refusal}");
 
         let cordoned = Reason::new(ReasonCode::PoolCordoned, "pool vms is cordoned");
         assert_eq!(of_growth(cordoned.clone()), cordoned);

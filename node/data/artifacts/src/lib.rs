@@ -40,6 +40,7 @@ mod layout;
 mod limits;
 pub mod metrics;
 mod objects;
+mod outages;
 mod parts;
 mod pins;
 mod plain;

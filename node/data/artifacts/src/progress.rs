@@ -156,6 +156,7 @@ impl ArtifactStore {
 
     /// Responds to [`ask_progress`].
     pub fn serve_progress(&self, mesh: &MeshHandle) {
+        self.serve_outages(mesh);
         mesh.serve(PROGRESS, self.clone(), |store, from, task| async move {
             let progress = store.current_progress(task).filter(|progress| progress.state().readers.contains(&from));
             Ok(progress.map(|progress| progress.view()))

@@ -83,6 +83,7 @@ pub(super) struct Inner {
     pub(super) runs: crate::runs::Sessions,
     pub(super) limits: OnceLock<Arc<crate::limits::Limits>>,
     pub(super) progress: crate::progress::Registry,
+    pub(super) outages: crate::outages::Outages,
     pub(super) task_projects: crate::chunked::lists::TaskProjects,
 }
 
@@ -135,6 +136,7 @@ impl ArtifactStore {
             refusals: Refusals::default(),
             limits: Default::default(),
             progress: Default::default(),
+            outages: Default::default(),
             task_projects: Default::default(),
         };
 

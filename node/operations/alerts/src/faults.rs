@@ -29,12 +29,20 @@ pub struct Fault {
     pub tasks: Vec<AffectedTask>,
     project: Option<String>,
     user: Option<String>,
+    closes_promptly: bool,
 }
 
 impl Fault {
     /// Describes a fault.
     pub fn new(subject: &str, summary: String, next_step: &str, tasks: Vec<AffectedTask>) -> Self {
-        Self { subject: subject.to_owned(), summary, next_step: next_step.to_owned(), tasks, project: None, user: None }
+        Self { subject: subject.to_owned(), summary, next_step: next_step.to_owned(), tasks, ..Self::default() }
+    }
+
+    /// Closes its alert without the delay against flapping, for an alert that others read as the present state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn closing_promptly(self) -> Self {
+        Self { closes_promptly: true, ..self }
     }
 
     /// Makes its alert reach a project, whose members must be allowed to see all of it.
@@ -59,6 +67,7 @@ pub(crate) struct Timer {
     /// Not reset by a short recovery, so that a part which keeps crashing is reported too.
     faulty: Duration,
     healthy: Duration,
+    closes_promptly: bool,
     /// Includes the tasks that have moved elsewhere.
     pub tasks: Vec<AffectedTask>,
 }
@@ -75,10 +84,10 @@ impl Table {
     ) -> Vec<u64> {
         let mut faults: BTreeMap<_, _> = faults.into_iter().map(|fault| (fault.subject.clone(), fault)).collect();
         let (mut timers, mut changed) = (self.timers.remove(kind).unwrap_or_default(), Vec::new());
-        for subject in faults.keys() {
+        for (subject, fault) in &faults {
             // Leave other alerts to evict, because an evicted one would open again.
             if timers.len() < KEPT_MAX {
-                timers.entry(subject.clone()).or_default();
+                timers.entry(subject.clone()).or_default().closes_promptly = fault.closes_promptly;
             }
         }
         timers.retain(|subject, timer| {
@@ -87,9 +96,10 @@ impl Table {
             let is_recurrent = newest.is_some_and(|(_, history)| {
                 history.closed_at.as_ref().map_or(history.is_recurrent, |at| age(at, now) < QUIET)
             });
-            let Some(Fault { subject, mut summary, next_step, tasks, project, user }) = faults.remove(subject) else {
+            let Some(Fault { subject, mut summary, next_step, tasks, project, user, .. }) = faults.remove(subject) else {
                 timer.healthy += elapsed;
-                let is_over = timer.healthy >= close_after && (!is_recurrent || timer.healthy >= RECURRENT_CLOSE_AFTER);
+                let may_flap = is_recurrent && !timer.closes_promptly;
+                let is_over = timer.healthy >= close_after && (!may_flap || timer.healthy >= RECURRENT_CLOSE_AFTER);
                 if let Some(row) = active.filter(|_| is_over).and_then(|id| self.row_mut(id)) {
                     row.alert.state = AlertState::Acknowledged;
                     row.alert.acknowledged_at.get_or_insert_with(|| format!("{now:.0}"));
@@ -176,6 +186,16 @@ mod tests {
     #[test]
     fn a_flapping_fault_opens_only_one_more_alert() {
         assert_eq!(run(&format!("{}{}", "111..R....".repeat(20), ".".repeat(90))).0, [2, 7, 12, 284]);
+    }
+
+    #[test]
+    fn a_second_loss_closes_as_promptly_as_the_first() {
+        let mut table = Table::default();
+        let loss = vec![Fault::new("a", "lost".to_owned(), "", Vec::new()).closing_promptly()];
+
+        for faults in [loss.clone(), Vec::new(), loss, Vec::new()] {
+            assert_eq!(table.observe("kind", (STEP, STEP), faults, STEP, Timestamp::default()).len(), 1);
+        }
     }
 
     #[test]

@@ -127,7 +127,8 @@ impl Clock {
         while ticks.next().await {
             let (state, fault) = self.update(|guard| (guard.state(), view::fault(guard, &parts.mesh)));
             let delay = if state == ClockState::LongAbsence { ABSENCE_ALERT_DELAY } else { ALERT_DELAY };
-            parts.alerts.observe("clock_not_credible", (delay, ALERT_CLOSE_DELAY), TICK, Vec::from_iter(fault));
+            let faults = Vec::from_iter(fault.map(node_alerts::Fault::closing_promptly));
+            parts.alerts.observe("clock_not_credible", (delay, ALERT_CLOSE_DELAY), TICK, faults);
         }
     }
 

@@ -38,6 +38,7 @@ impl RunExecutor {
         let Some(job) = self.jobs.get_mut(&key) else { return };
         job.phase = Phase::Staged;
         job.store_wait = None;
+        self.fetcher.store().end_outage(key.task);
         if std::mem::take(&mut job.is_waiting) {
             let _ = self.backends.fetch_reports().map(|negotiator| negotiator.send(HostInput::Fetched(key)));
         } else if job.start {

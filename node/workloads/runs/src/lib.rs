@@ -58,7 +58,6 @@ pub use table::{RunSnapshot, RunTable};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::delivery::{StoredCheckpoint, store_checkpoint};
-    pub use crate::store_wait::STORE_WAIT;
 }
 
 #[cfg(test)]

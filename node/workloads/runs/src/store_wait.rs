@@ -13,9 +13,6 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// Begins a report of the wait. The origin shows such a report as the task's reason.
-pub const STORE_WAIT: &str = "waiting for stored data: ";
-
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// An attempt that has not failed for this long is making progress.
@@ -66,6 +63,8 @@ impl RunExecutor {
     /// Reports the wait at doubling intervals, because a report can be lost and a task's history takes only so many.
     pub(super) fn note_store_wait(&mut self, key: RunKey, cause: &str) {
         let Some(job) = self.jobs.get_mut(&key).filter(|job| job.phase == Phase::Staging) else { return };
+        self.fetcher.store().note_outage(key.task, job.lease.readers(), cause);
+
         let now = Instant::now();
         job.store_wait.take_if(|wait| wait.duration().is_none());
 
@@ -73,7 +72,7 @@ impl RunExecutor {
         wait.failed_at = now;
         if wait.report_at <= now {
             wait.report_at = now + (now - wait.began);
-            self.report(key, RunReportState::Activity(format!("{STORE_WAIT}{cause}")));
+            self.report(key, RunReportState::Activity(format!("waiting for stored data: {cause}")));
         }
     }
 

@@ -26,6 +26,9 @@ const TOLERANCE_MS: i64 = 60_000;
 const SLEW_DIVISOR: i64 = 100;
 /// An absence of up to this long is believed.
 const BELIEVED_ABSENCE_MS: i64 = 3_600_000;
+/// While an absence is in doubt, the node works with the system's clock only if the absence is at most this long. What
+/// it charges meanwhile may be signed before a correction.
+const ASSUMED_ABSENCE_MS: i64 = 3 * 24 * 3_600_000;
 /// The least time for which a departure must last to be accepted without peers.
 const LASTING_MS_MIN: u64 = 3_600_000;
 /// How long a start waits for the first peer's time.
@@ -173,9 +176,9 @@ impl Guard {
 
     fn compare_with_floor(&mut self, floor_ms: i64, elapsed_ms: i64) {
         let system_origin_ms = self.now.system_origin_ms();
-        self.move_to(system_origin_ms.max(floor_ms));
-
         let size_ms = system_origin_ms - floor_ms;
+        self.move_to(if (0..=ASSUMED_ABSENCE_MS).contains(&size_ms) { system_origin_ms } else { floor_ms });
+
         if (-TOLERANCE_MS..=BELIEVED_ABSENCE_MS).contains(&size_ms) {
             self.floor_ms = None;
             self.departure = None;
@@ -230,7 +233,10 @@ impl Guard {
 
     fn move_to(&mut self, origin_ms: i64) {
         let step_ms = origin_ms - self.anchor.origin_ms;
-        if step_ms.unsigned_abs() > FOLLOWED_MS {
+
+        // From the floor, the node's time only makes up for an absence, which has elapsed.
+        let is_absence = step_ms > 0 && self.floor_ms == Some(self.anchor.origin_ms);
+        if step_ms.unsigned_abs() > FOLLOWED_MS && !is_absence {
             self.anchor.steps_ms += step_ms;
         }
         self.anchor.origin_ms = origin_ms;

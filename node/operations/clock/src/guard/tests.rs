@@ -146,6 +146,18 @@ fn a_long_absence_is_used_but_doubted_and_never_stored() {
 }
 
 #[test]
+fn an_absence_of_a_month_counts_only_once_it_is_confirmed_and_then_as_elapsed_time() {
+    let mut machine = Machine::new(0);
+    machine.reboot(30 * 24 * HOUR);
+    assert_eq!(machine.run(MINUTE), LongAbsence);
+    assert_eq!(machine.node_error_ms(), -30 * 24 * HOUR);
+
+    machine.guard.confirm();
+    assert_eq!(machine.run(MINUTE), Credible);
+    assert_eq!((machine.node_error_ms(), machine.guard.anchor().steps_ms), (0, 0));
+}
+
+#[test]
 fn a_correction_after_a_boot_is_judged_against_the_stored_time() {
     for (error_ms, state) in [(YEAR, LongAbsence), (-YEAR, Jumped)] {
         let mut machine = Machine::new(0);

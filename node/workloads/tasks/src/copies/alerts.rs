@@ -50,7 +50,8 @@ pub fn watch(service: Arc<TaskService>, alerts: Alerts, stop: &CancellationToken
         // A restart forgets the faults until the first checks have found them again.
         let close_after = if started.elapsed() < CLOSE_AFTER { CLOSE_AFTER } else { Duration::ZERO };
         for kind in LOSSES {
-            alerts.observe(kind, (Duration::ZERO, close_after), INTERVAL, service.read_model().repairs().faults(kind));
+            let losses = service.read_model().repairs().faults(kind).into_iter().map(Fault::closing_promptly);
+            alerts.observe(kind, (Duration::ZERO, close_after), INTERVAL, losses.collect());
         }
 
         let single_copies = service.read_model().repairs().faults(ONE_COPY);

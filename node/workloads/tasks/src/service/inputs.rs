@@ -41,14 +41,13 @@ pub(crate) fn named_inputs(spec: &TaskDocument) -> Vec<InputArtifact<'_>> {
 }
 
 impl TaskService {
-    /// Why a task's run waits for a store, if its provider has last reported that. The report that its chips are lent
-    /// meanwhile may have followed.
-    pub(super) fn store_wait(&self, id: TaskId) -> Option<Reason> {
-        let count = self.find(id).ok()?.summary.events;
-        let events = self.read_model().events(id, count.saturating_sub(2), 2).ok()?;
+    /// Why a task's run waits for a store, if it does.
+    pub(super) async fn store_wait(&self, id: TaskId) -> Option<Reason> {
+        // Such a run has reported progress, so most tasks cost no call.
+        self.latest_progress(id)?;
 
-        let mut reports = events.iter().rev().take_while(|event| event.is_progress());
-        let cause = reports.find_map(|event| event.detail.strip_prefix(node_runs::internal::STORE_WAIT))?;
+        let provider = self.find(id).ok()?.custody.binding.as_ref()?.provider;
+        let cause = self.parts.store.outage_at(&self.parts.mesh, provider, id).await?;
         Some(Reason::new(ReasonCode::WaitingForInputs, cause))
     }
 

@@ -495,8 +495,10 @@ impl TaskService {
         }
         self.clear_ended_wait(id, &mut task);
         if task.state == "staging" && task.reason.is_none() {
-            let store_wait = self.store_wait(id).map(|reason| (&reason).into());
-            task.reason = store_wait.or_else(|| self.platform_wait(id).map(explain::platform_wait));
+            task.reason = match self.platform_wait(id) {
+                Some(reason) => Some(explain::platform_wait(reason)),
+                None => self.store_wait(id).await.map(|reason| (&reason).into()),
+            };
         }
         task
     }
