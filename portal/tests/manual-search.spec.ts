@@ -39,10 +39,18 @@ const QUERIES: Record<string, string[]> = {
 
 test('the right page is among the first three results for 27 of 30 queries', async ({ page }) => {
   await page.goto('/manual/docs/start/concepts');
+  await expect(page.getByRole('article')).toBeVisible();
 
   const misses: string[] = [];
   for (const [query, right] of Object.entries(QUERIES)) {
-    await page.getByRole('searchbox').fill(query);
+    // Typing would wait for the search box's delay. The box and the results follow the address in one render.
+    await page.evaluate((q) => {
+      history.replaceState(history.state, '', `?${new URLSearchParams({ q })}`);
+      dispatchEvent(new PopStateEvent('popstate'));
+    }, query);
+    await expect(page.getByRole('searchbox')).toHaveValue(query);
+    await expect(page.locator('.manual-hits').or(page.getByText('Nothing was found', { exact: true }))).toBeVisible();
+
     const links = await page.locator('.manual-hits a').evaluateAll((all) => all.map((a) => a.getAttribute('href')));
     const found = links.slice(0, 3).map((link) => `${link}`.replace(/^\/manual\/(docs\/)?|#.*/g, ''));
     if (!found.some((name) => right.includes(name))) misses.push(`"${query}" found ${found.join(', ') || 'nothing'}`);

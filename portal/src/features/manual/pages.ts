@@ -59,17 +59,17 @@ export function sections(source: string): Section[] {
 
 export interface Chapter {
   title: string;
-  /** A `page` may end in an anchor. */
-  entries: { title: string; page: string }[];
+  /** A `page` may end in an anchor. The `summary` is the text after the link. */
+  entries: { title: string; page: string; summary: string }[];
 }
 
 /** Reads the index: each `##` heading is a chapter, and each list item that begins with a link is one of its pages. */
 export function chapters(index: string): Chapter[] {
   const all = sections(index).map(({ title, body }) => {
-    const links = [...body.matchAll(/^- \[([^\]]+)\]\(([^):]+\.(?:md|toml)(?:#[^)]*)?)\)/gm)];
-    const entries = links.map(([, text = '', href = '']) => {
+    const links = [...body.matchAll(/^- \[([^\]]+)\]\(([^):]+\.(?:md|toml)(?:#[^)]*)?)\):?(.*)/gm)];
+    const entries = links.map(([, text = '', href = '', summary = '']) => {
       const { pathname, hash } = new URL(href, `${location.origin}/${INDEX}`);
-      return { title: plain(text), page: pathname.slice(1) + hash };
+      return { title: plain(text), page: pathname.slice(1) + hash, summary: plain(summary) };
     });
     return { title, entries: entries.filter(({ page }) => !isChinese(page)) };
   });
