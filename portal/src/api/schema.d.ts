@@ -398,6 +398,22 @@ export interface paths {
 		};
 		get: operations["chips_history"];
 	};
+	"/v1/clock": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["clock_status"];
+	};
+	"/v1/clock/confirm": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["clock_confirm"];
+	};
 	"/v1/costs": {
 		parameters: {
 			query?: never;
@@ -2276,6 +2292,22 @@ export interface paths {
 		};
 		get: operations["artifacts_storage"];
 	};
+	"/v1/storage/claim": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["artifacts_claim"];
+	};
+	"/v1/storage/empty": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["artifacts_empty"];
+	};
 	"/v1/storage/tasks": {
 		parameters: {
 			query?: never;
@@ -3571,6 +3603,16 @@ export interface components {
 			parts?: components["schemas"]["FilterClauseCount"][];
 			regions: number;
 		};
+		ClockState: "credible" | "starting" | "jumped" | "long_absence" | "disputed";
+		ClockView: {
+			accepted_in_s?: number | null;
+			node_time: string;
+			offset_ms: number;
+			peers: components["schemas"]["PeerClockView"][];
+			state: components["schemas"]["ClockState"];
+			summary: string;
+			system_time: string;
+		};
 		ClosePeriod: {
 			period: string;
 		};
@@ -3811,6 +3853,7 @@ export interface components {
 		DeletedResults: {
 			freed_bytes: number;
 			input_bytes: number;
+			purge?: components["schemas"]["PurgeView"] | null;
 			shared_bytes: number;
 			task: string;
 		};
@@ -3916,6 +3959,11 @@ export interface components {
 		};
 		Durability: "local" | "quorum";
 		DurationText: number | string;
+		EarlierStore: {
+			state: components["schemas"]["EarlierStoreState"];
+			url?: string | null;
+		};
+		EarlierStoreState: "copying" | "copied" | "emptying";
 		ElasticMachine: {
 			machine: string;
 			name: string;
@@ -3954,6 +4002,13 @@ export interface components {
 			region: string;
 			voting: components["schemas"]["VotingState"];
 		};
+		EmptiedStore: {
+			chunks: number;
+			url?: string | null;
+		};
+		EmptyingPlan: {
+			stores: components["schemas"]["EmptiedStore"][];
+		};
 		Encoded: {
 			cpi: string;
 			key: string;
@@ -3966,9 +4021,14 @@ export interface components {
 			scope: components["schemas"]["Scope"];
 		};
 		EngineView: {
+			earlier?: components["schemas"]["EarlierStore"][];
+			keep_deleted_s?: number;
 			moving_from: string[];
+			needs_check?: boolean;
+			other_owner?: components["schemas"]["OtherOwner"] | null;
 			problem?: string | null;
 			url: string;
+			waiting_chunks?: number;
 		};
 		Enterprise: {
 			code: string;
@@ -4952,6 +5012,11 @@ export interface components {
 			state: components["schemas"]["OrderState"];
 			subject: string;
 			times: components["schemas"]["OrderTimes"];
+		};
+		OtherOwner: {
+			host?: string | null;
+			replaced_after_s: number;
+			silent_s: number;
 		};
 		OutputFile: {
 			optional?: boolean;
@@ -6539,6 +6604,11 @@ export interface components {
 			reference: string;
 			state: components["schemas"]["PaymentStatus"];
 		};
+		PeerClockView: {
+			doubted: boolean;
+			offset_ms: number;
+			region: string;
+		};
 		PeerPathsView: {
 			bulk?: components["schemas"]["PathView"] | null;
 			bytes_per_second?: number | null;
@@ -6949,6 +7019,10 @@ export interface components {
 			region?: string | null;
 			spot?: components["schemas"]["SpotView"] | null;
 			storage_bytes: number;
+		};
+		PurgeView: {
+			too_old: string[];
+			unreachable: string[];
 		};
 		Quantity: {
 			chip_milli: number;
@@ -10420,6 +10494,52 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	clock_status: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ClockView"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	clock_confirm: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ClockView"];
+				};
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	billing_spending: {
 		parameters: {
 			query?: {
@@ -11215,6 +11335,7 @@ export interface operations {
 			query?: {
 				force?: boolean;
 				cascade?: boolean;
+				purge?: boolean;
 			};
 			header?: never;
 			path: {
@@ -11223,6 +11344,14 @@ export interface operations {
 		};
 		requestBody?: never;
 		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PurgeView"];
+				};
+			};
 			204: {
 				headers: {
 					[name: string]: unknown;
@@ -11272,7 +11401,9 @@ export interface operations {
 	};
 	datasets_delete_copy: {
 		parameters: {
-			query?: never;
+			query?: {
+				purge?: boolean;
+			};
 			header?: never;
 			path: {
 				dataset: string;
@@ -11281,6 +11412,14 @@ export interface operations {
 		};
 		requestBody?: never;
 		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PurgeView"];
+				};
+			};
 			204: {
 				headers: {
 					[name: string]: unknown;
@@ -15925,6 +16064,9 @@ export interface operations {
 			query?: {
 				dry_run?: boolean;
 				review?: boolean;
+				services?: string;
+				bandwidth?: string;
+				address?: string;
 			};
 			header?: never;
 			path?: never;
@@ -19779,6 +19921,53 @@ export interface operations {
 			503: components["responses"]["E503"];
 		};
 	};
+	artifacts_claim: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			204: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content?: never;
+			};
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	artifacts_empty: {
+		parameters: {
+			query?: {
+				dry_run?: boolean;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["EmptyingPlan"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	artifacts_largest: {
 		parameters: {
 			query?: {
@@ -20744,6 +20933,7 @@ export interface operations {
 			query?: {
 				inputs?: boolean;
 				waiting?: boolean;
+				purge?: boolean;
 				dry_run?: boolean;
 			};
 			header?: never;

@@ -443,7 +443,8 @@ impl ObjectStore for Engine {
     }
 
     fn is_readable(&self) -> bool {
-        self.all().iter().all(|store| store.is_copied() || !self.ownership.is_unreadable(&store.id))
+        let responds = |store: &Store| store.is_copied() || !self.ownership.is_unreadable(&store.id);
+        self.check_all_known().is_ok() && self.all().iter().all(responds)
     }
 
     fn take_shortage(&self) -> bool {

@@ -92,6 +92,11 @@ impl Upkeep {
         }
     }
 
+    /// Whether the engine has not been reached, or no longer is. That has an alert of its own.
+    pub fn is_engine_down(&self) -> bool {
+        !self.store.objects().is_engine_readable()
+    }
+
     fn survey_if_due(&self, is_restoring: bool, proceed: Proceed<'_>) -> io::Result<()> {
         let objects = self.store.objects();
         let doubts = objects.apply_doubts();

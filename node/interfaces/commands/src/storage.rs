@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 /// The node watches the present owner for 15 seconds, and forgets a claim after 30.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(35);
+/// A shorter silence may be the pause between two probes of a running owner.
+const SILENT_S_MIN: u64 = 15;
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 const DISK: &str = "the node's disk";
 
@@ -80,7 +82,10 @@ pub(crate) fn describe_earlier(engine: &EngineView) -> Vec<String> {
 
 fn describe_owner(owner: &OtherOwner) -> String {
     let node = owner.host.as_ref().map_or("an earlier node".to_owned(), |host| format!("a node on {host:?}"));
-    format!("{node}, silent for {}", age(owner.silent_s as i64))
+    match owner.silent_s {
+        0..SILENT_S_MIN => node,
+        silent_s => format!("{node}, silent for {}", age(silent_s as i64)),
+    }
 }
 
 async fn status(context: &Context, client: &Client) -> Result<(), CliError> {
@@ -132,7 +137,7 @@ async fn claim(context: &Context, client: &Client, yes: bool) -> Result<(), CliE
     output.say("as the owner, this node deletes the chunks that it does not know, after their waiting time");
     confirm("make this node the owner of the storage engine", yes)?;
     client.call(Method::POST, "/v1/storage/claim", Extra::default()).await?;
-    output.say("making sure that the other node no longer runs");
+    output.say("making sure that the other node no longer runs; this takes up to 35 s");
 
     let began = Instant::now();
     while began.elapsed() < CLAIM_TIMEOUT {
@@ -172,7 +177,7 @@ async fn empty(context: &Context, client: &Client, is_dry_run: bool, yes: bool) 
     }
 
     output.say("these chunks have been copied; a backup from before the change then needs today's `[storage]`");
-    confirm("delete them there", yes)?;
+    confirm("empty the earlier stores", yes)?;
     client.call(Method::POST, "/v1/storage/empty", Extra::default()).await?;
     output.say("they are being deleted in the background");
     output.next("causeway storage status");

@@ -96,7 +96,8 @@ impl Table {
             let is_recurrent = newest.is_some_and(|(_, history)| {
                 history.closed_at.as_ref().map_or(history.is_recurrent, |at| age(at, now) < QUIET)
             });
-            let Some(Fault { subject, mut summary, next_step, tasks, project, user, .. }) = faults.remove(subject) else {
+            let Some(Fault { subject, mut summary, next_step, tasks, project, user, .. }) = faults.remove(subject)
+            else {
                 timer.healthy += elapsed;
                 let may_flap = is_recurrent && !timer.closes_promptly;
                 let is_over = timer.healthy >= close_after && (!may_flap || timer.healthy >= RECURRENT_CLOSE_AFTER);

@@ -44,7 +44,8 @@ impl ChunkWork {
 
     fn maintain(&self) {
         let maintained = self.upkeep.maintain(is_catching_up(&self.records), &|| self.proceed());
-        if let Some(error) = maintained.err().filter(|_| !self.stop.is_cancelled()) {
+        let is_expected = self.stop.is_cancelled() || self.upkeep.is_engine_down();
+        if let Some(error) = maintained.err().filter(|_| !is_expected) {
             tracing::warn!(%error, "failed to check or move stored chunks; will retry");
         }
     }

@@ -6,9 +6,9 @@ use crate::upkeep::ORDERS_AT_ONCE;
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, TaskId};
 use node_api::datasets::DatasetCacheSettings;
+use node_api::time::internal::system_time;
 use node_artifacts::Retention;
 use node_testkit::{DAY, HOME, HOST, HOUR, MINUTE, PROJECT, SECOND, THIRD, run_for, skip};
-use std::time::SystemTime;
 
 pub(super) fn lose_file(region: &Region) {
     let hex = ContentDigest::of(NAME.as_bytes()).hex();
@@ -180,7 +180,7 @@ async fn a_restart_pins_exactly_the_recorded_copies() {
     store.pin_lasting(crate::random_id(), [leftover]).unwrap();
 
     let home = home.restart_after(MINUTE).await;
-    home.datasets.store().collect(SystemTime::now() + 14 * DAY, Retention::default()).unwrap();
+    home.datasets.store().collect(system_time() + 14 * DAY, Retention::default()).unwrap();
     assert!(home.has(content));
     assert!(!home.datasets.store().has(&leftover));
 }

@@ -118,8 +118,8 @@ fn show(output: &Output, view: &Reply<ProjectPolicyView>) -> Result<(), CliError
     if !view.outside.is_empty() {
         output
             .warn_always(&format!("these are older than the policy, and do not meet it: {}", view.outside.join(", ")));
-        output.say("--cascade cancels open tasks, which `causeway task retry` continues, and removes stored data");
-        output.say("that goes on in the background; move volumes and cancel bookings yourself");
+        output.say("after --cascade, open tasks are cancelled and stored data is removed in the background");
+        output.say("`causeway task retry` continues such a task; move volumes and cancel bookings yourself");
     }
     Ok(())
 }

@@ -302,11 +302,13 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
 }
 
 async fn add(client: &Client, output: &Output, name: &DatasetRef, new: &NewDataset) -> Result<(), CliError> {
-    let before = client.get_as::<DatasetView>(&path(name), Vec::new()).await.ok().map(|latest| latest.version);
+    let before = client.get_as::<DatasetView>(&path(name), Vec::new()).await.ok();
     let view = client.call_as::<DatasetView>(Method::PUT, &path(name), Extra::json(new)).await?;
     output.refreshed().list(&view.json, COLUMNS, "reference")?;
-    if before == Some(view.version) {
-        output.say(format!("nothing has changed since {}", view.reference));
+    match before.filter(|before| before.version == view.version) {
+        Some(before) if before.state == "lost" => output.say(format!("{} is repaired", view.reference)),
+        Some(_) => output.say(format!("nothing has changed since {}", view.reference)),
+        None => {}
     }
     output.say(format!("a task reads it with `inputs: [data:{}]`", view.name));
     Ok(())

@@ -26,6 +26,8 @@ pub(super) const LOSSES: [&str; 4] = [DATASET_LOST, RESULTS_LOST, CHECKPOINT_LOS
 const NOT_SAVING: &str = "task_not_saving";
 
 const INTERVAL: Duration = Duration::from_secs(15);
+/// An operator may run `causeway doctor` as soon as a listing shows a loss.
+const LOSS_INTERVAL: Duration = Duration::from_secs(2);
 /// Longer than the first checks after a restart take.
 const CLOSE_AFTER: Duration = Duration::from_secs(120);
 /// The time to copy a terabyte at 50 MB/s.
@@ -46,14 +48,17 @@ pub fn watch(service: Arc<TaskService>, alerts: Alerts, stop: &CancellationToken
     });
 
     let started = tokio::time::Instant::now();
-    background::every("copy_alerts", INTERVAL, stop, state, move |(service, alerts)| async move {
+    background::every("loss_alerts", LOSS_INTERVAL, stop, state.clone(), move |(service, alerts)| {
         // A restart forgets the faults until the first checks have found them again.
         let close_after = if started.elapsed() < CLOSE_AFTER { CLOSE_AFTER } else { Duration::ZERO };
         for kind in LOSSES {
             let losses = service.read_model().repairs().faults(kind).into_iter().map(Fault::closing_promptly);
-            alerts.observe(kind, (Duration::ZERO, close_after), INTERVAL, losses.collect());
+            alerts.observe(kind, (Duration::ZERO, close_after), LOSS_INTERVAL, losses.collect());
         }
+        std::future::ready(())
+    });
 
+    background::every("copy_alerts", INTERVAL, stop, state, |(service, alerts)| async move {
         let single_copies = service.read_model().repairs().faults(ONE_COPY);
         alerts.observe(ONE_COPY, (COPIED_WITHIN, CLOSE_AFTER), INTERVAL, single_copies);
         match spawn_blocking(move || not_saving(&service)).await.unwrap_or_else(|error| Err(error.into())) {

@@ -65,6 +65,15 @@ pub(super) fn platform_wait(reason: cpi::reason::Reason) -> ReasonView {
     view
 }
 
+/// The reason of a task whose run waits for a store.
+pub(super) fn store_wait(reason: cpi::reason::Reason) -> ReasonView {
+    let mut view = ReasonView::from(&reason);
+    view.sentence = "A store that has the task's files is unavailable.".to_owned();
+    view.next_step =
+        "The task goes on when the store is back, and the wait is free. Its operator has an alert.".to_owned();
+    view
+}
+
 fn learned_view(region: String, known: &Experience) -> LearnedView {
     let per_s = known.bytes_per_ms.map(|(low, high)| (low.saturating_mul(1000), high.saturating_mul(1000)));
     LearnedView {

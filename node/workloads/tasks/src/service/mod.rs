@@ -497,7 +497,7 @@ impl TaskService {
         if task.state == "staging" && task.reason.is_none() {
             task.reason = match self.platform_wait(id) {
                 Some(reason) => Some(explain::platform_wait(reason)),
-                None => self.store_wait(id).await.map(|reason| (&reason).into()),
+                None => self.store_wait(id).await.map(explain::store_wait),
             };
         }
         task
