@@ -113,7 +113,8 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   denial_burst: SUSPICIOUS,
   snapshot_overdue: '请运行 `causeway volume snapshots` 查看原因。',
   storage_engine_failed: '请恢复存储服务、扩容，或更正其配置与凭据。其间新数据暂存于节点磁盘。',
-  storage_not_owned: '若本节点取代了原节点，请确认原节点不会再启动，然后运行 causeway storage claim；若只是副本，请将其停止。',
+  storage_not_owned:
+    '若本节点取代了原节点，请确认原节点不会再启动，然后运行 causeway storage claim；若只是副本，请将其停止。',
   storage_rolled_back: '节点正在检查全部数据块，并从其他区域修复。没有其他副本的数据会另行告警。',
   dependency_removed: '请替换被删除的对象，并重新启动已结束的工作。',
   disk_full: FREE_SPACE,
@@ -147,7 +148,8 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   row_damaged: '请运行 causeway doctor 查看损坏的记录，检查磁盘，必要时从备份恢复。',
   backup_old: '请立即备份，或设置 backup.dir 以定时备份。',
   backup_failed: '请检查 backup.dir 是否已挂载、可写且有剩余空间。',
-  clock_not_credible: '系统时钟有误时请校正；无误时请运行 causeway clock confirm。在此之前不会清理过期数据，也不会月结。',
+  clock_not_credible:
+    '系统时钟有误时请校正；无误时请运行 causeway clock confirm。在此之前不会清理过期数据，也不会月结。',
   service_down: '请在“服务”页面查看副本的状态和日志。',
   standby_lost: '请检查备用节点及其网络；恢复同步之前，新数据只有一份。',
   statement_disputed: '请在“对账单”页面比较双方的数字。',
@@ -158,7 +160,8 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   dataset_lost: '请用 causeway data put 重新上传，或从含文件的备份恢复，或删除该版本。',
   one_copy: '请下载这些数据，或用 causeway data copy 增加副本。',
   results_expiring: '请下载结果，或用 causeway result keep 延长保留时间。',
-  checkpoint_lost: '运行中的任务会在下次保存时替换它。已结束的任务可用 causeway task retry --fresh 重新开始，或用 causeway result delete 放弃。',
+  checkpoint_lost:
+    '运行中的任务会在下次保存时替换它。已结束的任务可用 causeway task retry --fresh 重新开始，或用 causeway result delete 放弃。',
   inputs_lost: '请取消这些任务并重新提交，以再次上传输入。',
   results_lost: '请从含文件的备份恢复，或重新运行任务。',
   task_not_saving: '请用 causeway task status 查看原因。',
