@@ -7,6 +7,7 @@ use adapter_contract::sync::lock;
 use adapter_files::store::for_each;
 use cpi::ids::{ContentDigest, TaskId};
 use node_artifacts::internal::{ObjectStore as _, Readback};
+use node_artifacts::projects::ProjectArtifacts;
 use node_config::internal::Config;
 use node_datasets::{BackedUpDataset, backed_up_datasets};
 use node_tasks::records::TaskRecords;
@@ -24,6 +25,9 @@ const SNAPSHOTS: &str = "volume.";
 struct Holding {
     finding: Finding,
     artifacts: BTreeSet<ContentDigest>,
+    /// Those of `artifacts` whose loss does not spoil the backup: the checkpoints of an open task, which later ones
+    /// replace, and what this region keeps of another's task.
+    dispensable: BTreeSet<ContentDigest>,
 }
 
 /// Why an artifact could not be read.
@@ -73,7 +77,7 @@ fn of_dataset(copy: &RestoredCopy, dataset: BackedUpDataset) -> Holding {
         other_regions: dataset.other_regions.into_iter().map(region).collect(),
         ..Finding::new(kind, dataset.name)
     };
-    Holding { finding, artifacts: dataset.artifacts.into_iter().collect() }
+    Holding { finding, artifacts: dataset.artifacts.into_iter().collect(), dispensable: BTreeSet::new() }
 }
 
 /// The files of each task, with those of its runs, and the inputs that workspaces and templates keep.
@@ -96,14 +100,33 @@ fn of_pins(copy: &RestoredCopy, readback: &Readback, dataset_pins: &BTreeSet<Tas
     let lasting = BTreeSet::from_iter([store.lasting_pins(), store.template_pins(), store.workspace_pins()].concat());
     let holding = |(id, artifacts): (TaskId, BTreeSet<ContentDigest>)| {
         // The id of a lasting pin means nothing to users, and must stay secret.
-        let finding = if lasting.contains(&id) {
-            Finding::new("inputs", "kept for a workspace, service or later task".to_owned())
-        } else {
-            Finding::new("task", id.to_string())
-        };
-        Holding { finding, artifacts }
+        if lasting.contains(&id) {
+            let finding = Finding::new("inputs", "kept for a workspace, service or later task".to_owned());
+            return Holding { finding, artifacts, dispensable: BTreeSet::new() };
+        }
+
+        let dispensable = dispensable_of(copy, &tasks, id, &artifacts);
+        Holding { finding: Finding::new("task", id.to_string()), artifacts, dispensable }
     };
     by_id.into_iter().filter(|(_, artifacts)| !artifacts.is_empty()).map(holding).collect()
+}
+
+fn dispensable_of(
+    copy: &RestoredCopy,
+    tasks: &TaskRecords,
+    id: TaskId,
+    artifacts: &BTreeSet<ContentDigest>,
+) -> BTreeSet<ContentDigest> {
+    let uploads = ProjectArtifacts::new(copy.store.clone(), copy.records.clone());
+    let is_saved = |digest: &ContentDigest| uploads.uploaders(digest).is_ok_and(|projects| projects.is_empty());
+    let has_ended = tasks.summary(id).ok().flatten().is_some_and(|summary| summary.ended.is_some());
+
+    match tasks.custody(id) {
+        Ok(Some(custody)) if custody.origin == copy.me && has_ended => BTreeSet::new(),
+        Ok(Some(custody)) if custody.origin == copy.me => artifacts.iter().copied().filter(is_saved).collect(),
+        Ok(_) => artifacts.clone(),
+        Err(_) => BTreeSet::new(),
+    }
 }
 
 fn read_all(
@@ -136,18 +159,26 @@ fn read_all(
 
 /// Returns `None` if all of the holding was read.
 fn judge(holding: Holding, faults: &BTreeMap<ContentDigest, Fault>) -> Option<Finding> {
-    let Holding { finding, artifacts } = holding;
+    let Holding { finding, artifacts, dispensable } = holding;
     if artifacts.is_empty() {
         return Some(without_copy(finding));
     }
 
-    let own: Vec<&Fault> = artifacts.iter().filter_map(|digest| faults.get(digest)).collect();
-    let lost = own.iter().filter(|fault| matches!(fault, Fault::Lost)).count();
+    let is_lost = |digest: &&ContentDigest| matches!(faults.get(*digest), Some(Fault::Lost));
+    let lost: Vec<&ContentDigest> = artifacts.iter().filter(is_lost).collect();
+    let detail = format!("{} of its {} parts missing or damaged", lost.len(), artifacts.len());
+    if !lost.iter().all(|digest| dispensable.contains(*digest)) {
+        return Some(finding.with(FileState::Lost, detail));
+    }
 
-    Some(match own.first()? {
-        Fault::Unavailable(cause) if lost == 0 => finding.with(FileState::Unavailable, cause.clone()),
-        _ => finding.with(FileState::Lost, format!("{lost} of its {} parts missing or damaged", artifacts.len())),
-    })
+    for digest in &artifacts {
+        if let Some(Fault::Unavailable(cause)) = faults.get(digest) {
+            return Some(finding.with(FileState::Unavailable, cause.clone()));
+        }
+    }
+
+    let detail = format!("{detail}: checkpoints that later ones may have replaced, or copies for another region");
+    (!lost.is_empty()).then(|| finding.with(FileState::Dispensable, detail))
 }
 
 /// A version that this region did not store when the backup was taken.
@@ -184,12 +215,14 @@ mod tests {
         let faults = BTreeMap::from([
             (ContentDigest([1; 32]), Fault::Unavailable("down".to_owned())),
             (ContentDigest([2; 32]), Fault::Lost),
+            (ContentDigest([3; 32]), Fault::Lost),
         ]);
 
         let other_regions = other_regions.iter().map(|region| (*region).to_owned()).collect();
         let finding = Finding { other_regions, ..Finding::new("dataset", "corpus@1".to_owned()) };
         let artifacts = parts.iter().map(|part| ContentDigest([*part; 32])).collect();
-        judge(Holding { finding, artifacts }, &faults).map(|finding| finding.state)
+        let dispensable = [ContentDigest([3; 32])].into();
+        judge(Holding { finding, artifacts, dispensable }, &faults).map(|finding| finding.state)
     }
 
     #[test]
@@ -197,6 +230,10 @@ mod tests {
         assert_eq!(state_of(&[0], &[]), None);
         assert_eq!(state_of(&[0, 1], &[]), Some(FileState::Unavailable));
         assert_eq!(state_of(&[0, 1, 2], &["dalian"]), Some(FileState::Lost));
+
+        assert_eq!(state_of(&[0, 3], &[]), Some(FileState::Dispensable));
+        assert_eq!(state_of(&[1, 3], &[]), Some(FileState::Unavailable));
+        assert_eq!(state_of(&[2, 3], &[]), Some(FileState::Lost));
 
         assert_eq!(state_of(&[], &["dalian"]), Some(FileState::Elsewhere));
         assert_eq!(state_of(&[], &[]), Some(FileState::Lost));

@@ -44,6 +44,8 @@ pub(super) enum FileState {
     /// Only other regions store it.
     Elsewhere,
     NotInBackup,
+    /// Files are missing that a restore does not rely on.
+    Dispensable,
 }
 
 impl FileState {
@@ -53,6 +55,7 @@ impl FileState {
             Self::Unavailable => "unavailable",
             Self::Elsewhere => "elsewhere",
             Self::NotInBackup => "not_in_backup",
+            Self::Dispensable => "dispensable",
         }
     }
 }
