@@ -377,7 +377,7 @@ impl TaskCheckpoints {
         else {
             let may_return =
                 !accepts_earlier && custodians.members().iter().any(|member| !records.contains_key(member));
-            let detail = "the task's checkpoint has expired, or no reachable custodian stores it";
+            let detail = "the task's checkpoint has expired, or no reachable custodian stores it undamaged";
             return Err(ApiError::new(if may_return { Code::Unavailable } else { Code::Gone }, detail)
                 .hint("Try again later, choose an earlier checkpoint with --at, or retry the task with --fresh."));
         };

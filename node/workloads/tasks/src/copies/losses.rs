@@ -112,8 +112,9 @@ pub(super) async fn find(
     }
 
     if is_checkpoint_lost(service, task).await?.unwrap_or_else(|| was_lost(CHECKPOINT_LOST)) {
-        let next_step = "A running task replaces it with its next save. For an ended one, `causeway task retry TASK \
-            --fresh` starts over, and `causeway result delete TASK` gives it up.";
+        let next_step = "A running task replaces it with its next save. For an ended one, `causeway task checkpoint \
+            TASK --list` shows the earlier ones, and `causeway task retry TASK --at N` continues from one of them. \
+            Otherwise start over with `--fresh`. `causeway result delete TASK` ends this alert.";
         faults.push((CHECKPOINT_LOST, fault_of(task, "no region has a whole copy of some checkpoints", next_step)));
     }
     Ok(faults)
