@@ -1,6 +1,7 @@
 //! Machines that one region rents from another, on a simulated hypervisor or by work order.
 
 mod access;
+mod adoption;
 mod outages;
 mod refusals;
 mod renting;
