@@ -90,11 +90,11 @@ pub(crate) async fn fetch_outputs_since(
         }
     }
 
-    let fetch = async || fetch_selected(client, output, id, &page.items, name, target, submitted).await;
+    let fetch = || fetch_selected(client, output, id, &page.items, name, target, submitted);
     if is_stdout(target) {
         return fetch().await;
     }
-    repairing(output, async || arrived_outputs(client, output, id).await.map(drop), fetch).await
+    repairing(output, || async { arrived_outputs(client, output, id).await.map(drop) }, fetch).await
 }
 
 /// The node's description of its damaged copy, if that is why a download failed.
@@ -105,11 +105,15 @@ pub(crate) fn lost_copy(error: &CliError) -> Option<&str> {
 }
 
 /// Calls `download`. After each damaged file, `repair` has the node fetch another region's copy, and it is called again.
-pub(crate) async fn repairing(
+pub(crate) async fn repairing<R, D>(
     output: &Output,
-    repair: impl AsyncFn() -> Result<(), CliError>,
-    download: impl AsyncFn() -> Result<(), CliError>,
-) -> Result<(), CliError> {
+    repair: impl Fn() -> R,
+    download: impl Fn() -> D,
+) -> Result<(), CliError>
+where
+    R: Future<Output = Result<(), CliError>>,
+    D: Future<Output = Result<(), CliError>>,
+{
     let mut damaged = std::collections::BTreeSet::new();
     loop {
         let Err(error) = download().await else { return Ok(()) };
