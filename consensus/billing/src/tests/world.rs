@@ -170,7 +170,8 @@ impl World {
         let disk = self.nodes[deal.buyer].disk.clone();
         let at = self.clock(deal.buyer);
         let progress = disk.lock().tasks.get_mut(&deal.run.task).map(|facts| {
-            (facts.progress.ending, facts.progress.is_ended) = (Some(Ending { at, wall_ms, is_lost }), true);
+            facts.progress.ending = Some(Ending { at, wall_ms, is_lost });
+            facts.progress.is_ended = true;
             facts.progress.clone()
         });
         self.observe(deal.buyer, Observation::Task(progress.unwrap()));

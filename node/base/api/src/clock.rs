@@ -17,7 +17,7 @@ pub enum ClockState {
     Starting,
     /// The system's clock has jumped, and the node's time continues without it.
     Jumped,
-    /// The system's clock shows a long absence. The node uses it, but doubts it.
+    /// The system's clock shows a long absence. The node doubts it, and uses it only up to three days.
     LongAbsence,
     /// The peers' times differ from the node's.
     Disputed,

@@ -51,7 +51,8 @@ pub(crate) struct Links(Mutex<VecDeque<Link>>);
 
 impl Links {
     fn unexpired(&self) -> MutexGuard<'_, VecDeque<Link>> {
-        let (mut links, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), timestamp());
+        let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = timestamp();
         links.retain(|link| now < link.expires);
         links
     }

@@ -139,7 +139,8 @@ impl Alerts {
                 }
                 Err(failure) => failure,
             };
-            let (webhook, now) = (&message.webhook, timestamp());
+            let webhook = &message.webhook;
+            let now = timestamp();
             let expired = page.partition_point(|(_, one)| now.duration_since(one.queued_at).unsigned_abs() > GIVE_UP);
             if expired > 0 {
                 self.settle(&page[..expired], AlertDelivery::Failed, Some(&failure)).await?;

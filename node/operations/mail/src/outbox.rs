@@ -142,7 +142,8 @@ impl Mailer {
             count("sent");
             return Ok(());
         };
-        let (age, to) = (timestamp().duration_since(mail.queued_at), &mail.to);
+        let age = timestamp().duration_since(mail.queued_at);
+        let to = &mail.to;
         let next_step = format!("Check the address and `[mail]`, then run `causeway mail test {to}`.");
         if matches!(error, SendError::Rejected(_)) || age > GIVE_UP {
             count("dropped");

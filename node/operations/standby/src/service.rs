@@ -375,7 +375,8 @@ impl Standby {
         self.listen().map_err(|error| conflict(error.to_string()))?;
         let ip = self.0.region.get().and_then(|region| region.ip);
         let address = driver.local.info(&ip.map_or_else(|| "localhost".to_owned(), host_text)).address;
-        let (secret, expires_at) = (Secret::random(), timestamp() + ttl);
+        let secret = Secret::random();
+        let expires_at = timestamp() + ttl;
         let token = join::token(&address, &secret);
         driver.drive(|core, _| {
             core.stored.invitation = Some((secret, expires_at));

@@ -93,7 +93,8 @@ impl Sender {
     /// Posts `text` to a chat service, or `json` to any other receiver, once.
     pub async fn post(&self, receiver: &Receiver, text: &str, json: &[u8]) -> Result<(), Failure> {
         let (mut url, secret) = (receiver.url.clone(), receiver.secret.as_ref().map(Secret::expose));
-        let (chat, now) = (Chat::of(&url), Duration::from_millis(node_api::time::now_ms()));
+        let chat = Chat::of(&url);
+        let now = Duration::from_millis(node_api::time::now_ms());
         let request = if let Some(chat) = chat {
             tokio::time::sleep(self.take_turn(&url, chat.interval())?).await;
             let body = chat.request(&mut url, text, secret, now);

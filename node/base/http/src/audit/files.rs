@@ -106,7 +106,8 @@ impl Files {
             return Err(error);
         }
         self.current.bytes += text.len() as u64;
-        (self.head, self.written) = (head, system_time());
+        self.head = head;
+        self.written = system_time();
         entries.drain(..count);
         Ok(())
     }

@@ -170,7 +170,8 @@ impl Intake {
         let read = node_import::form::read(&settings, &classes, &self.parts.dictionary.current());
         let node_import::Import { mut pools, rows, notes } = read.map_err(check::unreadable)?;
         let pool = pools.pop().unwrap_or_default();
-        let (mut draft, name) = (self.draft().await, pool.name.clone());
+        let mut draft = self.draft().await;
+        let name = pool.name.clone();
         let state = self.state();
         let old = state.current_pool(&name).map(|old| &old.definition).filter(|old| visibility(&state, caller)(old));
         let defaults = Defaults { partner: check::own_partner(&state, caller), ..Defaults::default() };

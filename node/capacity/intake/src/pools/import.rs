@@ -97,7 +97,8 @@ impl Intake {
         let Reading { import, other_names, unknown_headers, attributes: stated, .. } =
             self.read_file(file, query.options()).await?;
         let Import { pools, rows, mut notes } = import;
-        let (mut draft, configured) = (self.draft().await, self.configured_pools());
+        let mut draft = self.draft().await;
+        let configured = self.configured_pools();
         let before = self.state();
         let partner = query.partner.or_else(|| check::own_partner(&before, caller));
         let defaults = Defaults { backend: query.backend, partner, currency: query.currency };

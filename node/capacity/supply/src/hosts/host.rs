@@ -108,7 +108,8 @@ impl Host {
                 let mut fault = HostFault::default();
                 (fault.host, fault.part, fault.chip) = (self.name.clone(), part.0, part.1.map(str::to_owned));
                 (fault.state, fault.reason) = (state, reason.to_owned());
-                (fault.since, fault.planned) = (format!("{:.0}", timestamp()), state == HostState::Excluded);
+                fault.since = format!("{:.0}", timestamp());
+                fault.planned = state == HostState::Excluded;
                 tracing::warn!(subject = fault.subject(), state = state.name(), reason, "out of service");
                 self.faults.push(fault);
                 self.faults.sort_by_key(|fault| (fault.part, fault.state));
