@@ -42,8 +42,9 @@ test('a volume is priced, created, grown and removed', async ({ page }) => {
   const dialog = page.getByRole('dialog');
   const row = page.getByRole('row', { name: /pip-cache/ });
   await page.getByRole('button', { name: 'Create volume' }).click();
-  await dialog.getByLabel('Name').fill('pip-cache');
+  // The size comes first: a name starts the quote, and this disk may have no room for the default 10 GiB.
   await dialog.getByLabel('Size').fill('0.25');
+  await dialog.getByLabel('Name').fill('pip-cache');
   await expect(dialog).toContainText('Per day:');
   await dialog.getByRole('button', { name: 'Create volume' }).click();
   await expect(row).toContainText('256 MiB');
