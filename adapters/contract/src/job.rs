@@ -23,6 +23,11 @@ pub const INPUT_GIB_VARIABLE: &str = "CAUSEWAY_INPUT_GIB";
 #[doc(hidden)]
 pub const SAVES_CHECKPOINTS_VARIABLE: &str = "CAUSEWAY_SAVES_CHECKPOINTS";
 
+/// The variable of a run's `env` that selects, as JSON, what is saved of a checkpoint whose path is `.`. Only a backend with
+/// the job feature `CHECKPOINT_PATHS` gets it.
+#[doc(hidden)]
+pub const CHECKPOINT_PATHS_VARIABLE: &str = "CAUSEWAY_CHECKPOINT_PATHS";
+
 /// The variable of a run's `env` that names the machines which ended the task's earlier runs, separated by commas.
 #[doc(hidden)]
 pub const AVOID_HOSTS_VARIABLE: &str = "CAUSEWAY_AVOID_HOSTS";

@@ -4,6 +4,7 @@
 //! program is changing, so every path is opened relative to a descriptor and the kernel never follows a link
 //! (`tree`). All calls block.
 
+mod attributes;
 #[cfg(any(windows, test))]
 #[cfg_attr(test, allow(dead_code, reason = "on Linux, only its own tests use it"))]
 mod by_path;
@@ -22,6 +23,9 @@ mod unpack;
 #[cfg(unix)]
 mod writing;
 
+#[doc(hidden)]
+pub use attributes::Attributes;
+pub(crate) use attributes::{data_blocks, have_same_content};
 #[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub use export::export;

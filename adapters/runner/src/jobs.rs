@@ -3,6 +3,7 @@
 use crate::gateway::RunnerGateway;
 use crate::record::GatewayRecord;
 use adapter_contract::contract::{AdapterError, RunKey, RunRequest, RunState};
+use adapter_contract::internal::has_shared_folder;
 use adapter_contract::job::{CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
 use adapter_files::log::gang::join_progress;
@@ -16,6 +17,7 @@ pub(crate) const RUNNER_FEATURES: JobFeatures = JobFeatures::FOLDERS
     .with(JobFeatures::URLS)
     .with(JobFeatures::SECRETS)
     .with(JobFeatures::CHECKPOINTS)
+    .with(JobFeatures::CHECKPOINT_PATHS)
     .with(JobFeatures::MOUNTS)
     .with(JobFeatures::GRACE_PERIOD);
 
@@ -36,6 +38,7 @@ impl GatewayRecord {
         let if_used = |is_used, feature| if is_used { feature } else { JobFeatures::NONE };
         features_of(&self.options)
             .with(if_used(has_folders, JobFeatures::FOLDERS))
+            .with(if_used(has_shared_folder(&self.request), JobFeatures::SHARED_FOLDER))
             .with(if_used(self.has_secrets, JobFeatures::SECRETS))
     }
 }

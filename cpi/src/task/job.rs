@@ -97,6 +97,10 @@ pub struct JobOptions {
     /// A folder that is saved while the task runs and restored when it runs again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Checkpoint>,
+    /// A folder in the run's directory that all ranks see, on the site's shared file system. It is deleted after the run.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_folder: Option<String>,
     /// The number of regions that store its checkpoints, large results and output datasets: 2 by default, or 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,
@@ -135,6 +139,10 @@ pub struct JobOptions {
     /// `checkpoint.own_shards`: each rank gets back only its own shards, and the files that are no shards.
     #[serde(skip)]
     pub own_shards: bool,
+    /// `checkpoint.paths`: the files and folders that are saved. The checkpoint's `path` is then `.`.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub checkpoint_paths: Vec<String>,
     /// Uploaded folders. In a document, these are the `inputs` with `folder: true`.
     #[serde(skip)]
     pub folders: Vec<FolderInput>,
@@ -176,11 +184,19 @@ pub enum ImageUser {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Checkpoint {
-    /// Relative path in the run's directory.
+    /// Relative path in the run's directory. `.` is that whole directory, without its inputs.
     pub path: String,
     /// How often it is saved. Default 30 minutes. It is also saved when the run is terminated.
     #[serde(default = "default_every")]
     pub every: DurationText,
+}
+
+impl JobOptions {
+    /// The paths that `checkpoint` names. None if it is the whole directory.
+    pub(crate) fn named_checkpoint_paths(&self) -> impl Iterator<Item = &str> {
+        let folder = self.checkpoint.iter().map(|checkpoint| &checkpoint.path).filter(|path| *path != ".");
+        folder.chain(&self.checkpoint_paths).map(String::as_str)
+    }
 }
 
 fn default_every() -> DurationText {

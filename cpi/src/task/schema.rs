@@ -49,6 +49,11 @@ impl JsonSchema for TaskDocument {
         if let Some(checkpoint) = definitions.get_mut("Checkpoint") {
             let description = "Each rank gets back only its own shards, and the files that are no shards.";
             checkpoint["properties"]["own_shards"] = json!({ "type": "boolean", "description": description });
+
+            let description = "Several files and folders that are saved together, in place of `path`.";
+            checkpoint["properties"]["paths"] =
+                json!({ "type": "array", "items": { "type": "string" }, "description": description });
+            checkpoint["required"] = json!([]);
         }
         if let Some(output) = definitions.get_mut("OutputFile") {
             output["description"] = json!("A file, folder or pattern that is collected after the run.");
@@ -71,6 +76,7 @@ pub fn document_schema() -> Value {
     fields["env"]["additionalProperties"] = scalar;
     allow(&mut fields["env"], json!({ "type": "array", "items": { "type": ["string", "object"] } }));
     allow(&mut fields["array"], json!({ "type": ["string", "array"] }));
+    allow(&mut fields["checkpoint"], json!({ "type": "array", "items": { "type": "string" } }));
     allow(&mut fields["notify"], json!({ "type": ["string", "array"] }));
     for list in ["inputs", "outputs", "volumes"] {
         allow(&mut fields[list]["items"], text.clone());
@@ -102,7 +108,7 @@ pub fn document_schema() -> Value {
     let environment = &mut types["Environment"]["properties"];
     environment["gpus"] = chips.clone();
     allow(&mut environment["python"], json!({ "type": "number" }));
-    for list in ["packages", "inputs", "secrets"] {
+    for list in ["extras", "groups", "packages", "inputs", "secrets"] {
         allow(&mut environment[list], text.clone());
     }
     let resources = &mut types["Resources"]["properties"];

@@ -1,8 +1,10 @@
 //! Validates what the schema cannot express: rules across fields, sizes, names, filters and chips.
 
+mod checkpoint;
 mod environment;
 mod files;
 mod options;
+mod shared_folder;
 mod variables;
 
 pub use options::GRACE_PERIOD_MS_MAX;
@@ -126,6 +128,7 @@ fn check_all(task: &TaskSpec, job: &JobOptions, dictionary: &Dictionary) -> Resu
     check.datasets(task, job);
     check.models(task, job);
     check.volumes(task, job);
+    check.shared_folder(task, job);
     check.limits(task);
     check.options(task, job);
     if let Some(environment) = &job.environment {

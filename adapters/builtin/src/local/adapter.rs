@@ -10,7 +10,7 @@ use super::launcher::Launcher;
 use super::prepare::{check, check_options, disk_error, remove_tree};
 use super::supervisor::LaunchHello;
 use super::uids::UidPool;
-use super::{Network, Warning, folder, mounts, own_network, secrets, shutdown, space, uids};
+use super::{Network, Warning, folder, mounts, own_network, secrets, shared, shutdown, space, uids};
 use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
@@ -18,6 +18,7 @@ use adapter_contract::contract::{
 };
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::host::{ChipReport, HostReport, HostRequest, RECHECK_TIMEOUT};
+use adapter_contract::internal::{check_shared_folder, has_shared_folder};
 use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::Capabilities;
@@ -104,6 +105,7 @@ impl LocalAdapter {
             std::fs::create_dir_all(&given).map_err(folder_error(&given))?;
             std::fs::set_permissions(&given, std::fs::Permissions::from_mode(0o700)).map_err(folder_error(&given))?;
             config.runs_dir = std::fs::canonicalize(&given).map_err(folder_error(&given))?;
+            options.hidden_paths.extend(options.shared_dir.clone());
             for path in &mut options.hidden_paths {
                 // The launcher has another working directory.
                 *path = std::path::absolute(&*path).map_err(folder_error(path))?;
@@ -164,6 +166,9 @@ impl LocalAdapter {
             tokio::spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&inner).keep_checked()));
             if inner.cache.is_some() {
                 tokio::spawn(cancelled.clone().run_until_cancelled_owned(mounts::keep_swept(Arc::clone(&inner))));
+            }
+            if let Some(shared_dir) = inner.launcher.options.shared_dir.clone() {
+                tokio::spawn(cancelled.clone().run_until_cancelled_owned(shared::keep_swept(shared_dir)));
             }
             for name in unstarted {
                 if let Err(error) = inner.launcher.launch(&name).await {
@@ -374,12 +379,15 @@ impl Adapter for LocalAdapter {
 
     fn job_features(&self) -> JobFeatures {
         let files = JobFeatures::FOLDERS.with(JobFeatures::URLS).with(JobFeatures::CHECKPOINTS);
+        let files = files.with(JobFeatures::CHECKPOINT_PATHS);
         let cache = if self.inner.cache.is_some() { JobFeatures::CACHE } else { JobFeatures::NONE };
         let files = if self.has_namespaces() {
             files.with(JobFeatures::MOUNTS).with(JobFeatures::LASTING_VOLUMES).with(cache)
         } else {
             files
         };
+        let can_share = self.has_namespaces() && self.inner.launcher.options.shared_dir.is_some();
+        let files = if can_share { files.with(JobFeatures::SHARED_FOLDER) } else { files };
         let owns_images = lock(&self.inner.hello).as_ref().is_ok_and(|hello| hello.owns_images);
         let has_root = owns_images && !self.inner.launcher.options.images.root_pools.is_empty();
         let root = if has_root { JobFeatures::ROOT } else { JobFeatures::NONE };
@@ -388,6 +396,7 @@ impl Adapter for LocalAdapter {
         let has_host_network = lock(&self.inner.launcher.networks).values().all(|network| *network == Network::Host);
         let files = if has_host_network { files.with(JobFeatures::RANKS) } else { files };
         let software = super::software::features(self.is_offline(), &self.inner.config.read_paths);
+        let software = software.with(super::software::cuda_features(self.inner.accelerators.cuda_major()));
         let files = files.with(adapter_contract::internal::CONFINEMENT_FEATURE);
         files.with(JobFeatures::SECRETS).with(JobFeatures::GRACE_PERIOD).with(images).with(software)
     }
@@ -464,6 +473,7 @@ impl Adapter for LocalAdapter {
         if !options.mounts.is_empty() && !self.has_namespaces() {
             return Err(AdapterError::unsupported("mount folders without a mount namespace"));
         }
+        check_shared_folder(&request, self.job_features())?;
         mounts::resolve(&self.inner, &mut options.mounts)?;
         check_options(&request, &options)?;
         adapter_contract::contract::on_one_server(&request)?;
@@ -500,6 +510,11 @@ impl Adapter for LocalAdapter {
             let network = own_network::network_of(pool_network, &request);
             let grant = self.inner.accelerators.assign(&pools, &request, taken, has_namespaces, network)?;
             let uid = match lock(&self.inner.uids).as_mut() {
+                Some(pool) if has_shared_folder(&request) => {
+                    let why = "another run has the user id that the ranks of this one need";
+                    let uid = pool.take_given(shared::common_uid(&key));
+                    Some(uid.ok_or_else(|| AdapterError::fatal(ReasonCode::NoCapacityNow, why))?)
+                }
                 Some(pool) => Some(pool.take().ok_or_else(|| {
                     AdapterError::passing(ReasonCode::NoCapacityNow, "all user ids for runs are taken")
                 })?),
@@ -529,6 +544,7 @@ impl Adapter for LocalAdapter {
                 Err(error) => Err(error),
             };
             if launched.is_err() {
+                shared::discard(&inner.folder(&name_there).0);
                 let _ = remove_tree(&inner.folder(&name_there).0);
                 lock(&inner.runs).remove(&name_there);
                 if let (Some(uid), Some(pool)) = (uid, lock(&inner.uids).as_mut()) {
@@ -646,6 +662,7 @@ impl Adapter for LocalAdapter {
         let removed = tokio::task::spawn_blocking(move || {
             inner.space.note_end(key.task, &inner.folder(&name));
             let _ = inner.set_aside(key);
+            shared::discard(&from);
             // The rename removes the run atomically; deleting the tree may take a while.
             let removed = std::fs::rename(&from, &to).and_then(|()| remove_tree(&to));
 

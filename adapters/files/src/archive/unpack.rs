@@ -10,18 +10,21 @@ use super::by_path::{Folder, Resolved, set_mode, set_owner};
 use super::tree::{Folder, Resolved};
 #[cfg(unix)]
 use super::writing::{set_mode, set_owner};
-use super::{ArchiveError, HeaderLimit, Limits, Merge};
+use super::{ArchiveError, Attributes, HeaderLimit, Limits, Merge, data_blocks, have_same_content};
 use crate::folder::FileIndex;
 use crate::portable::{local_path, path_bytes};
+use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write as _};
+use std::io::{self, BufReader, Read, Seek as _, SeekFrom, Write as _};
 use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 use tar::EntryType;
 
 const BUFFER_BYTES: usize = 256 << 10;
+/// The most earlier files that a hard link is compared with.
+const LINK_CANDIDATES_MAX: usize = 256;
 
 /// How files are created.
 #[derive(Debug, Clone, Copy, Default)]
@@ -91,6 +94,7 @@ pub(super) fn extract(
     let limit = HeaderLimit::default();
     let mut tar = limit.archive(BufReader::with_capacity(BUFFER_BYTES, archive));
     let mut done = Unpacked::default();
+    let mut folders = Vec::new();
     for entry in tar.entries().map_err(ArchiveError::Malformed)? {
         let mut entry = entry.map_err(ArchiveError::Malformed)?;
         let (size, entry_type) = (entry.size(), entry.header().entry_type());
@@ -104,15 +108,23 @@ pub(super) fn extract(
         writer.check_entries()?;
         let mode = entry.header().mode().map_err(ArchiveError::Malformed)?;
         let target = entry.link_name_bytes().unwrap_or_default().into_owned();
+        let mtime = entry.header().mtime().unwrap_or(0);
+        let stamp = Stamp { mode, mtime, attributes: Attributes::of_header(entry.header()) };
         match entry_type {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                let mtime = entry.header().mtime().unwrap_or(0);
                 limit.allow_content(&entry);
-                writer.file(&path, mode, mtime, &mut entry, Some(size))?;
+                writer.file(&path, stamp, &mut entry, Some(size))?;
+                writer.link_to_first_name(&path, stamp, size);
             }
             EntryType::Directory if path == into => {}
-            EntryType::Directory => writer.folder_entry(&path, mode)?,
-            EntryType::Symlink => writer.link(&path, &local_path(&target))?,
+            EntryType::Directory => {
+                writer.folder_entry(&path, mode)?;
+                folders.extend(stamp.attributes.map(|_| (path, stamp)));
+            }
+            EntryType::Symlink => {
+                writer.link(&path, &local_path(&target))?;
+                writer.set_exact_time(&path, stamp)?;
+            }
             EntryType::Link => writer.hard_link(&path, &into.join(inside(&target)?), mode)?,
             // On a user's machine, an archive must not change files that it does not contain.
             EntryType::XGlobalHeader if options.apply_umask => {}
@@ -121,6 +133,9 @@ pub(super) fn extract(
         }
         limit.allow_headers();
     }
+
+    // Their entries would have changed their times, and may not have been allowed by their modes.
+    folders.iter().try_for_each(|(path, stamp)| writer.finish_folder(path, *stamp))?;
     Ok(done)
 }
 
@@ -167,6 +182,22 @@ fn inside(path: &[u8]) -> Result<PathBuf, ArchiveError> {
     path.components().filter(|part| *part != Component::CurDir).map(name).collect()
 }
 
+/// The metadata of an entry. Only a checkpoint's have attributes.
+#[derive(Clone, Copy)]
+struct Stamp {
+    mode: u32,
+    mtime: u64,
+    attributes: Option<Attributes>,
+}
+
+impl Stamp {
+    /// `None` stands for now.
+    fn modified(self) -> Option<SystemTime> {
+        let nanos = self.attributes.map(|attributes| attributes.nanos).or((self.mtime > 0).then_some(0))?;
+        SystemTime::UNIX_EPOCH.checked_add(Duration::new(self.mtime, nanos))
+    }
+}
+
 pub(super) struct Writer<'a> {
     merge: Option<&'a Merge>,
     root: Folder,
@@ -180,6 +211,8 @@ pub(super) struct Writer<'a> {
     /// the limit on entries.
     entries: u64,
     implied_folders: u64,
+    /// The first names of files that have several, by time, mode and length.
+    linked: HashMap<(Option<SystemTime>, u32, u64), Vec<PathBuf>>,
 }
 
 impl<'a> Writer<'a> {
@@ -193,11 +226,47 @@ impl<'a> Writer<'a> {
             buffer: vec![0; BUFFER_BYTES],
             entries: 0,
             implied_folders: 0,
+            linked: HashMap::new(),
         })
     }
 
     pub fn place(&mut self, path: &str, mode: u32, content: &mut dyn Read) -> Result<u64, ArchiveError> {
-        self.file(&inside(path.as_bytes())?, mode, 0, content, None)
+        self.file(&inside(path.as_bytes())?, Stamp { mode, mtime: 0, attributes: None }, content, None)
+    }
+
+    /// Replaces a checkpoint's file by a hard link, if it is a further name of an earlier one. If that fails, the copy stays.
+    fn link_to_first_name(&mut self, path: &Path, stamp: Stamp, size: u64) {
+        if !stamp.attributes.is_some_and(|attributes| attributes.is_linked) || self.merge.is_some() || self.is_read_only
+        {
+            return;
+        }
+
+        let open = |path: &Path| Some(self.root.folder(path.parent()?).ok()?.open(path.file_name()?).ok()?.0);
+        let is_same = |other: &Path| have_same_content(&open(path)?, &open(other)?).ok();
+        let names = self.linked.entry((stamp.modified(), stamp.mode, size)).or_default();
+        let mut candidates = names.iter().take(LINK_CANDIDATES_MAX);
+
+        match candidates.find(|other| is_same(other) == Some(true)).cloned() {
+            Some(first) => drop(self.hard_link(path, &first, stamp.mode)),
+            None => names.push(path.to_owned()),
+        }
+    }
+
+    /// Sets the time of a checkpoint's link or folder, except on a user's machine.
+    fn set_exact_time(&mut self, path: &Path, stamp: Stamp) -> Result<(), ArchiveError> {
+        let Some(attributes) = stamp.attributes.filter(|_| !self.options.apply_umask) else { return Ok(()) };
+        let (parent, name) = self.parent_of(path)?;
+
+        let seconds = i64::try_from(stamp.mtime).unwrap_or(0);
+        parent.set_time(name, seconds, attributes.nanos).map_err(|error| ArchiveError::io(path, error))
+    }
+
+    fn finish_folder(&mut self, path: &Path, stamp: Stamp) -> Result<(), ArchiveError> {
+        let folder = self.root.folder(path)?;
+        if !self.options.apply_umask && folder.depth() > 0 {
+            folder.set_mode((stamp.mode & 0o777) | 0o500).map_err(|error| ArchiveError::io(path, error))?;
+        }
+        self.set_exact_time(path, stamp)
     }
 
     /// Applies one header of a file index. What it lists may have been replaced by another input, and is then skipped.
@@ -281,17 +350,17 @@ impl<'a> Writer<'a> {
     fn file(
         &mut self,
         path: &Path,
-        mode: u32,
-        mtime: u64,
+        stamp: Stamp,
         content: &mut dyn Read,
         size: Option<u64>,
     ) -> Result<u64, ArchiveError> {
+        let is_sparse = stamp.attributes.is_some_and(|attributes| attributes.is_sparse);
         let (parent, name) = self.parent_of(path)?;
         let failed = |error: io::Error| ArchiveError::io(path, error);
         let mode = match self.is_read_only {
-            true if mode & 0o100 == 0 => 0o444,
+            true if stamp.mode & 0o100 == 0 => 0o444,
             true => 0o555,
-            false => (mode & 0o777) | 0o400,
+            false => (stamp.mode & 0o777) | 0o400,
         };
         let create = |name: &OsStr| parent.create_file(name, mode);
         let (opened, draft) = match self.is_read_only.then(|| create(name)) {
@@ -306,6 +375,13 @@ impl<'a> Writer<'a> {
         loop {
             match content.read(&mut self.buffer) {
                 Ok(0) => break,
+                Ok(count) if is_sparse => {
+                    for (offset, block) in data_blocks(&self.buffer[..count]) {
+                        file.seek(SeekFrom::Start(written + offset)).map_err(failed)?;
+                        file.write_all(block).map_err(failed)?;
+                    }
+                    written += count as u64;
+                }
                 Ok(count) => {
                     file.write_all(&self.buffer[..count]).map_err(failed)?;
                     written += count as u64;
@@ -317,11 +393,14 @@ impl<'a> Writer<'a> {
         if size.is_some_and(|size| size != written) {
             return Err(ArchiveError::Malformed(io::Error::other(format!("it ends within {path:?}"))));
         }
+        if is_sparse {
+            file.set_len(written).map_err(failed)?;
+        }
         set_owner(&file, self.options.owner).map_err(failed)?;
         if !self.options.apply_umask && !self.is_read_only {
             set_mode(&file, mode).map_err(failed)?;
         }
-        if let Some(time) = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(mtime)).filter(|_| mtime > 0) {
+        if let Some(time) = stamp.modified() {
             file.set_modified(time).map_err(failed)?;
         }
         if let Some(draft) = draft {

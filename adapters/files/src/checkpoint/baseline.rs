@@ -2,6 +2,7 @@
 //! `step-#/model.pt`, and are expected to be of similar size.
 
 use super::tree::{Entry, Listing};
+use super::unfinished::Outlines;
 use crate::ranks::{Rank, series_of};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
@@ -21,20 +22,23 @@ pub(super) struct Baseline {
     /// The number of entries in each series, and the size of the smallest. Empty if there is no checkpoint.
     pub series: BTreeMap<String, (usize, u64)>,
     bytes: u64,
+    /// Its newest steps. Only a checkpoint's own baseline has them.
+    #[serde(default)]
+    pub steps: Outlines,
 }
 
 fn has_word(path: &Path, words: &[&str]) -> bool {
     path.to_string_lossy().split(|c: char| !c.is_ascii_alphabetic()).any(|word| words.contains(&word))
 }
 
-fn is_temporary(path: &Path) -> bool {
+pub(super) fn is_temporary(path: &Path) -> bool {
     has_word(path, &["tmp", "temp", "partial", "incomplete"])
         || path.extension().is_some_and(|extension| extension == "part" || extension == "new")
         || path.iter().any(|name| name.to_string_lossy().trim_start_matches('.').starts_with("tmp"))
 }
 
 /// Whether the numbers in a path count the pieces of one save, and not the saves.
-fn is_shard(path: &Path) -> bool {
+pub(super) fn is_shard(path: &Path) -> bool {
     has_word(path, &["rank", "shard", "part", "of", "distcp"])
 }
 

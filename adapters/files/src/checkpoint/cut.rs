@@ -60,6 +60,7 @@ impl Checkpoints {
             parts: vec![Part { rank, name: PartName::Checkpoint(sequence) }],
             saves: state.saves + u64::from(state.contents != Some(listing.contents())),
             shard_holders: self.shard_holders(),
+            deleted_steps: self.deleted_steps.clone(),
             ..Header::default()
         };
 
@@ -73,9 +74,13 @@ impl Checkpoints {
         let stored = base.files.values().flatten().copied().collect();
         let spool = SpoolWriter::create(&self.spool(sequence), stored, Ledger::of(&self.store).reserve(0)?)?;
         let mut snapshot = Snapshot::new(&spool, self.origin(listing, state));
+        let linked = listing.linked_inodes();
+        let mut chunks_by_inode = HashMap::<(u64, u64), Vec<Chunk>>::new();
         for listed in &listing.entries {
             let path = &listed.path;
-            let mut entry = store::Entry::new(path.clone(), listed.mode, listed.mtime, Content::Folder);
+            let mut entry = store::Entry::new(self.stored_path(path), listed.mode, listed.mtime, Content::Folder);
+            let attributes = listed.attributes(&linked);
+            entry.attributes = Some(attributes);
             entry.is_inherited = self.rank.is_some_and(|rank| !rank.has_written(listed.changed));
             entry.writer = (entry.is_inherited && own_shards.contains(path)).then_some(rank);
             if entry.is_inherited && rank > 0 && entry.writer.is_none() {
@@ -88,7 +93,21 @@ impl Checkpoints {
                 let version = version_of(listed);
                 snapshot.origin.versions.extend(version);
                 let is_unchanged = version.is_some_and(|version| base.versions.contains(&version));
-                match base.files.remove(path).filter(|_| is_unchanged) {
+                let mut chunks = base.files.remove(path).filter(|_| is_unchanged);
+
+                // Neither a hole nor a further name is read.
+                if listed.size >= CHUNK_BYTES_MIN as u64 && (attributes.is_linked || attributes.is_sparse) {
+                    let file = (listed.inode, listed.size);
+                    let earlier = chunks_by_inode.get(&file).filter(|_| attributes.is_linked).cloned();
+                    let own = match earlier.or(chunks) {
+                        Some(known) => known,
+                        None => snapshot.cut_changing(path, &listing.open(path)?, listed.size, attributes.is_sparse)?,
+                    };
+                    chunks_by_inode.insert(file, own.clone());
+                    chunks = Some(own);
+                }
+
+                match chunks {
                     Some(chunks) => snapshot.add(store::Entry { content: Content::File(chunks), ..entry })?,
                     None => snapshot.add_changing(entry, &listing.open(path)?, listed.size)?,
                 }
@@ -101,7 +120,8 @@ impl Checkpoints {
 
     /// A checkpoint dates from its last file other than a log, or else from the start of the command.
     fn origin(&self, listing: &Listing, state: &State) -> Origin {
-        let newest = listing.entries.iter().filter(|entry| entry.is_state()).map(|entry| entry.changed).max();
+        let files = listing.entries.iter().filter(|entry| entry.kind.is_file() && listing.is_progress(entry));
+        let newest = files.map(|entry| entry.changed).max();
         let now = SystemTime::now();
         Origin {
             root: self.root.clone(),

@@ -2,31 +2,41 @@
 //! earlier release, as a tar archive.
 //!
 //! The folder is packed into a *draft* if no process has one of its files open for writing, and nothing changes
-//! meanwhile. Logs (see `tree`) are exempt. The draft is published once the command has outlived the last write, so that
+//! meanwhile. Logs and databases (`open_files`) are exempt. The draft is published once the command has outlived the last write, so that
 //! a crash cannot slip a torn file into it. `damage` recognises such files, and [`Monitor`] drives the steps.
 //!
 //! All state that outlives an attempt is in the store folder, so an attempt can run in a forked process.
 
 mod alignment;
 mod baseline;
+mod capture;
 mod cut;
 mod damage;
+mod deletions;
 mod formats;
 pub mod gang;
 mod monitor;
+mod open_files;
 mod restore;
 mod schedule;
+mod selection;
+mod step_names;
 mod steps;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod unfinished;
 
 pub use damage::Ending;
+pub(crate) use deletions::agreed_deletions;
 pub use monitor::Monitor;
 pub use restore::{RESTORED_INPUT, clear_for_restore, restored_folder};
 #[doc(hidden)]
 pub use restore::{restored_in_chunks, reusable_bytes};
 pub use schedule::{Attempt, Schedule, interval_ms};
+#[doc(hidden)]
+pub use selection::{RESTORED_ASIDE, Selection};
+pub(crate) use tree::is_log_name;
 
 use crate::delivery::spool::Spool;
 use crate::ranks::{Rank, series_of};
@@ -35,11 +45,15 @@ use adapter_contract::job::{CheckpointFound, RunCheckpoint};
 use baseline::Baseline;
 use cpi::ids::ContentDigest;
 use damage::{CRASH_WINDOW, Damage, Observations};
+use open_files::OpenFiles;
 use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tree::{Entry, Listing, Writers};
+use unfinished::{Fate, StepReview, UNFINISHED, Unfinished, outlines};
 
 const STATE: &str = "checkpoint.json";
 const DRAFT: &str = "checkpoint.draft";
@@ -47,6 +61,8 @@ const DRAFT: &str = "checkpoint.draft";
 const BEHIND: &str = "checkpoint.behind";
 /// Exists once a rank has begun its final save. Its run may end much later, after its outputs are collected.
 const FINAL: &str = "checkpoint.final";
+/// Holes and further names take no storage, but they do lengthen the manifest.
+const LENGTH_BYTES_MAX: u64 = 4 << 40;
 
 /// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,7 +102,11 @@ impl State {
 
     /// Whether the folder has anything new. Folders alone never replace a checkpoint, nor do logs replace other files.
     fn lacks(&self, listing: &Listing) -> bool {
-        let counts = |entry: &Entry| if self.baseline.exists() { entry.is_state() } else { !entry.is_folder() };
+        // A restored file turns out to be a log or a database only when the program opens it.
+        let was_state =
+            |entry: &Entry| entry.kind.is_file() && self.baseline.series.contains_key(&series_of(&entry.path));
+        let is_state = |entry: &Entry| entry.is_state() || entry.is_database || was_state(entry);
+        let counts = |entry: &Entry| if self.baseline.exists() { is_state(entry) } else { !entry.is_folder() };
         listing.entries.iter().any(counts) && self.fingerprint != Some(listing.fingerprint(true))
     }
 }
@@ -100,6 +120,9 @@ struct Draft {
     contents: Option<ContentDigest>,
     baseline: Baseline,
     hold: Option<Hold>,
+    /// The steps that must have a successor before it is published.
+    #[serde(default)]
+    unfinished: Vec<Unfinished>,
 }
 
 /// The file because of which a draft waits.
@@ -134,13 +157,19 @@ pub struct Checkpoints {
     quiet: Duration,
     every_ms: u64,
     observed: Observations,
+    open_files: OpenFiles,
+    selection: Option<Arc<Selection>>,
     rank: Option<Rank>,
     in_chunks: bool,
+    /// On rank 0: the step folders that its command has deleted, oldest first.
+    deleted_steps: Vec<PathBuf>,
+    /// The entries that are packed under [`UNFINISHED`].
+    set_aside: HashSet<PathBuf>,
 }
 
 impl Checkpoints {
     /// `root` is the run's folder. The archives go to the existing folder `store`, which the run must not be able to
-    /// reach. A checkpoint whose files are longer than `bytes_max` in total is an error.
+    /// reach. A checkpoint whose files store more than `bytes_max` in total is an error.
     pub fn new(root: &Path, checkpoint: &RunCheckpoint, store: &Path, bytes_max: u64) -> Self {
         Self {
             root: root.to_owned(),
@@ -151,8 +180,12 @@ impl Checkpoints {
             quiet: quiet_time(checkpoint.every_ms),
             every_ms: checkpoint.every_ms,
             observed: Observations::default(),
+            open_files: OpenFiles::default(),
+            selection: None,
             rank: None,
             in_chunks: false,
+            deleted_steps: Vec::new(),
+            set_aside: HashSet::new(),
         }
     }
 
@@ -178,6 +211,14 @@ impl Checkpoints {
         self
     }
 
+    /// Saves only a part of the run's folder. The selection must have been prepared.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn selecting(mut self, selection: Option<Selection>) -> Self {
+        self.selection = selection.map(|selection| Arc::new(selection.with_inputs(&self.store)));
+        self
+    }
+
     /// Treats the folder's present contents as saved. Call this before the command starts, so that a restored
     /// checkpoint is not copied again.
     pub fn skip_current(&self) -> io::Result<()> {
@@ -185,6 +226,11 @@ impl Checkpoints {
     }
 
     fn begin(&self, is_restored: bool) -> io::Result<()> {
+        if is_restored {
+            // Most checkpoints have no such folder.
+            let _ = self.remove_folder(Path::new(UNFINISHED));
+        }
+
         let mut listing = self.list(&Writers::new())?;
         // A rank packs what it inherits at once if the other ranks' parts lack it.
         let inherits = self.rank.is_some_and(|rank| rank.number == 0 || self.shard_holders().contains(&rank.number));
@@ -195,7 +241,9 @@ impl Checkpoints {
             listing = self.list(&Writers::new())?;
         }
         let mut baseline = Baseline::of_rank(listing.entries.iter(), self.rank);
-        if !is_restored {
+        if is_restored {
+            baseline.steps = outlines(listing.entries.iter());
+        } else {
             baseline.series.clear();
         }
         let began = Some(SystemTime::now());
@@ -225,12 +273,40 @@ impl Checkpoints {
 
     /// Packs the folder into a draft if it has changed, or returns the file that prevents that. Blocks.
     pub fn stage(&self, attempt: Attempt, pids: &dyn Fn() -> Vec<i32>) -> io::Result<Option<PathBuf>> {
+        self.make_draft(attempt, pids, None)
+    }
+
+    /// Like [`Self::stage`], for a run that the caller has paused. Calls `resume` as soon as the run may continue. If
+    /// that is not before the end, it is not called.
+    #[doc(hidden)]
+    pub fn stage_paused(
+        &self,
+        attempt: Attempt,
+        pids: &dyn Fn() -> Vec<i32>,
+        resume: &dyn Fn(),
+    ) -> io::Result<Option<PathBuf>> {
+        self.make_draft(attempt, pids, self.can_resume_early(attempt).then_some(resume))
+    }
+
+    fn make_draft(
+        &self,
+        attempt: Attempt,
+        pids: &dyn Fn() -> Vec<i32>,
+        resume: Option<&dyn Fn()>,
+    ) -> io::Result<Option<PathBuf>> {
         let list = || self.list(&tree::writers(&pids()));
-        let (state, before) = (read_state(&self.store)?, list()?);
+        let state = read_state(&self.store)?;
+        let mut before = list()?;
         if !state.lacks(&before) {
             return Ok(None);
         }
-        let damage = Damage::of(&before, &state.baseline, &self.observed);
+        let steps = StepReview::of(&before, &state, self.rank);
+        let is_early = |step: &&Unfinished| step.is_fresh() && attempt != Attempt::Forced;
+        if let Some(step) = steps.unfinished.iter().find(is_early) {
+            return Ok(Some(step.path.clone()));
+        }
+
+        let damage = Damage::of(&before, &state.baseline, &self.observed, &steps);
         let growing = damage.suspect.iter().find(|entry| entry.writer.is_some() && state.baseline.has_shrunk(entry));
         let torn = damage.torn.first().or(growing).map(|entry| entry.path.clone());
         let unfinished = damage.unfinished_folder().filter(|_| attempt != Attempt::Forced);
@@ -247,13 +323,35 @@ impl Checkpoints {
             is_suspect: suspect.is_some(),
             was_quiet: attempt == Attempt::Live,
         });
+        let unfinished = steps.unfinished;
+
+        // Without space for the copies, the run stays paused.
+        let resume = resume.filter(|_| before.capture(&self.store).is_ok());
+        if let Some(resume) = resume {
+            // A process may have finished a write after it was signalled to stop.
+            let now = list()?;
+            if now.fingerprint(true) != before.fingerprint(true) {
+                let newest = now.entries.into_iter().max_by_key(|entry| entry.changed);
+                return Ok(Some(newest.map(|entry| entry.path).unwrap_or_default()));
+            }
+            resume();
+        }
+
         let (packed, after) = (self.pack(&before, &state), list()?);
         // Packing fails if a file is removed or truncated meanwhile, so check for changes first.
-        if after.fingerprint(false) != before.fingerprint(false) {
+        let may_change = resume.is_some() && attempt == Attempt::Paused;
+        if !may_change && after.fingerprint(false) != before.fingerprint(false) {
             self.remove_draft(&state);
             return Ok(Some(after.changed_within(Duration::MAX).map(|entry| entry.path.clone()).unwrap_or_default()));
         }
-        self.write_state(&State { draft: Some(Draft { hold, ..packed? }), ..state }).map(|()| None)
+
+        let overwritten = before.overwritten(&after);
+        self.note_overwritten(may_change && overwritten.is_some());
+        if let Some(entry) = overwritten {
+            self.remove_draft(&state);
+            return Ok(Some(entry.path.clone()));
+        }
+        self.write_state(&State { draft: Some(Draft { hold, unfinished, ..packed? }), ..state }).map(|()| None)
     }
 
     fn busy(&self, attempt: Attempt, listing: &Listing) -> Option<PathBuf> {
@@ -269,7 +367,15 @@ impl Checkpoints {
     fn review(&self, listing: &Listing, alive_at: SystemTime) -> io::Result<Review> {
         let state = read_state(&self.store)?;
         let Some(draft) = &state.draft else { return Ok(Review::NoDraft) };
-        if let Some(hold) = &draft.hold {
+        if !draft.unfinished.is_empty() {
+            let fates: Vec<Fate> = draft.unfinished.iter().map(|step| step.fate(listing)).collect();
+            if fates.contains(&Fate::Changed) {
+                return self.discard_draft(state);
+            }
+            if fates.contains(&Fate::Unchanged) {
+                return Ok(Review::Waiting);
+            }
+        } else if let Some(hold) = &draft.hold {
             let is_intact =
                 listing.entries.iter().any(|entry| (entry.inode, entry.changed) == (hold.inode, hold.changed));
             let mut later = listing.entries.iter().filter(|entry| entry.is_state() && entry.changed > hold.changed);
@@ -283,9 +389,7 @@ impl Checkpoints {
                     && later.any(|entry| entry.changed < hold.until && series_of(&entry.path) != hold.series)
             };
             if was_partial {
-                self.remove_draft(&state);
-                self.write_state(&State { draft: None, ..state })?;
-                return Ok(Review::Discarded);
+                return self.discard_draft(state);
             }
             // A program that writes the file again has survived its last save.
             if alive_at < hold.until && (is_intact || hold.is_suspect) {
@@ -293,6 +397,12 @@ impl Checkpoints {
             }
         }
         self.publish().map(|_| Review::Published)
+    }
+
+    fn discard_draft(&self, state: State) -> io::Result<Review> {
+        self.remove_draft(&state);
+        self.write_state(&State { draft: None, ..state })?;
+        Ok(Review::Discarded)
     }
 
     /// Call this just before sending SIGTERM or SIGKILL to the run's processes.
@@ -316,7 +426,20 @@ impl Checkpoints {
         let mut listing = self.list(&Writers::new())?;
         self.review(&listing, self.observed.exited.unwrap_or_else(SystemTime::now))?;
         let mut state = read_state(&self.store)?;
-        let damaged = Damage::of(&listing, &state.baseline, &self.observed).at_end(ending);
+        let steps = StepReview::of(&listing, &state, self.rank);
+        let damaged = Damage::of(&listing, &state.baseline, &self.observed, &steps).at_end(ending);
+
+        let mut unfinished = steps.unfinished;
+        unfinished.retain(|step| !self.observed.vouches_for(step, ending));
+        let mut set_aside = Vec::new();
+        for step in &unfinished {
+            let Some(entries) = step.take_from(&mut listing) else {
+                return Ok((Outcome::Busy(step.path.clone()), None));
+            };
+            set_aside.extend(entries);
+            state.draft = None;
+        }
+
         for path in &damaged {
             let remains =
                 path == Path::new(".") || listing.entries.binary_search_by(|entry| entry.path.cmp(path)).is_ok();
@@ -324,21 +447,27 @@ impl Checkpoints {
                 return Ok((Outcome::Busy(path.clone()), None));
             }
         }
-        let left_out = damaged.into_iter().next();
+        let left_out = unfinished.into_iter().map(|step| step.path).chain(damaged).next();
+        let packer = self.setting_aside(set_aside, &mut listing);
         if !state.lacks(&listing) {
             return Ok((Outcome::Unchanged, left_out));
         }
         if state.draft.take().is_none_or(|draft| draft.fingerprint != listing.fingerprint(true)) {
-            state.draft = Some(self.pack(&listing, &state)?);
+            state.draft = Some(packer.pack(&listing, &state)?);
             self.write_state(&state)?;
         }
         Ok((self.publish()?, left_out))
     }
 
     fn pack(&self, listing: &Listing, state: &State) -> io::Result<Draft> {
-        let bytes = listing.bytes();
+        // An archive has every name of a file in full, with zeros for its holes.
+        let bytes = if self.in_chunks { listing.bytes() } else { listing.length_bytes() };
         if bytes > self.bytes_max {
-            let text = format!("its files are {bytes} bytes long, and storage allows {}", self.bytes_max);
+            let text = format!("its files take {bytes} bytes, and storage allows {}", self.bytes_max);
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
+        }
+        if listing.length_bytes() - bytes > LENGTH_BYTES_MAX {
+            let text = "its holes and the further names of its files are longer than 4 TiB in total";
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
         }
 
@@ -353,9 +482,10 @@ impl Checkpoints {
         };
         let (digest, size_bytes) = packed.inspect_err(|_| self.remove_draft(state))?;
 
-        let baseline = Baseline::of_rank(listing.entries.iter(), self.rank);
+        let mut baseline = Baseline::of_rank(listing.entries.iter(), self.rank);
+        baseline.steps = outlines(listing.entries.iter());
         let (fingerprint, contents) = (listing.fingerprint(true), Some(listing.contents()));
-        Ok(Draft { digest, size_bytes, fingerprint, contents, baseline, hold: None })
+        Ok(Draft { digest, size_bytes, fingerprint, contents, baseline, hold: None, unfinished: Vec::new() })
     }
 
     fn remove_draft(&self, state: &State) {
@@ -389,7 +519,12 @@ impl Checkpoints {
     }
 
     fn list(&self, writers: &Writers) -> io::Result<Listing> {
-        Listing::of(&self.root, &self.path, writers)
+        let mut listing = Listing::selected(&self.root, &self.path, writers, self.selection.as_deref())?;
+        self.open_files.classify(&mut listing);
+
+        // Ranks are aligned by their numbers of saves, which one rank's database must not raise.
+        listing.counts_databases = self.rank.is_none() || !listing.entries.iter().any(Entry::is_state);
+        Ok(listing)
     }
 
     fn archive(&self, sequence: u64) -> PathBuf {

@@ -3,7 +3,8 @@
 //! The caller calls [`Monitor::poll`] at [`Monitor::due_ms`]. If that returns an attempt, it runs [`Checkpoints::stage`]
 //! in a thread or process, and then calls [`Monitor::attempt_ended`]. Times are in ms, on the caller's clock.
 
-use super::damage::Ending;
+use super::damage::{Ending, SUSPECT_WINDOW};
+use super::deletions::StepWatch;
 use super::schedule::SPACING_MS;
 use super::tree::{self, Entry, Listing};
 use super::{Attempt, Checkpoints, Outcome, Review, Schedule, read_state};
@@ -42,6 +43,8 @@ pub struct Monitor {
     /// The latest attempt was made for logs alone, and so does not delay the next.
     is_for_logs: bool,
     has_succeeded: bool,
+    has_active_database: bool,
+    steps: StepWatch,
 }
 
 impl Monitor {
@@ -64,12 +67,20 @@ impl Monitor {
             is_hastened: false,
             is_for_logs: false,
             has_succeeded: false,
+            has_active_database: false,
+            steps: StepWatch::default(),
         }
     }
 
     /// The checkpoints, for an attempt.
     pub fn checkpoints(&self) -> &Checkpoints {
         &self.checkpoints
+    }
+
+    /// Whether the caller must pause the run for the attempt that the last poll returned.
+    #[doc(hidden)]
+    pub fn needs_pause(&self, attempt: Attempt) -> bool {
+        attempt != Attempt::Live || self.has_active_database
     }
 
     /// The time of the next poll.
@@ -102,8 +113,16 @@ impl Monitor {
     }
 
     fn examine(&mut self, now_ms: u64, pids: &[i32]) -> io::Result<Option<Attempt>> {
-        let listing = self.checkpoints.list(&tree::writers(pids))?;
+        let mut listing = self.checkpoints.list(&tree::writers(pids))?;
+        if self.is_other_rank() {
+            self.checkpoints.follow_deletions(&mut listing)?;
+        }
+        self.watch_deletions(&listing);
         self.checkpoints.observed.update(&listing, pids, false);
+        let baseline = read_state(&self.checkpoints.store)?.baseline;
+        self.checkpoints.open_files.observe(&listing, &baseline, SystemTime::now());
+        self.has_active_database = listing.has_active_database();
+
         let age_ms = now_ms.saturating_sub(self.began_ms);
         let interval_ms = self.schedule.adapt(self.every_ms, age_ms, listing.bytes());
         self.checkpoints.quiet = super::quiet_time(interval_ms);
@@ -114,7 +133,7 @@ impl Monitor {
         let is_behind = self.checkpoints.note_behind(&listing)?;
         self.is_hastened &= is_behind && !matches!(review, Review::Published);
         match review {
-            Review::Waiting => return Ok(None),
+            Review::Waiting => return self.warn_of_unfinished_step().map(|()| None),
             Review::Published if self.is_for_logs => self.schedule.found_idle(),
             Review::Published => self.schedule.finished(false, self.staged_ms),
             Review::Discarded => self.schedule.found_busy(self.staged_ms),
@@ -149,6 +168,24 @@ impl Monitor {
         self.note_busy(busy);
         self.schedule.found_busy(now_ms);
         Ok(None)
+    }
+
+    fn watch_deletions(&mut self, listing: &Listing) {
+        if self.checkpoints.rank.is_some_and(|rank| rank.number == 0) {
+            self.steps.update(listing, &mut self.checkpoints.deleted_steps);
+        }
+    }
+
+    fn warn_of_unfinished_step(&mut self) -> io::Result<()> {
+        let steps = read_state(&self.checkpoints.store)?.draft.map(|draft| draft.unfinished).unwrap_or_default();
+        if let Some(step) = steps.iter().find(|step| step.changed.elapsed().unwrap_or_default() >= SUSPECT_WINDOW) {
+            self.warning = Some(format!(
+                "{:?} looks smaller than the step before it, so it becomes a checkpoint only once a later step begins \
+                 or the run ends well",
+                step.path
+            ));
+        }
+        Ok(())
     }
 
     /// Takes a finished save before the interval has passed. After a failed attempt, the schedule decides.
@@ -219,6 +256,8 @@ impl Monitor {
     pub fn finish(&mut self, ending: Ending) -> Option<String> {
         let saved = self.checkpoints.list(&tree::Writers::new()).and_then(|listing| {
             self.checkpoints.observed.update(&listing, &[], false);
+            self.watch_deletions(&listing);
+            self.steps = StepWatch::default();
             self.checkpoints.note_behind(&listing)?;
             let finished = self.checkpoints.finish(ending)?;
             self.checkpoints.note_behind(&listing)?;

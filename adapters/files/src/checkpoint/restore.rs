@@ -37,6 +37,11 @@ pub fn clear_for_restore(root: &Path, archive: &RunArchive) -> Result<(), Archiv
 /// The length of a checkpoint folder's files, if a restore could reuse one of them, and otherwise 0.
 #[doc(hidden)]
 pub fn reusable_bytes(root: &Path, checkpoint: &RunCheckpoint) -> io::Result<u64> {
+    // The run's own folder also has its outputs, and must stay where it is.
+    if checkpoint.path == "." {
+        return Ok(0);
+    }
+
     let listing = Listing::of(root, Path::new(&checkpoint.path), &Writers::new())?;
     let has_large_file = listing.entries.iter().any(|entry| entry.is_state() && entry.size >= CHUNK_BYTES_MIN as u64);
     Ok(if has_large_file { listing.bytes() } else { 0 })

@@ -1,7 +1,9 @@
 //! Checkpoint tests in which the test process acts as the run.
 
 mod crashes;
+mod open_files;
 mod starvation;
+mod steps;
 
 use super::damage::SIGNAL_DELAY;
 use super::*;

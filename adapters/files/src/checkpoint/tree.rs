@@ -1,15 +1,17 @@
 //! Lists and packs a folder that an untrusted program may be changing. No symbolic link is followed: each path is
 //! opened one name at a time, relative to its parent's descriptor.
 
+use super::capture::Captured;
 use super::formats::{self, Content};
-use crate::archive::ENTRIES_MAX;
+use super::selection::{Selection, encode_outside_link};
+use crate::archive::{Attributes, ENTRIES_MAX, have_same_content};
 use crate::delivery::snapshot::read_whole;
 use crate::folder::{Hasher, Hashing};
 use crate::ranks::{Rank, change_time};
 use cpi::ids::ContentDigest;
 use nix::fcntl::{OFlag, openat, readlinkat};
 use nix::sys::stat::Mode;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{File, FileType, Metadata};
 use std::io::{self, BufWriter};
 use std::os::fd::AsRawFd as _;
@@ -18,10 +20,14 @@ use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const DEPTH_MAX: usize = 64;
+/// The most files of the same time and length that keep their hard links.
+const SIMILAR_MAX: usize = 64;
 /// The paths of all entries together. A listing is held in memory, outside the run's limit.
 const PATH_BYTES_MAX: usize = 128 << 20;
 /// An open file that has not changed for this long is not being written.
 const IDLE: Duration = Duration::from_secs(60);
+/// A file has holes if it takes this much less space than its length.
+const HOLE_BYTES_MIN: u64 = 8192;
 
 /// The files that processes have open for writing, by device and inode: one of the processes, and whether all only
 /// append.
@@ -58,12 +64,20 @@ pub(super) struct Entry {
     pub mode: u32,
     /// In Unix seconds.
     pub mtime: u64,
+    pub nanos: u32,
+    /// The disk space that it takes.
+    allocated_bytes: u64,
+    /// A file with more than one name, here or elsewhere.
+    pub has_other_names: bool,
     /// A file's length, or the number of a folder's entries.
     pub size: u64,
     /// A process that has it open for writing.
     pub writer: Option<i32>,
-    /// A file that only grows: it is open for appending, or has a log's name. It is saved up to its listed length.
+    /// It may be saved while it is written: it is open for appending, has a log's name, or `open_files` has marked it.
+    /// It is saved up to its listed length.
     pub is_log: bool,
+    /// It changes in place, and so must be captured from a paused run. It also has `is_log`.
+    pub is_database: bool,
 }
 
 impl Entry {
@@ -78,11 +92,30 @@ impl Entry {
             kind: meta.file_type(),
             mode: meta.mode() & 0o777,
             mtime: meta.mtime().try_into().unwrap_or(0),
+            nanos: meta.mtime_nsec() as u32,
+            allocated_bytes: meta.blocks().saturating_mul(512),
+            has_other_names: meta.is_file() && meta.nlink() > 1,
             size,
             writer,
             is_log,
+            is_database: false,
             path,
         }
+    }
+
+    pub fn is_sparse(&self) -> bool {
+        self.kind.is_file() && self.size.saturating_sub(self.allocated_bytes) >= HOLE_BYTES_MIN
+    }
+
+    /// A file's length without its holes.
+    pub fn stored_bytes(&self) -> u64 {
+        if self.is_sparse() { self.allocated_bytes } else { self.size }
+    }
+
+    /// `linked` is the result of [`Listing::linked_inodes`].
+    pub fn attributes(&self, linked: &HashSet<u64>) -> Attributes {
+        let is_linked = self.has_other_names && linked.contains(&self.inode);
+        Attributes { nanos: self.nanos, is_linked, is_sparse: self.is_sparse(), is_in_header: false }
     }
 
     pub fn is_idle(&self) -> bool {
@@ -113,7 +146,7 @@ impl Entry {
     }
 }
 
-fn is_log_name(name: &str) -> bool {
+pub(crate) fn is_log_name(name: &str) -> bool {
     match name.rsplit_once('.') {
         Some((_, "log" | "wandb")) => true,
         Some((stem, "txt" | "csv" | "tsv" | "jsonl")) => {
@@ -124,25 +157,72 @@ fn is_log_name(name: &str) -> bool {
 }
 
 /// The contents of a folder at one time, sorted by path.
+#[derive(Default)]
 pub(super) struct Listing {
     folder: Option<File>,
     pub entries: Vec<Entry>,
+    /// These are read in place of the files of their paths.
+    pub captured: HashMap<PathBuf, Captured>,
+    /// Whether a change of a database is a save, and not just a log.
+    pub counts_databases: bool,
+    /// Only a [`Selection`] has the means to restore them.
+    keeps_outside_links: bool,
 }
 
 impl Listing {
     /// Lists `path` in `root`. A missing folder is empty.
     pub fn of(root: &Path, path: &Path, writers: &Writers) -> io::Result<Self> {
+        Self::selected(root, path, writers, None)
+    }
+
+    /// Like [`Self::of`], for only a part of the folder.
+    pub fn selected(root: &Path, path: &Path, writers: &Writers, selection: Option<&Selection>) -> io::Result<Self> {
         let mut entries = Vec::new();
         let folder = match open(&File::open(root)?, path) {
             Ok(folder) if folder.metadata()?.is_dir() => folder,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self { folder: None, entries }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) if error.raw_os_error() != Some(nix::libc::ELOOP) => return Err(error),
             _ => return Err(io::Error::other("`checkpoint.path` must be a folder, not a file or a link")),
         };
         let mut path_bytes_left = PATH_BYTES_MAX;
-        walk(&folder, Path::new(""), writers, &mut entries, &mut path_bytes_left)?;
+        walk(&folder, Path::new(""), writers, selection, &mut entries, &mut path_bytes_left)?;
         entries.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-        Ok(Self { folder: Some(folder), entries })
+        Ok(Self { folder: Some(folder), entries, keeps_outside_links: selection.is_some(), ..Self::default() })
+    }
+
+    pub fn find(&self, path: &Path) -> Option<&Entry> {
+        self.entries.binary_search_by(|entry| entry.path.as_path().cmp(path)).ok().map(|at| &self.entries[at])
+    }
+
+    /// Whether a change of this entry is progress of the program.
+    pub fn is_progress(&self, entry: &Entry) -> bool {
+        !entry.is_log || (entry.is_database && self.counts_databases)
+    }
+
+    /// The files that have several names in the folder. A restore recognises those by their time, mode and content, so
+    /// of two such files that are alike, the second is saved as separate copies.
+    pub fn linked_inodes(&self) -> HashSet<u64> {
+        let are_alike = |one: &Entry, other: &Entry| -> io::Result<bool> {
+            have_same_content(&self.open(&one.path)?, &self.open(&other.path)?)
+        };
+
+        let mut names = HashMap::<u64, u32>::new();
+        let mut by_stamp = HashMap::<_, Vec<&Entry>>::new();
+        let mut linked = HashSet::new();
+        for entry in self.entries.iter().filter(|entry| entry.has_other_names) {
+            let count = names.entry(entry.inode).or_default();
+            *count += 1;
+            if *count != 2 {
+                continue;
+            }
+
+            let similar = by_stamp.entry((entry.mtime, entry.nanos / 1000, entry.mode, entry.size)).or_default();
+            if similar.len() < SIMILAR_MAX && !similar.iter().any(|other| are_alike(entry, other).unwrap_or(true)) {
+                similar.push(entry);
+                linked.insert(entry.inode);
+            }
+        }
+        linked
     }
 
     pub fn exists(&self) -> bool {
@@ -172,7 +252,16 @@ impl Listing {
         newest.filter(|entry| entry.changed_within(period))
     }
 
+    /// What the files store: without holes, and each once, however many names it has.
     pub fn bytes(&self) -> u64 {
+        let mut counted = HashSet::new();
+        let files = self.entries.iter().filter(|entry| entry.kind.is_file());
+        let distinct = files.filter(|entry| !entry.has_other_names || counted.insert(entry.inode));
+        distinct.fold(0, |sum, entry| sum.saturating_add(entry.stored_bytes()))
+    }
+
+    /// The length of the files as plain copies.
+    pub fn length_bytes(&self) -> u64 {
         let files = self.entries.iter().filter(|entry| entry.kind.is_file());
         files.fold(0, |sum, entry| sum.saturating_add(entry.size))
     }
@@ -184,10 +273,13 @@ impl Listing {
 
     /// A digest that logs do not change, not even through the folders that are made for them.
     pub fn contents(&self) -> ContentDigest {
-        fingerprint(self.entries.iter().filter(|entry| !entry.is_log && !entry.is_folder()))
+        fingerprint(self.entries.iter().filter(|entry| self.is_progress(entry) && !entry.is_folder()))
     }
 
     pub fn open(&self, path: &Path) -> io::Result<File> {
+        if let Some(captured) = self.captured.get(path) {
+            return captured.open();
+        }
         open(self.folder.as_ref().ok_or(io::ErrorKind::NotFound)?, path)
     }
 
@@ -195,7 +287,8 @@ impl Listing {
     pub fn link_target(&self, path: &Path, inside: &Path) -> io::Result<Option<PathBuf>> {
         let parent = path.parent().unwrap_or(Path::new(""));
         let target = readlinkat(self.open(parent)?, path.file_name().unwrap_or_default())?;
-        Ok(relative_target(parent, Path::new(&target), inside))
+        let outside = || encode_outside_link(Path::new(&target)).filter(|_| self.keeps_outside_links);
+        Ok(relative_target(parent, Path::new(&target), inside).or_else(outside))
     }
 
     /// Writes the entries to a tar archive, and returns its digest and size. Links that leave the folder, whose
@@ -203,12 +296,14 @@ impl Listing {
     pub fn pack(&self, archive: &Path, inside: &Path, rank: Option<Rank>) -> io::Result<(ContentDigest, u64)> {
         let file = Hashing::new(File::create(archive)?);
         let mut tar = tar::Builder::new(BufWriter::with_capacity(1 << 20, file));
+        let linked = self.linked_inodes();
         for entry in &self.entries {
             let path = &entry.path;
             let mut header = tar::Header::new_gnu();
             header.set_mode(entry.mode);
             header.set_mtime(entry.mtime);
             header.set_size(0);
+            entry.attributes(&linked).write_to(&mut header);
             if rank.is_some_and(|rank| !rank.includes(entry.changed, &mut header)) {
                 continue;
             }
@@ -249,6 +344,7 @@ fn walk(
     folder: &File,
     path: &Path,
     writers: &Writers,
+    selection: Option<&Selection>,
     entries: &mut Vec<Entry>,
     path_bytes_left: &mut usize,
 ) -> io::Result<()> {
@@ -258,17 +354,23 @@ fn walk(
     for found in std::fs::read_dir(format!("/proc/self/fd/{}", folder.as_raw_fd()))? {
         let found = found?;
         let name = PathBuf::from(found.file_name());
+        if selection.is_some_and(|selection| !selection.reaches(&path.join(&name))) {
+            continue;
+        }
         *path_bytes_left = path_bytes_left
             .checked_sub(path.as_os_str().len() + name.as_os_str().len())
             .ok_or_else(|| io::Error::other(format!("its paths are longer than {PATH_BYTES_MAX} bytes in total")))?;
         let listed = found.metadata().and_then(|meta| {
             let before = entries.len();
             if meta.is_dir() {
-                walk(&open(folder, &name)?, &path.join(&name), writers, entries, path_bytes_left)?;
+                walk(&open(folder, &name)?, &path.join(&name), writers, selection, entries, path_bytes_left)?;
             }
             if meta.is_dir() || meta.is_file() || meta.is_symlink() {
                 let size = if meta.is_file() { meta.len() } else { (entries.len() - before) as u64 };
-                entries.push(Entry::new(path.join(&name), &meta, size, writers));
+                let entry = Entry::new(path.join(&name), &meta, size, writers);
+                if selection.is_none_or(|selection| selection.includes(&entry)) {
+                    entries.push(entry);
+                }
             }
             Ok(())
         });

@@ -9,7 +9,9 @@
 //! `source` of a checkpoint, of an output, or of the restored input. The chunks travel over a `StoreLink`, and the node
 //! keeps each rank's *part* durably until the whole is committed. All calls block.
 
+mod attributes;
 mod descriptor;
+pub(crate) mod holes;
 mod link;
 mod merge;
 mod outage;
@@ -30,7 +32,7 @@ pub(crate) use merge::merge;
 pub use outage::Outage;
 pub use send::send;
 pub use shards::writers_of;
-pub use stream::{Retry, STREAMED_OUTPUT_VARIABLE, send_stream};
+pub use stream::{Retry, send_stream};
 
 use adapter_contract::contract::AdapterError;
 use cpi::reason::ReasonCode;
@@ -38,6 +40,8 @@ use std::io;
 
 /// For HTTP/2 connections that carry chunks. The default of 16 KiB costs 64 frames and writes for each.
 pub const FRAME_BYTES_MAX: u32 = 256 << 10;
+/// The file in a rank's store that lists the step folders which it is to delete.
+pub(crate) const DELETED_STEPS: &str = "checkpoint.deleted";
 /// Chunks that one rank moves at once.
 const TRANSFER_THREADS: usize = 8;
 /// Chunks whose addresses are requested together.

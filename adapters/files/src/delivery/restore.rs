@@ -9,12 +9,14 @@
 //! checkpoint-0.spool/   exists once `files` is complete; it is the base of the run's first snapshot
 //! ```
 
+use super::attributes::{self, HardLinks, is_sparse};
+use super::holes::is_hole;
 use super::link::{Request, StoreClient};
 use super::send::read_verified;
 use super::spool::Spool;
 use super::{BATCH_CHUNKS, TRANSFER_THREADS, invalid, shards};
 use crate::archive::tree::{Folder, kind};
-use crate::archive::{self, ArchiveError, Limits, UnpackOptions, to_file};
+use crate::archive::{self, ArchiveError, Limits, UnpackOptions, data_blocks, to_file};
 use crate::ranks::VARIANTS;
 use crate::space::{Claim, Ledger};
 use crate::store::{Chunk, Content, Entry, FolderManifest, for_each, read_archive};
@@ -26,7 +28,6 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 const FILES: &str = "files";
 const EARLIER: &str = "earlier";
@@ -69,18 +70,26 @@ pub fn stage(staging: &Path, rank: u32, restore: &Restore, link: &dyn StoreLink)
 
     let mut small = FolderManifest::default();
     small.reserve(manifest.as_bytes().len());
-    manifest.entries().filter(|entry| !is_large(entry)).try_for_each(|entry| small.push(&entry))?;
+    for mut entry in manifest.entries().filter(|entry| !is_large(entry)) {
+        // Folders stay writable until they are adopted.
+        if let Some(attributes) = &mut entry.attributes {
+            attributes.is_in_header = entry.content != Content::Folder;
+        }
+        small.push(&entry)?;
+    }
     let limits = Limits { entries_max: u64::MAX, bytes_max: small.file_bytes() };
     let options = UnpackOptions { limits, ..UnpackOptions::default() };
     read_archive(&small, &client, TRANSFER_THREADS, |tar| archive::unpack(tar, &files, ".", &options))
         .map_err(io_error)?;
     claim.written(disk_bytes(&small));
 
-    let mut large = manifest.entries().filter(is_large).peekable();
+    let mut links = HardLinks::default();
+    let mut large = manifest.entries().filter(|entry| is_large(entry) && links.first_name(entry).is_none()).peekable();
     while large.peek().is_some() {
         let entries: Vec<Entry> = large.by_ref().take(BATCH_FILES).collect();
         fill(&files, &entries, &client, &claim)?;
     }
+    link_large_files(&files, manifest, &client, &claim)?;
 
     std::fs::create_dir_all(&spool.0)?;
     descriptor.write(&spool.descriptor_path())?;
@@ -89,7 +98,25 @@ pub fn stage(staging: &Path, rank: u32, restore: &Restore, link: &dyn StoreLink)
 
 /// The most disk space that a restored folder takes.
 pub fn disk_bytes(manifest: &FolderManifest) -> u64 {
-    manifest.file_bytes().saturating_add(manifest.entry_count() * BLOCK_BYTES)
+    attributes::stored_bytes(manifest).saturating_add(manifest.entry_count() * BLOCK_BYTES)
+}
+
+/// Creates the further names of large files. On a file system without hard links they become copies.
+fn link_large_files(
+    files: &Path,
+    manifest: &FolderManifest,
+    client: &StoreClient<'_>,
+    claim: &Claim,
+) -> io::Result<()> {
+    let top = Folder::root(files).map_err(io_error)?;
+    let mut links = HardLinks::default();
+    for entry in manifest.entries().filter(is_large) {
+        let Some((first, name)) = links.first_name(&entry).zip(entry.path.file_name()) else { continue };
+        if attributes::link(&top, &first, &make_parent(files, &entry.path)?, name).is_err() {
+            fill(files, std::slice::from_ref(&entry), client, claim)?;
+        }
+    }
+    Ok(())
 }
 
 /// Leaves in `files` only the large files that the manifest names. Returns the disk space that this saves.
@@ -104,8 +131,9 @@ fn keep_reusable(staging: &Path, manifest: &FolderManifest, rank: u32) -> io::Re
 
     let Ok(from) = Folder::root(&earlier) else { return Ok(0) };
     let own_variants = Path::new(VARIANTS).join(rank.to_string());
-    let mut large: Vec<(PathBuf, u64)> =
-        manifest.entries().filter(is_large).map(|entry| (entry.path, entry.content.size_bytes())).collect();
+    // Earlier content would show through the holes of a sparse file.
+    let reusable = manifest.entries().filter(|entry| is_large(entry) && !is_sparse(entry));
+    let mut large: Vec<(PathBuf, u64)> = reusable.map(|entry| (entry.path, entry.content.size_bytes())).collect();
     // A rank's variant had the name that rank 0's file has in the manifest.
     large.sort_by_key(|(path, _)| !path.starts_with(&own_variants));
 
@@ -149,6 +177,7 @@ struct Extent {
     chunk: Chunk,
     /// The file was this long before, so it may have the chunk already.
     may_exist: bool,
+    is_sparse: bool,
 }
 
 fn fill(files: &Path, entries: &[Entry], client: &StoreClient<'_>, claim: &Claim) -> io::Result<()> {
@@ -161,9 +190,13 @@ fn fill(files: &Path, entries: &[Entry], client: &StoreClient<'_>, claim: &Claim
         let file = Arc::new(File::from(rustix::fs::openat(parent.file(), name, flags, Mode::from_raw_mode(0o600))?));
         let earlier_bytes = file.metadata()?.len();
 
+        let is_sparse = is_sparse(entry);
         let mut offset = 0;
         for chunk in entry.content.chunks() {
-            extents.push(Extent { file: Arc::clone(&file), offset, chunk: *chunk, may_exist: offset < earlier_bytes });
+            if !is_sparse || !is_hole(chunk) {
+                let may_exist = offset < earlier_bytes;
+                extents.push(Extent { file: Arc::clone(&file), offset, chunk: *chunk, may_exist, is_sparse });
+            }
             offset += chunk.size_bytes;
         }
         opened.push(file);
@@ -174,7 +207,7 @@ fn fill(files: &Path, entries: &[Entry], client: &StoreClient<'_>, claim: &Claim
     for (entry, file) in entries.iter().zip(opened) {
         file.set_len(entry.content.size_bytes())?;
         file.set_permissions(Permissions::from_mode((entry.mode & 0o777) | 0o400))?;
-        if let Some(time) = UNIX_EPOCH.checked_add(Duration::from_secs(entry.mtime)).filter(|_| entry.mtime > 0) {
+        if let Some(time) = attributes::modified(entry) {
             file.set_modified(time)?;
         }
     }
@@ -189,7 +222,13 @@ fn fetch(extents: &[Extent], client: &StoreClient<'_>, claim: &Claim) -> io::Res
         if extent.may_exist && read_verified(&extent.file, extent.offset, &extent.chunk).is_some() {
             return Ok(());
         }
-        extent.file.write_all_at(&client.download(&extent.chunk, direct.as_ref())?, extent.offset)?;
+
+        let bytes = client.download(&extent.chunk, direct.as_ref())?;
+        if extent.is_sparse {
+            data_blocks(&bytes).try_for_each(|(at, block)| extent.file.write_all_at(block, extent.offset + at))?;
+        } else {
+            extent.file.write_all_at(&bytes, extent.offset)?;
+        }
         claim.written(extent.chunk.size_bytes);
         Ok(())
     })
@@ -207,8 +246,11 @@ pub fn adopt(staging: &Path, root: &Path, into: &str, store: &Path, owner: Optio
     let target = Folder::root(root).and_then(|root| root.folder(Path::new(into))).map_err(io_error)?;
     move_contents(&Folder::root(&staging.join(FILES)).map_err(io_error)?, &target, owner)?;
 
+    let manifest = spool.descriptor()?.manifest;
+    attributes::finish_folders(&target, &manifest)?;
+
     let _ = std::fs::remove_dir_all(staging);
-    Ok(disk_bytes(&spool.descriptor()?.manifest))
+    Ok(disk_bytes(&manifest))
 }
 
 fn move_contents(from: &Folder, to: &Folder, owner: Option<u32>) -> io::Result<()> {

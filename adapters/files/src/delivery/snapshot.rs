@@ -1,5 +1,6 @@
 //! Cuts files into a spool, and copies as little of them as it can.
 
+use super::holes::cut_sparse;
 use super::spool::{Origin, SpoolWriter};
 use super::{Descriptor, Header};
 use crate::chunks::CHUNK_BYTES_MIN;
@@ -54,14 +55,30 @@ impl<'a> Snapshot<'a> {
     /// Adds the first `length` bytes of a file that may change later. If the file system can, it clones the file.
     #[cfg(target_os = "linux")]
     pub fn add_changing(&mut self, entry: Entry, file: &File, length: u64) -> io::Result<()> {
-        if length >= CHUNK_BYTES_MIN as u64 {
-            let path = self.spool.spool.data(self.last_file + 1);
-            let clone = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
-            if rustix::fs::ioctl_ficlone(&clone, file).is_ok() {
-                return self.cut_in_place(entry, &clone, length);
-            }
+        if length >= CHUNK_BYTES_MIN as u64
+            && let Some(clone) = self.clone_file(file)?
+        {
+            return self.cut_in_place(entry, &clone, length);
         }
         self.add_copy(entry, file, length)
+    }
+
+    /// Like [`Self::add_changing`], and returns the chunks instead of adding an entry. Does not read holes.
+    pub fn cut_changing(&mut self, path: &Path, file: &File, length: u64, is_sparse: bool) -> io::Result<Vec<Chunk>> {
+        if is_sparse {
+            return cut_sparse(path, file, length, self.spool, self.threads);
+        }
+        match self.clone_file(file)? {
+            Some(clone) => self.chunks_in_place(path, &clone, length),
+            None => read_whole(path, file, length, |content| cut(content, self.spool, self.threads)),
+        }
+    }
+
+    /// Makes a clone the spool's next file, if the file system can.
+    fn clone_file(&self, file: &File) -> io::Result<Option<File>> {
+        let path = self.spool.spool.data(self.last_file + 1);
+        let clone = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
+        Ok(rustix::fs::ioctl_ficlone(&clone, file).is_ok().then_some(clone))
     }
 
     /// Adds a file that stays as it is at `path`, which is relative to the run's folder and has no links. A small
@@ -100,11 +117,16 @@ impl<'a> Snapshot<'a> {
 
     /// Adds a file that has just become the spool's next.
     fn cut_in_place(&mut self, entry: Entry, file: &File, length: u64) -> io::Result<()> {
+        let chunks = self.chunks_in_place(&entry.path, file, length)?;
+        self.add(Entry { content: Content::File(chunks), ..entry })
+    }
+
+    fn chunks_in_place(&mut self, path: &Path, file: &File, length: u64) -> io::Result<Vec<Chunk>> {
         let crcs = InPlace::default();
-        let chunks = read_whole(&entry.path, file, length, |content| cut(content, &crcs, self.threads))?;
+        let chunks = read_whole(path, file, length, |content| cut(content, &crcs, self.threads))?;
         self.last_file += 1;
         self.spool.add_file(self.last_file, &chunks, &lock(&crcs.0));
-        self.add(Entry { content: Content::File(chunks), ..entry })
+        Ok(chunks)
     }
 
     /// Returns the digest and the length of the descriptor.

@@ -1,5 +1,7 @@
 //! Saves, merges and restores through a store in memory.
 
+mod attributes;
+
 use super::*;
 use crate::checkpoint::gang::GangProgress;
 use crate::checkpoint::{Attempt, Checkpoints, Monitor, Outcome};

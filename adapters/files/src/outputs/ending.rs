@@ -61,7 +61,8 @@ impl Ending {
             archives,
             wanted,
             uploads: options.uploads.clone(),
-            checkpoint: options.checkpoint.as_ref().map(|checkpoint| checkpoint.path.clone()),
+            // A checkpoint of `.` may select only some paths, and must not hide the other files.
+            checkpoint: options.checkpoint.as_ref().map(|saved| saved.path.clone()).filter(|path| path != "."),
             sources: Sources::of(options),
             failure: None,
             upload_events: Vec::new(),

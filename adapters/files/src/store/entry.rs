@@ -2,6 +2,7 @@
 //!
 //! Stored folders are named by the digest of that stream, so the bytes of a header must never change.
 
+use crate::archive::Attributes;
 use crate::chunks::Chunk;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
@@ -29,6 +30,8 @@ pub struct Entry {
     /// Whether it was an input or was restored, and has not been written since.
     pub is_inherited: bool,
     pub content: Content,
+    /// Only a checkpoint's entries have them.
+    pub attributes: Option<Attributes>,
 }
 
 /// What an entry holds.
@@ -81,7 +84,7 @@ impl Content {
 
 impl Entry {
     pub fn new(path: PathBuf, mode: u32, mtime: u64, content: Content) -> Self {
-        Self { path, mode, mtime, writer: None, is_inherited: false, content }
+        Self { path, mode, mtime, writer: None, is_inherited: false, content, attributes: None }
     }
 
     pub(super) fn name(&self) -> &[u8] {
@@ -127,6 +130,9 @@ impl Entry {
         };
         let mut header = header(kind, self.name(), self.mode & 0o777, self.content.size_bytes());
         header.set_mtime(self.mtime);
+        if let Some(attributes) = self.attributes.filter(|attributes| attributes.is_in_header) {
+            attributes.write_to(&mut header);
+        }
 
         let fields = header.as_gnu_mut().expect("it is a GNU header");
         fill(&mut fields.linkname, self.target());

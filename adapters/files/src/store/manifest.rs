@@ -7,9 +7,14 @@
 //! path      length: u16, bytes
 //! chunk     SHA-256, length: u32
 //! ```
+//!
+//! An entry's attributes are where release 0.4.0 ignores them. The 23 bits above the permissions in `mode` hold
+//! `ATTRIBUTES_BASE + microseconds * 8 + flags`. The last three digits of the nanoseconds are in `writer` if the entry has
+//! no writer, and are lost otherwise.
 
 use super::entry::BLOCK_BYTES;
 use super::{Content, Entry, decode_chunks, encode_chunks, invalid};
+use crate::archive::Attributes;
 use crate::chunks::{Chunk, ENTRY_BYTES};
 use std::collections::HashSet;
 use std::ffi::OsStr;
@@ -22,6 +27,10 @@ pub const MANIFEST_BYTES_MAX: u64 = 512 << 20;
 /// No tar archive with entries begins with a zero byte.
 const MAGIC: &[u8; 8] = b"\0CWTREE1";
 const PATH_BYTES_MAX: usize = 16 << 10;
+
+const PERMISSION_BITS: u32 = 9;
+/// The values from here to the largest of 23 bits are attributes. No tar archive has such a mode.
+const ATTRIBUTES_BASE: u32 = (1 << 23) - 8_000_000;
 
 const FOLDER: u8 = 0;
 const LINK: u8 = 1;
@@ -88,6 +97,18 @@ impl FolderManifest {
         self.bytes.extend_from_slice(&encoded);
         self.count(entry);
         Ok(())
+    }
+
+    /// The same folder with its attributes in its tar stream, for a checkpoint that travels as an archive.
+    pub fn with_attributes_in_headers(&self) -> io::Result<Self> {
+        let mut marked = Self::default();
+        for mut entry in self.entries() {
+            if let Some(attributes) = &mut entry.attributes {
+                attributes.is_in_header = true;
+            }
+            marked.push(&entry)?;
+        }
+        Ok(marked)
     }
 
     fn count(&mut self, entry: &Entry) {
@@ -170,13 +191,19 @@ fn validate(entry: &Entry) -> io::Result<()> {
 }
 
 fn encode(entry: &Entry) -> Vec<u8> {
+    let mode = entry.attributes.map_or(entry.mode, |attributes| {
+        let value = ATTRIBUTES_BASE + attributes.nanos / 1000 * 8 + attributes.flags();
+        (value << PERMISSION_BITS) | (entry.mode & 0o777)
+    });
+    let last_digits = entry.attributes.map_or(0, |attributes| attributes.nanos % 1000);
+
     let mut out = Vec::with_capacity(256);
     encode_path(&mut out, entry.name());
-    out.extend_from_slice(&entry.mode.to_be_bytes());
+    out.extend_from_slice(&mode.to_be_bytes());
     out.extend_from_slice(&entry.mtime.to_be_bytes());
     out.push(entry.is_inherited.into());
     out.push(entry.writer.is_some().into());
-    out.extend_from_slice(&entry.writer.unwrap_or(0).to_be_bytes());
+    out.extend_from_slice(&entry.writer.unwrap_or(last_digits).to_be_bytes());
 
     match &entry.content {
         Content::Folder => out.push(FOLDER),
@@ -254,6 +281,12 @@ impl<'a> Decoder<'a> {
             PACKED => Content::Packed { pack: self.chunk()?, offset: self.number()?, file: self.chunk()? },
             _ => return None,
         };
-        Some(Entry { path, mode, mtime, writer: has_writer.then_some(rank), is_inherited, content })
+
+        let attributes = (mode >> PERMISSION_BITS).checked_sub(ATTRIBUTES_BASE).map(|value| {
+            let last_digits = if has_writer { 0 } else { rank % 1000 };
+            Attributes::from_flags(value / 8 * 1000 + last_digits, value % 8)
+        });
+        let mode = if attributes.is_some() { mode & 0o777 } else { mode };
+        Some(Entry { path, mode, mtime, writer: has_writer.then_some(rank), is_inherited, content, attributes })
     }
 }

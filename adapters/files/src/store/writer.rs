@@ -2,7 +2,7 @@
 
 use super::entry::{INHERITED, WRITER};
 use super::{ChunkSink, Content, Entry, FolderManifest, for_each, invalid};
-use crate::archive::HeaderLimit;
+use crate::archive::{Attributes, HeaderLimit};
 use crate::chunks::{AVERAGE_BYTES, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, Chunk};
 use fastcdc::v2020::FastCDC;
 use std::collections::VecDeque;
@@ -181,6 +181,7 @@ impl<'a> FolderWriter<'a> {
             let entry = Entry {
                 writer: user.and_then(|name| name.strip_prefix(WRITER)?.parse().ok()),
                 is_inherited: header.groupname_bytes() == Some(INHERITED.as_bytes()),
+                attributes: Attributes::of_header(header),
                 ..Entry::new(item.path()?.into_owned(), header.mode()?, header.mtime().unwrap_or(0), Content::Folder)
             };
 

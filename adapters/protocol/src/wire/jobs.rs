@@ -15,6 +15,7 @@ pub fn features_of(options: &RunOptions) -> JobFeatures {
         (!options.downloads.is_empty() || !options.uploads.is_empty(), JobFeatures::URLS),
         (!options.secrets.env.is_empty(), JobFeatures::SECRETS),
         (options.checkpoint.is_some(), JobFeatures::CHECKPOINTS),
+        (options.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.path == "."), JobFeatures::CHECKPOINT_PATHS),
         (!options.mounts.is_empty(), JobFeatures::MOUNTS),
         (options.grace_ms.is_some(), JobFeatures::GRACE_PERIOD),
         (options.secrets.registry.is_some(), JobFeatures::IMAGE_PULL_SECRET),

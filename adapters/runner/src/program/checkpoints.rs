@@ -3,21 +3,30 @@
 use super::processes::pids;
 use crate::{PIECE_BYTES_MAX, proto};
 use adapter_contract::gang::RankCheckpoint;
-use adapter_contract::job::{CheckpointFound, RunOptions};
+use adapter_contract::job::{CHECKPOINT_PATHS_VARIABLE, CheckpointFound, RunOptions};
 use adapter_contract::sync::lock;
-use adapter_files::checkpoint::{self, Attempt, Checkpoints, Ending, Monitor};
+use adapter_files::checkpoint::{self, Attempt, Checkpoints, Ending, Monitor, Selection};
 use adapter_files::ranks::Rank;
 use adapter_files::store::Hasher;
 use nix::sys::signal::Signal;
 use proto::runner_says::Says as ToGateway;
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+
+fn selection(order: &proto::Order, options: &RunOptions) -> io::Result<Option<Selection>> {
+    Selection::of_run(options, order.env.get(CHECKPOINT_PATHS_VARIABLE))
+}
+
+/// Puts a checkpoint of several paths in its places. Call this after the downloads. Blocking.
+pub(super) fn prepare_paths(folder: &Path, order: &proto::Order, options: &RunOptions) -> io::Result<()> {
+    selection(order, options)?.map_or(Ok(()), |selection| selection.prepare(&folder.join("work"), folder))
+}
 
 /// The checkpoint state of the command.
 pub(super) struct Saver {
@@ -28,6 +37,8 @@ pub(super) struct Saver {
     step: Option<JoinHandle<Option<Attempt>>>,
     next: Option<Attempt>,
     has_stopped: bool,
+    /// The step in progress notifies this once the stopped processes may continue.
+    captured: Arc<Notify>,
     pub is_rank: bool,
 }
 
@@ -40,15 +51,30 @@ pub(super) struct SaverReport {
 }
 
 impl Saver {
-    /// Call this just before the command starts in the subfolder `work` of `folder`.
-    pub fn new(folder: &Path, order: &proto::Order, options: &RunOptions, rank: Option<Rank>) -> Option<Self> {
-        let checkpoints =
-            Checkpoints::new(&folder.join("work"), options.checkpoint.as_ref()?, folder, order.output_bytes_max)
-                .in_chunks(order.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE));
+    /// Call this just before the command starts. `root` has the checkpoint's path, and `folder` is the runner's.
+    pub fn new(
+        folder: &Path,
+        root: &Path,
+        order: &proto::Order,
+        options: &RunOptions,
+        rank: Option<Rank>,
+    ) -> Option<Self> {
+        let checkpoints = Checkpoints::new(root, options.checkpoint.as_ref()?, folder, order.output_bytes_max)
+            .selecting(selection(order, options).unwrap_or_default())
+            .in_chunks(order.env.contains_key(adapter_contract::chunks::CHUNKS_VARIABLE));
         let (checkpoints, is_rank) = (checkpoints.of_rank(rank), rank.is_some());
         let monitor = Monitor::new(checkpoints, checkpoint::restored_folder(options).is_some(), 0);
         let (folder, monitor) = (folder.to_owned(), Arc::new(Mutex::new(monitor)));
-        Some(Self { folder, monitor, began: Instant::now(), step: None, next: None, has_stopped: false, is_rank })
+        Some(Self {
+            folder,
+            monitor,
+            began: Instant::now(),
+            step: None,
+            next: None,
+            has_stopped: false,
+            captured: Arc::default(),
+            is_rank,
+        })
     }
 
     /// The time of the next step, unless one is in progress.
@@ -57,33 +83,48 @@ impl Saver {
         self.step.is_none().then(|| self.began + Duration::from_millis(due_ms()))
     }
 
-    /// Starts a step if one is due. It may stop the command's processes; resume them when it has ended.
+    /// Starts a step if one is due. It may stop the command's processes; [`Self::attempt_ended`] says when to resume them.
     pub fn begin_if_due(&mut self) {
         if self.due().is_none_or(|due| due > Instant::now()) {
             return;
         }
         let (monitor, began, attempt) = (Arc::clone(&self.monitor), self.began, self.next.take());
-        self.has_stopped = attempt.is_some_and(|attempt| attempt != Attempt::Live);
+        self.has_stopped = attempt.is_some_and(|attempt| lock(&monitor).needs_pause(attempt));
         if self.has_stopped {
             pids().signal(Signal::SIGSTOP);
         }
+
+        self.captured = Arc::default();
+        let captured = self.has_stopped.then(|| Arc::clone(&self.captured));
         self.step = Some(tokio::task::spawn_blocking(move || {
             let now_ms = || began.elapsed().as_millis() as u64;
             let Some(attempt) = attempt else { return lock(&monitor).poll(now_ms(), &|| pids().list()) };
             // Packing is slow, and must not hold the lock.
             let checkpoints = lock(&monitor).checkpoints().clone();
-            let result = checkpoints.stage(attempt, &|| pids().list());
+            let result = match captured {
+                Some(captured) => checkpoints.stage_paused(attempt, &|| pids().list(), &|| captured.notify_one()),
+                None => checkpoints.stage(attempt, &|| pids().list()),
+            };
             lock(&monitor).attempt_ended(result, now_ms());
             None
         }));
     }
 
-    /// Waits for the step in progress, or forever. Also returns whether it stopped the processes.
+    /// Waits until the step in progress has ended or needs the processes stopped no longer, or else forever. Also returns
+    /// whether they must be resumed. Cancel safe.
     pub async fn attempt_ended(&mut self) -> (SaverReport, bool) {
         let Some(step) = &mut self.step else { return std::future::pending().await };
-        (self.next, self.step) = (step.await.ok().flatten(), None);
+        let ended = tokio::select! {
+            next = step => Some(next.ok().flatten()),
+            () = self.captured.notified() => None,
+        };
+        if let Some(next) = ended {
+            self.next = next;
+            self.step = None;
+        }
+
         let warning = lock(&self.monitor).warning().map(str::to_owned);
-        (self.report(warning), self.has_stopped)
+        (self.report(warning), std::mem::take(&mut self.has_stopped))
     }
 
     fn report(&self, warning: Option<String>) -> SaverReport {
@@ -103,16 +144,15 @@ impl Saver {
 
     /// Call this once the main process has exited, which it did `at` that time.
     pub async fn exited(&mut self, at: Instant, status: Option<ExitStatus>) -> SaverReport {
-        if self.step.is_some() {
+        while self.step.is_some() {
             self.attempt_ended().await;
         }
         lock(&self.monitor).exited(at.elapsed(), status.is_some_and(|status| status.success()));
         self.report(None)
     }
 
-    /// Saves the folder after all processes have ended. Without a `status`, the command counts as crashed.
-    pub async fn save_final(self, status: Option<ExitStatus>, output: &str) -> SaverReport {
-        let ending = status.map_or(Ending::Crashed, |status| Ending::of(status.code(), status.signal(), output));
+    /// Saves the folder after all processes have ended.
+    pub async fn save_final(self, ending: Ending) -> SaverReport {
         let monitor = Arc::clone(&self.monitor);
         let note = tokio::task::spawn_blocking(move || lock(&monitor).finish(ending)).await;
         self.report(note.unwrap_or_else(|error| Some(format!("failed to save the checkpoint: {error}"))))

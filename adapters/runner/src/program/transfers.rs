@@ -4,6 +4,7 @@
 
 use super::Setting;
 use super::mounts::DataMount;
+use super::shared::SharedFolder;
 use super::store::GatewayStore;
 use crate::proto;
 use adapter_contract::job::RunOptions;
@@ -51,17 +52,22 @@ impl Transfer {
         let store = Arc::clone(&setting.store);
         let progress = Arc::clone(&setting.progress);
         let namespace = setting.mounts.clone();
+        let shared = setting.shared.get().cloned();
         let (folder, wanted, needed) = (setting.folder().to_owned(), order.clone(), options.clone());
         let has_urls = !options.downloads.is_empty() || !options.uploads.is_empty();
         let limit = has_urls.then(|| Duration::from_millis(order.max_runtime_ms));
         Self::start(order, options, limit, progress, move |settings, progress| {
-            unpack(&folder, &wanted, &needed, &store, &settings.cancel)?;
+            unpack(&folder, &wanted, &needed, &store, shared.as_deref(), &settings.cancel)?;
             let mounts = read_mounts(wanted.env.get(MOUNTS_VARIABLE).cloned())
                 .map_err(|error| Reason::new(ReasonCode::StartFailed, error.to_string()))?;
             super::mounts::link(&folder, &mounts, DataMount::of(&wanted)?, namespace.as_ref())?;
             remote::check_uploads(&folder.join("work"), &needed.uploads, settings, progress)?;
             let restored = adapter_files::checkpoint::restored_folder(&needed);
             remote::download_except(&folder.join("work"), &needed.downloads, restored, settings, progress)?;
+            shared.as_deref().map_or(Ok(()), SharedFolder::create)?;
+            super::checkpoints::prepare_paths(&folder, &wanted, &needed).map_err(|error| {
+                Reason::new(ReasonCode::StartFailed, format!("failed to prepare the checkpoint's paths: {error}"))
+            })?;
             super::outputs::ending(&folder, &wanted, &needed).record_inputs();
             Ok(())
         })
@@ -141,6 +147,7 @@ fn unpack(
     order: &proto::Order,
     options: &RunOptions,
     store: &Arc<GatewayStore>,
+    shared: Option<&SharedFolder>,
     is_cancelled: &Arc<AtomicBool>,
 ) -> Result<(), Reason> {
     let work = folder.join("work");
@@ -154,7 +161,7 @@ fn unpack(
         let settings = UnpackOptions { limits, ..UnpackOptions::default() };
         adapter_files::checkpoint::clear_for_restore(&work, wanted).map_err(|error| error.reason())?;
         if let Some(checkpoint) = adapter_files::checkpoint::restored_in_chunks(wanted, &path) {
-            store.restore(folder, &wanted.into, &checkpoint, is_cancelled).map_err(|error| {
+            store.restore(folder, &wanted.into, &checkpoint, shared, is_cancelled).map_err(|error| {
                 let reason = adapter_files::delivery::adapter_error(error).reason;
                 Reason::new(reason.code, format!("failed to restore the checkpoint: {}", reason.detail))
             })?;

@@ -105,6 +105,8 @@ tags! {
     // Prices: from 104.
     /// On a pool's row in the catalogue: its terms of sale, unless it has none beyond its price list.
     pub(crate) POOL_TERMS: crate::catalogue::PoolTerms = optional(104);
+    /// On a pool's row in the catalogue: its current and coming rates, if it has a tariff or a series of prices.
+    pub(crate) COMING_RATES: crate::catalogue::coming::ComingRates = optional(770);
 
     // Transfers: from 220.
     /// On a lease: its room is lent while its files are fetched.
@@ -121,6 +123,8 @@ tags! {
     pub(crate) ENVIRONMENT_FIELDS: bool = critical(670);
     /// On a pool's row in the catalogue: its default image and architecture, unless it has the defaults.
     pub(crate) POOL_SOFTWARE: crate::catalogue::software::PoolSoftware = optional(671);
+    /// On a pool's row in the catalogue: the major version of CUDA, by server class, as far as it is known.
+    pub(crate) POOL_CUDA: std::collections::BTreeMap<String, u8> = optional(800);
 
     // Datasets: from 230.
     /// On a task: its document names datasets, which earlier releases cannot read.
@@ -173,6 +177,10 @@ tags! {
     pub(crate) STALL_FIELDS: bool = critical(410);
     /// On a task: its document has `checkpoint.own_shards`, which earlier releases cannot read.
     pub(crate) SHARD_FIELDS: bool = critical(465);
+    /// On a task: its checkpoint has several paths or is the whole folder, which earlier releases refuse.
+    pub(crate) CHECKPOINT_PATH_FIELDS: bool = critical(810);
+    /// On a task: its document has `shared_folder`, which earlier releases cannot read.
+    pub(crate) SHARED_FOLDER_FIELDS: bool = critical(830);
     /// A notice: a run has stopped logging and saving or, without a text, has continued.
     pub(crate) STALL_WARNING: (crate::negotiation::Attempt, Option<String>) = optional(411);
     /// On a task, and on each event that changes this: the run that has stalled, with its provider's warning.
@@ -181,6 +189,12 @@ tags! {
     /// On a lease: the number of the task's latest checkpoint before this run.
     #[doc(hidden)]
     pub CHECKPOINT_BASE: u64 = optional(413);
+
+    // Falling back a checkpoint: from 820.
+    /// On a task: what it does, or has done, if a resumed run fails before it makes progress.
+    pub(crate) FALLBACK: Option<crate::negotiation::Fallback> = optional(820);
+    /// On a task: how many runs it had had when it fell back.
+    pub(crate) FALLBACK_AFTER_RUNS: u32 = optional(821);
 
     // Gangs: from 400.
     /// On a report that a run is frozen: its lease is valid, so the cause is in the provider's region. On the lease of
@@ -209,7 +223,21 @@ tags! {
     /// On a task: its last run that ended with a cause, and that cause.
     pub(crate) ENDED_CAUSE: (cpi::ids::Fence, Cause) = optional(450);
 
+    // Admission and quotes: from 760.
+    /// On a task: what its origin decided when it admitted it.
+    #[doc(hidden)]
+    pub ADMISSION: crate::admission::Admission = optional(760);
+    /// On a message with a task's document, and on its lease: the part of that record which a provider may know.
+    #[doc(hidden)]
+    pub RUN_PROFILE: crate::admission::RunProfile = optional(761);
+
     // Pools: from 64.
+
+    // Ceilings: from 780.
+    /// On a task: its quote with all raises, and why that is too low, once either differs from its admission record.
+    pub(crate) CEILING: crate::negotiation::ceiling::Ceiling = optional(780);
+    /// A notice from a task's origin to the custodian that holds it.
+    pub(crate) CEILING_CHANGE: (cpi::ids::TaskId, crate::negotiation::ceiling::CeilingChange) = optional(781);
 
     // Budgets and balances: from 112.
     /// A notice: the buyer's money for a run is running out or, without a text, no longer is.

@@ -2,35 +2,25 @@
 //!
 //! Ranking leaves out the pools that support none. The provider then checks the exact set.
 
-use super::confinement::Confinement;
 use super::document::read_document;
-use super::message::{Ask, AskMode, Message};
+use super::message::{Ask, AskMode, Award, Message};
 use super::need::{Need, VARIANTS_MAX};
+use crate::admission::{RunProfile, TaskNeeds};
 use crate::extension::{Extended, Extensions, tags};
 use crate::legacy;
 use cpi::task::job::JobFeatures;
 use serde::{Deserialize, Serialize};
 
-/// A document without any of these texts needs no feature. Inputs, outputs and checkpoints all have a `path`.
-const MARKERS: [&str; 8] = [
-    "\"stall_timeout\"",
-    "\"copies\"",
-    "\"capacity\"",
-    "\"path\"",
-    "secret",
-    "\"grace_period\"",
-    "\"args\"",
-    "\"user\"",
-];
+/// Adds the tags that keep a task with these `needs` from custodians that cannot read its document.
+pub(super) fn tag_task(needs: &TaskNeeds, mut extensions: Extensions) -> Extensions {
+    if needs.is_flexible {
+        extensions.set(tags::FLEXIBILITY_FIELDS, &true);
+    }
+    if let Some(name) = &needs.booking {
+        extensions.set(tags::BOOKING_NAME, name);
+    }
 
-/// The features that a task document needs; none if it cannot be parsed.
-pub fn features_of(document: &[u8]) -> JobFeatures {
-    let may_need = str::from_utf8(document).is_ok_and(|text| MARKERS.iter().any(|marker| text.contains(marker)));
-    if may_need { read_document(document).map_or(JobFeatures::NONE, |task| task.features()) } else { JobFeatures::NONE }
-}
-
-/// Adds the tag that keeps a task with these `features` from custodians that cannot read its document.
-pub(super) fn tag_task(features: JobFeatures, mut extensions: Extensions) -> Extensions {
+    let features = needs.features;
     if features.contains(JobFeatures::ARGS) || features.contains(JobFeatures::ROOT) {
         extensions.set(tags::IMAGE_FIELDS, &true);
     }
@@ -42,6 +32,12 @@ pub(super) fn tag_task(features: JobFeatures, mut extensions: Extensions) -> Ext
     }
     if features.contains(JobFeatures::OWN_SHARDS) {
         extensions.set(tags::SHARD_FIELDS, &true);
+    }
+    if features.contains(JobFeatures::SHARED_FOLDER) {
+        extensions.set(tags::SHARED_FOLDER_FIELDS, &true);
+    }
+    if features.contains(JobFeatures::CHECKPOINT_PATHS) {
+        extensions.set(tags::CHECKPOINT_PATH_FIELDS, &true);
     }
     if features.contains(JobFeatures::STALL_TIMEOUT) {
         extensions.set(tags::STALL_FIELDS, &true);
@@ -95,44 +91,56 @@ pub(crate) struct JobNeeds {
 }
 
 impl JobNeeds {
-    /// Leaves the entry points of a whole document to [`EntryPoints::asked`], because few providers need them.
+    /// Those of an ask without a task document.
     pub(super) fn asked(ask: &Ask, extensions: &Extensions) -> Self {
-        match (ask.document.as_deref(), ask.mode) {
-            (Some(document), AskMode::CommitIf) => Self { features: features_of(document).0, entry_points: 0 },
-            (summary, _) => {
-                extensions.get(tags::JOB_NEEDS).or_else(|| summary.map(legacy::read_ask_summary)).unwrap_or_default()
-            }
-        }
+        let summary = || ask.document.as_deref().map(legacy::read_ask_summary);
+        extensions.get(tags::JOB_NEEDS).or_else(summary).unwrap_or_default()
     }
 }
 
-/// The message of `ask`. Only a region that may commit gets the document; the others get its [`JobNeeds`].
-pub(super) fn ask_message(mut ask: Ask, features: JobFeatures) -> Extended<Message> {
+/// The message of `ask`. Only a region that may commit gets the document and the profile. The others get the facts
+/// that decide their offer.
+pub(super) fn ask_message(mut ask: Ask, profile: &RunProfile) -> Extended<Message> {
     let mut extensions = Extensions::default();
-    if let Some(document) = ask.document.take_if(|_| ask.mode != AskMode::CommitIf) {
-        let needs = JobNeeds { features: features.0, entry_points: EntryPoints::of(&ask.need, &document).0 };
-        if let Some(host) = super::volumes::host_of(&document) {
-            extensions.set(tags::VOLUME_HOST, &host);
+
+    if ask.mode == AskMode::CommitIf {
+        extensions.set(tags::RUN_PROFILE, profile);
+    } else if let Some(document) = ask.document.take() {
+        if let Some(host) = &profile.needs.host {
+            extensions.set(tags::VOLUME_HOST, host);
         }
-        if let Some(confinement) = Confinement::of_document(&document) {
-            extensions.set(tags::CONFINED_CHIPS, &confinement.chips);
+        if let Some(chips) = &profile.needs.confined_chips {
+            extensions.set(tags::CONFINED_CHIPS, chips);
         }
-        if let Some(group) = super::replicas::group_of(&document) {
+        if let Some(group) = profile.kind.replica_group() {
             extensions.set(tags::REPLICA_GROUP, &group);
         }
+
+        let entry_points = EntryPoints::of(&ask.need, &document).0;
+        let needs = JobNeeds { features: profile.needs.features.0, entry_points };
         if needs != JobNeeds::default() {
             extensions.set(tags::JOB_NEEDS, &needs);
             ask.document = Some(legacy::ask_summary(needs));
         }
     }
+
     Extended::new(Message::Ask(Box::new(ask)), extensions)
+}
+
+pub(super) fn award_message(award: Award, profile: &RunProfile) -> Extended<Message> {
+    Extended::new(Message::Award(Box::new(award)), Extensions::of(tags::RUN_PROFILE, profile))
 }
 
 /// The detail of a refusal by the pool at `place`.
 pub(super) fn unsupported(place: impl std::fmt::Display, missing: JobFeatures) -> String {
     let names = missing.names();
     let what = if names.is_empty() { "a feature of a newer release".to_owned() } else { names.join(", ") };
-    let advice =
-        if missing.contains(JobFeatures::ROOT) { "; only a `local` pool with `allow_root` runs root" } else { "" };
+    let advice = if missing.contains(JobFeatures::ROOT) {
+        "; only a `local` pool with `allow_root` runs root"
+    } else if missing.contains(JobFeatures::SHARED_FOLDER) {
+        "; its servers have no shared file system that its operator has set up for tasks"
+    } else {
+        ""
+    };
     format!("{place} does not support {what}{advice}")
 }

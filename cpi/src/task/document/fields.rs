@@ -100,6 +100,7 @@ pub(super) const TASK: &[Field] = &[
     optional("outputs", Shape::List(&Shape::Output), "[result.json, checkpoints/]"),
     optional("volumes", Shape::List(&Shape::Volume), "[{ name: scratch, size: 200 GiB, path: tmp }]"),
     optional("checkpoint", Shape::Checkpoint, "{ path: checkpoints, every: 30m }"),
+    optional("shared_folder", Shape::Folder, "checkpoints"),
     optional("array", Shape::Array, "{ indices: 0-999, concurrency: 10 }"),
     optional("after", TEXTS, "[prepare]"),
     optional("after_any", TEXTS, "[sweep]"),
@@ -135,6 +136,8 @@ const RESOURCES: &[Field] = &[
 
 pub(super) const ENVIRONMENT: &[Field] = &[
     optional("file", Shape::Text, "requirements.txt"),
+    optional("extras", TEXTS, "[train]"),
+    optional("groups", TEXTS, "[test]"),
     optional("packages", TEXTS, "[numpy, scipy==1.14.1]"),
     optional("python", Shape::Text, "3.12"),
     optional("setup", Shape::Text, "pip install --no-build-isolation flash-attn"),
@@ -206,7 +209,8 @@ pub(super) const VOLUME: &[Field] = &[
 ];
 
 pub(super) const CHECKPOINT: &[Field] = &[
-    required("path", Shape::Folder, "checkpoints"),
+    optional("path", Shape::Folder, "checkpoints"),
+    optional("paths", Shape::List(&Shape::Folder), "[results, .snakemake]"),
     optional("every", DURATION, "30m"),
     optional("own_shards", Shape::Flag, "true"),
 ];

@@ -117,7 +117,20 @@ impl Reader {
 
     pub(super) fn checkpoint(&mut self, node: &Node, field: &Field, path: &str) -> Read {
         match &node.content {
-            Content::Map(_) => self.map(node, CHECKPOINT, path).map(Value::from),
+            Content::Map(_) => {
+                let mut map = self.map(node, CHECKPOINT, path)?;
+                map.retain(|_, value| value.as_array().is_none_or(|paths| !paths.is_empty()));
+                if !map.contains_key("path") && !map.contains_key("paths") {
+                    let why = format!("`path` is required in {path}, as in `path: checkpoints`");
+                    return Err(TaskDocumentError::at(node.at, &why));
+                }
+                Ok(map.into())
+            }
+            Content::List(items) => match items.as_slice() {
+                [] => Err(invalid(node.at, field.name, "name the folder to save, as in `checkpoint: checkpoints`")),
+                [only] => Ok(json!({ "path": self.value(only, field, Shape::Folder, path)? })),
+                _ => Ok(json!({ "paths": self.list(node, field, Shape::Folder, &format!("{path}.paths"))? })),
+            },
             Content::Scalar { text, is_plain: true } if matches!(text.as_str(), "true" | "false" | "yes" | "no") => {
                 Err(invalid(node.at, field.name, "name the folder to save, as in `checkpoint: checkpoints`"))
             }

@@ -49,9 +49,15 @@ impl JobFeatures {
     /// `checkpoint.own_shards`. The node accepts it on every backend.
     #[doc(hidden)]
     pub const OWN_SHARDS: Self = Self(1 << 23);
+    /// A checkpoint of several paths, or of the run's whole folder.
+    #[doc(hidden)]
+    pub const CHECKPOINT_PATHS: Self = Self(1 << 15);
     /// A number of copies of the task's choice. The node provides this on every backend.
     #[doc(hidden)]
     pub const COPIES: Self = Self(1 << 16);
+    /// The field `shared_folder`: the backend's servers have a file system in common.
+    #[doc(hidden)]
+    pub const SHARED_FOLDER: Self = Self(1 << 18);
     /// Datasets from Hugging Face. The node provides this with [`Self::HUGGING_FACE`].
     #[doc(hidden)]
     pub const HUB_DATASETS: Self = Self(1 << 19);
@@ -70,6 +76,12 @@ impl JobFeatures {
     /// The same for 64-bit Arm.
     #[doc(hidden)]
     pub const AARCH64: Self = Self(1 << 28);
+    /// A machine's driver supports CUDA 12. No task asks for it: it shows that the driver is known.
+    #[doc(hidden)]
+    pub const CUDA_12: Self = Self(1 << 30);
+    /// The driver supports CUDA 13. Servers whose driver is unknown are assumed to have it.
+    #[doc(hidden)]
+    pub const CUDA_13: Self = Self(1 << 31);
 
     const NAMES: &[(Self, &str)] = &[
         (Self::FOLDERS, "folders"),
@@ -90,12 +102,15 @@ impl JobFeatures {
         (Self::MODELSCOPE, "modelscope:// inputs"),
         (Self::STALL_TIMEOUT, "stall_timeout"),
         (Self::OWN_SHARDS, "checkpoint.own_shards"),
+        (Self::CHECKPOINT_PATHS, "a checkpoint of several paths or of `.`"),
         (Self::COPIES, "copies"),
+        (Self::SHARED_FOLDER, "shared_folder"),
         (Self::ENVIRONMENTS, "environment"),
         (Self::BUILDS, "building environments"),
         (Self::PYTHON, "Python without an image"),
         (Self::X86_64, "environments for x86_64"),
         (Self::AARCH64, "environments for aarch64"),
+        (Self::CUDA_13, "environments for CUDA 13"),
     ];
 
     /// The union.
@@ -143,8 +158,10 @@ impl TaskDocument {
             (job.capacity == Some(super::CapacityKind::Spot), JobFeatures::SPOT),
             (job.grace_period.is_some(), JobFeatures::GRACE_PERIOD),
             (job.own_shards, JobFeatures::OWN_SHARDS),
+            (job.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.path == "."), JobFeatures::CHECKPOINT_PATHS),
             (job.stall_timeout.is_some(), JobFeatures::STALL_TIMEOUT),
             (job.copies.is_some(), JobFeatures::COPIES),
+            (job.shared_folder.is_some(), JobFeatures::SHARED_FOLDER),
             (job.image_pull_secret.is_some(), JobFeatures::IMAGE_PULL_SECRET),
             (job.args.is_some(), JobFeatures::ARGS),
             (job.user.is_some(), JobFeatures::ROOT),

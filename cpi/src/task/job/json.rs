@@ -14,6 +14,7 @@ const OPTION_FIELDS: &[&str] = &[
     "args",
     "user",
     "checkpoint",
+    "shared_folder",
     "copies",
     "capacity",
     "start",
@@ -86,6 +87,9 @@ fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
     if let Some(checkpoint) = fields.get_mut("checkpoint").filter(|_| job.own_shards) {
         checkpoint["own_shards"] = json!(true);
     }
+    if let Some(checkpoint) = fields.get_mut("checkpoint").filter(|_| !job.checkpoint_paths.is_empty()) {
+        checkpoint["paths"] = json!(job.checkpoint_paths);
+    }
     for DatasetOutput { index, to } in &job.dataset_outputs {
         if let Some(entry) = fields.get_mut("outputs").and_then(|outputs| outputs.get_mut(*index)) {
             entry["to"] = json!(to);
@@ -125,9 +129,15 @@ fn merge(document: &TaskDocument) -> serde_json::Result<Map<String, Value>> {
 fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
     let own_shards =
         fields.get_mut("checkpoint").and_then(|checkpoint| checkpoint.as_object_mut()?.remove("own_shards"));
+    let checkpoint_paths = fields.get_mut("checkpoint").and_then(Value::as_object_mut).and_then(|checkpoint| {
+        let paths = checkpoint.remove("paths")?;
+        checkpoint.entry("path").or_insert_with(|| json!("."));
+        Some(paths)
+    });
     let options = OPTION_FIELDS.iter().filter_map(|name| fields.remove_entry(*name)).collect();
     let mut job: JobOptions = from_value(Value::Object(options))?;
     job.own_shards = own_shards.map_or(Ok(false), from_value)?;
+    job.checkpoint_paths = checkpoint_paths.map_or(Ok(Vec::new()), from_value)?;
     if let Some(Value::Array(inputs)) = fields.get_mut("inputs") {
         for entry in std::mem::take(inputs) {
             match InputKind::of(&entry) {

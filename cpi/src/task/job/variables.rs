@@ -136,6 +136,7 @@ impl TaskDocument {
         let lasting = (spec.volumes.len()..).zip(&mut job.lasting_volumes);
         lasting.for_each(|(at, volume)| visit("volumes", at, "path", &mut volume.path));
         job.checkpoint.iter_mut().for_each(|checkpoint| visit("checkpoint", 0, "path", &mut checkpoint.path));
+        job.checkpoint_paths.iter_mut().for_each(|path| visit("checkpoint", 0, "paths", path));
     }
 
     /// Replaces the variables in the paths of the run's directory and in URLs.

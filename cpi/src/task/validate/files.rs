@@ -107,7 +107,7 @@ impl Check<'_> {
             }
             let others = inputs.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, other)| other.0);
             let outputs = output_paths(task, job).map(|output| output.trim_end_matches('/'));
-            let saved = job.checkpoint.iter().map(|checkpoint| checkpoint.path.as_str());
+            let saved = job.named_checkpoint_paths();
             let mut written = outputs.chain(saved).filter(|other| *other == "." || overlap(other, path));
             let mut inside = others.filter(|other| other.len() >= path.len() && overlap(other, path));
             if let Some(other) = inside.next().or_else(|| written.next()) {
@@ -176,7 +176,7 @@ impl Check<'_> {
         let mut names = BTreeSet::new();
         let mut taken: Vec<&str> = input_paths(task, job).into_iter().map(|(path, _)| path).collect();
         taken.extend(output_paths(task, job).map(|path| path.trim_end_matches('/')));
-        taken.extend(job.checkpoint.iter().map(|checkpoint| checkpoint.path.as_str()));
+        taken.extend(job.named_checkpoint_paths());
         let scratch = task.volumes.iter().map(|volume| (&volume.name, &volume.path, Some(volume.size)));
         let lasting = job.lasting_volumes.iter().map(|volume| (&volume.name, &volume.path, None));
         for (index, (name, path, size)) in scratch.chain(lasting).enumerate() {

@@ -39,9 +39,8 @@ impl Check<'_> {
             self.unless(bytes <= ARGS_BYTES_MAX, "args", "at most 32 KiB of arguments");
             self.unless(args.iter().all(|part| !part.contains('\0')), "args", "no NUL characters");
         }
+        self.checkpoint_paths(job);
         if let Some(checkpoint) = &job.checkpoint {
-            self.path("checkpoint.path", &checkpoint.path);
-            self.unless(!checkpoint.path.contains(['*', '?']), "checkpoint.path", "a folder, not a pattern");
             self.unless(
                 (1000..=super::DURATION_MS_MAX).contains(&checkpoint.every.ms),
                 "checkpoint.every",

@@ -295,10 +295,17 @@ impl RunStore for RunChunks {
     fn commit_folder(&self, manifest: &FolderManifest, naming: Naming) -> io::Result<(ContentDigest, u64)> {
         let hold = self.store.objects().hold();
         let rows = self.prepare(&manifest.chunks(), &hold)?;
-        let folder = Folder { salt: self.salt, manifest: Arc::new(manifest.clone()) };
 
-        // A small artifact travels whole, and is verified by its SHA-256.
-        let stored = if naming == Naming::Manifest && manifest.archive_bytes() >= CHUNKED_BYTES_MIN {
+        // A small artifact travels whole, and is verified by its SHA-256. Its archive must then have all that is restored.
+        let is_small = manifest.archive_bytes() < CHUNKED_BYTES_MIN;
+        let manifest = if naming == Naming::Manifest && is_small {
+            manifest.with_attributes_in_headers()?
+        } else {
+            manifest.clone()
+        };
+        let folder = Folder { salt: self.salt, manifest: Arc::new(manifest) };
+
+        let stored = if naming == Naming::Manifest && !is_small {
             self.store.add_layout(folder.digest(), &Layout::folder(&folder, Naming::Manifest, rows))?
         } else {
             self.store.add_by_content(&Layout::folder(&folder, Naming::Content, rows))?

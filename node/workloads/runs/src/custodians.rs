@@ -10,7 +10,7 @@ use crate::judging::Judging;
 use crate::store_wait::Waiter;
 use adapter_contract::contract::{Adapter, RunInput, RunKey, RunRequest};
 use adapter_contract::job::{RunArchive, RunOptions, RunSecrets};
-use adapter_files::checkpoint::RESTORED_INPUT;
+use adapter_files::checkpoint::{RESTORED_ASIDE, RESTORED_INPUT};
 use async_trait::async_trait;
 use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, Fence, MemberId};
@@ -187,9 +187,10 @@ impl BoundInputs {
         let (Some(input), Some(folder)) = (&self.restored_input, &options.checkpoint) else { return };
         request.inputs.push(input.clone());
         request.env.insert("CAUSEWAY_CHECKPOINT_RESTORED".to_owned(), "1".to_owned());
+        let into = if folder.path == "." { RESTORED_ASIDE.to_owned() } else { folder.path.clone() };
         // Backends of earlier releases would fetch these over the checkpoint.
-        options.downloads.retain(|download| !std::path::Path::new(&download.path).starts_with(&folder.path));
-        options.archives.push(RunArchive { input: RESTORED_INPUT.to_owned(), into: folder.path.clone() });
+        options.downloads.retain(|download| !std::path::Path::new(&download.path).starts_with(&into));
+        options.archives.push(RunArchive { input: RESTORED_INPUT.to_owned(), into });
     }
 }
 

@@ -3,11 +3,15 @@
 
 use crate::channel::RunLease;
 use adapter_contract::contract::{RunInput, RunOutput, RunRequest, RunVolume};
-use adapter_contract::internal::CONFINED_CHIPS_VARIABLE;
-use adapter_contract::job::{ARGS_VARIABLE, GRACE_VARIABLE, ORIGIN_VARIABLE, RunCheckpoint, RunOptions, USER_VARIABLE};
+use adapter_contract::internal::{CONFINED_CHIPS_VARIABLE, SHARED_FOLDER_VARIABLE};
+use adapter_contract::job::{
+    ARGS_VARIABLE, CHECKPOINT_PATHS_VARIABLE, GRACE_VARIABLE, ORIGIN_VARIABLE, RunCheckpoint, RunOptions, USER_VARIABLE,
+};
 use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE, WORKSPACE_STORAGE_VARIABLE, WORKSPACE_VARIABLE};
+use adapter_files::checkpoint::Selection;
 use adapter_files::folder::Manifest;
 use adapter_files::store::ReadFault;
+use consensus_core::admission::RunKind;
 use consensus_core::negotiation::Confinement;
 use cpi::ids::ContentDigest;
 use cpi::reason::{Reason, ReasonCode};
@@ -222,6 +226,7 @@ fn reason_of(error: &FetchError) -> Reason {
 pub(super) fn request(
     lease: &RunLease,
     spec: &TaskDocument,
+    kind: RunKind,
     origin: String,
     store: &ArtifactStore,
 ) -> Result<RunRequest, Reason> {
@@ -255,7 +260,7 @@ pub(super) fn request(
     // Backends choose accounts and kill delays by these, so the document must not set them.
     let mut env = spec.env.clone();
     crate::environment::activate(spec, &mut env);
-    crate::environment::restrict_streaming(spec, &mut env);
+    crate::environment::role_of(kind, spec).assign(&mut env);
     env.insert(ORIGIN_VARIABLE.to_owned(), origin);
     env.remove(GRACE_VARIABLE);
     env.remove(adapter_contract::chunks::CHUNKS_VARIABLE);
@@ -263,6 +268,8 @@ pub(super) fn request(
     env.extend(spec.job.grace_period.map(|grace| (GRACE_VARIABLE.to_owned(), grace.ms.to_string())));
     env.remove(ARGS_VARIABLE);
     env.extend(spec.job.args.as_ref().map(|args| (ARGS_VARIABLE.to_owned(), serde_json::json!(args).to_string())));
+    env.remove(CHECKPOINT_PATHS_VARIABLE);
+    env.extend(Selection::variable_of(spec).map(|json| (CHECKPOINT_PATHS_VARIABLE.to_owned(), json)));
     env.remove(USER_VARIABLE);
     env.extend(spec.job.user.map(|_| (USER_VARIABLE.to_owned(), "root".to_owned())));
     let lasting = &spec.job.lasting_volumes;
@@ -274,11 +281,17 @@ pub(super) fn request(
     env.remove(CONFINED_CHIPS_VARIABLE);
     let confinement = Confinement::of(spec).filter(|confinement| !confinement.chips.is_empty());
     env.extend(confinement.map(|confinement| (CONFINED_CHIPS_VARIABLE.to_owned(), confinement.chips.join(","))));
+    env.remove(SHARED_FOLDER_VARIABLE);
+    if let Some(path) = &spec.job.shared_folder {
+        if !is_run_path(path) {
+            return Err(Reason::new(ReasonCode::InvalidTask, format!("shared_folder {path:?} is not a valid path")));
+        }
+        env.insert(SHARED_FOLDER_VARIABLE.to_owned(), path.clone());
+    }
     env.remove(HOME_VARIABLE);
     env.extend(lasting.iter().find(|volume| volume.home).map(|home| (HOME_VARIABLE.to_owned(), home.path.clone())));
     env.remove(WORKSPACE_VARIABLE);
-    // A workspace's name is reserved for the tasks that have its home.
-    if lasting.iter().any(|volume| volume.home && volume.name.strip_suffix("-home") == Some(spec.name.as_str())) {
+    if kind == RunKind::Workspace {
         env.insert(WORKSPACE_VARIABLE.to_owned(), spec.name.clone());
         env.insert(WORKSPACE_STORAGE_VARIABLE.to_owned(), lease.need.storage_bytes.to_string());
     }

@@ -50,12 +50,15 @@ pub struct CommandArgs {
     /// Download into this folder; with --detach, `causeway attach` will. Default: the current one.
     #[arg(long, value_name = "DIR", requires = "fetch")]
     output: Option<PathBuf>,
-    /// Save this folder periodically, and restore it if the task runs again.
+    /// Save this folder periodically, and restore it if the task runs again. Repeatable; `.` is everything but the inputs.
     #[arg(long, value_name = "DIR")]
-    checkpoint: Option<String>,
+    checkpoint: Vec<String>,
     /// Give each rank back only its own shards of the checkpoint.
     #[arg(long, requires = "checkpoint")]
     own_shards: bool,
+    /// Give all ranks this folder in common. Only pools with a shared file system run the task.
+    #[arg(long, value_name = "DIR")]
+    shared_folder: Option<String>,
     #[command(flatten)]
     resume: super::retry::ResumeArgs,
     /// now, best (when it costs or emits least), or a time with its offset. Default: now.
@@ -149,11 +152,14 @@ impl CommandArgs {
             "stall_timeout": self.stall_timeout,
             "copies": self.copies,
             "outputs": self.fetch,
-            "checkpoint": if self.own_shards {
-                json!({ "path": self.checkpoint, "own_shards": true })
-            } else {
-                json!(self.checkpoint)
+            "checkpoint": match (self.checkpoint.as_slice(), self.own_shards) {
+                ([], _) => json!(null),
+                ([path], false) => json!(path),
+                ([path], true) => json!({ "path": path, "own_shards": true }),
+                (paths, false) => json!({ "paths": paths }),
+                (paths, true) => json!({ "paths": paths, "own_shards": true }),
             },
+            "shared_folder": self.shared_folder,
             "start": self.start,
             "array": self.array,
             "after": self.after,

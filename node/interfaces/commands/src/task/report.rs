@@ -32,7 +32,7 @@ async fn task_lines(node: &Client, task: &TaskView) -> Result<Vec<String>, CliEr
     let mut checkpoint = None;
     if reports.iter().any(|report| report.left_behind.is_some()) {
         let view = node.get(&format!("/v1/tasks/{}/document", encode(&task.id)), Vec::new()).await.unwrap_or_default();
-        checkpoint = view["document"]["checkpoint"]["path"].as_str().map(str::to_owned);
+        checkpoint = view["document"]["checkpoint"]["path"].as_str().filter(|path| *path != ".").map(str::to_owned);
     }
     Ok(reports.iter().flat_map(|report| lines(report, task, checkpoint.as_deref())).collect())
 }

@@ -13,8 +13,14 @@ pub(super) fn convert(document: &mut Value, exists: &dyn Fn(&str) -> bool) {
     let with_slashes =
         |path: &str| path.strip_prefix(".\\").filter(|rest| !rest.is_empty()).unwrap_or(path).replace('\\', "/");
 
-    for pointer in ["/workdir", "/environment/file", "/checkpoint", "/checkpoint/path"] {
+    for pointer in ["/workdir", "/environment/file", "/checkpoint", "/checkpoint/path", "/shared_folder"] {
         if let Some(Value::String(path)) = document.pointer_mut(pointer) {
+            *path = with_slashes(path);
+        }
+    }
+
+    for entry in document.get_mut("checkpoint").map(|checkpoint| list(checkpoint, "paths")).unwrap_or_default() {
+        if let Value::String(path) = entry {
             *path = with_slashes(path);
         }
     }

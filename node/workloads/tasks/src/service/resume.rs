@@ -30,14 +30,16 @@ impl TaskService {
         let (checkpoints, spec) = (self.checkpoints()?, stored_document(&self.document(id)?)?);
         let (history, mut kept) = (checkpoints.history(id).map_err(internal)?, checkpoints.kept(id).map_err(internal)?);
         let record = self.read_model().records().checkpoints(id).map_err(TaskError::from)?;
-        let is_elsewhere = position(record.latest) > position(record.stored) && self.check_retention(id).is_ok();
-        kept.splice(..0, record.latest.filter(|_| is_elsewhere));
+        let (latest, lost) = self.newest_checkpoint(id);
+        let is_elsewhere = position(latest) > position(record.stored) && self.check_retention(id).is_ok();
+        kept.splice(..0, latest.filter(|_| is_elsewhere));
         // While its command runs, a backend reports nothing but trouble with checkpoints. Uploads follow the command.
         let is_running = self.find(id).is_ok_and(|task| task.summary.state == TaskState::Running);
         let is_about_checkpoints = spec.job.checkpoint.is_some() && (spec.job.uploads.is_empty() || kept.is_empty());
         let mut list = TaskCheckpointList::default();
         list.items = kept.iter().map(|one| view(one, &self.parts.members)).collect();
         list.warning = self.latest_report(id).filter(|_| is_running && is_about_checkpoints).or(history.failure);
+        list.warning = list.warning.or(lost.map(|lost| format!("checkpoint {} is lost", lost.sequence)));
         list.resumed_from = ResumeSource::of(&spec).map(|source| source.task.to_string());
         list.retried_as = history.retried_as.map(|retry| retry.to_string());
 
@@ -45,11 +47,13 @@ impl TaskService {
             // What a lost run had not reported as saved is not restored.
             let state = self.read_model().records().copy_state(id).map_err(TaskError::from)?;
             let bound = self.find(id)?.custody.binding.as_ref().map(|binding| binding.fence);
-            let newest = state.newest.filter(|newest| is_running && Some(newest.fence) == bound).max(record.latest);
+            let is_current = |newest: &Checkpoint| is_running && Some(newest.fence) == bound;
+            let newest = state.newest.filter(|it| is_current(it) && position(*it) != position(lost)).max(latest);
             list.at_provider = newest.map(|newest| self.tier_view(newest, newest.provider));
 
             // The task may have moved to the region that had its copy.
             let copied = state.copied.filter(|(_, region)| newest.is_some_and(|newest| newest.provider != *region));
+            let copied = copied.filter(|(copied, _)| position(*copied) != position(lost));
             list.in_other_region = copied.map(|(copied, region)| self.tier_view(copied, region));
         }
         Ok(list)
@@ -77,11 +81,24 @@ impl TaskService {
         let source = stored_document(&self.document(task)?)?;
         let missing = || ApiError::new(Code::NotFound, format!("task {task} has no checkpoint to resume from"));
         spec.job.own_shards |= spec.job.checkpoint.is_none() && source.job.own_shards;
-        spec.job.checkpoint.get_or_insert(source.job.checkpoint.clone().ok_or_else(missing)?);
+        if spec.job.checkpoint.is_none() {
+            spec.job.checkpoint_paths.clone_from(&source.job.checkpoint_paths);
+        }
+        let saved = source.job.checkpoint.as_ref().ok_or_else(missing)?;
+        let wanted = spec.job.checkpoint.get_or_insert_with(|| saved.clone());
+
+        // The paths in a checkpoint are relative either to its one folder or to the working folder.
+        if (saved.path == ".") != (wanted.path == ".") {
+            let why = format!(
+                "a checkpoint of one folder and one of several paths or of `.` cannot continue each other: leave out \
+                 `checkpoint` to use that of task {task}"
+            );
+            return Err(ApiError::parameter("resume", why));
+        }
         if source.job.array.is_none() {
             self.resume_source(task, selector).await?.ok_or_else(missing)?.add_to(spec);
         } else if spec.job.array.is_some() && selector.is_none() {
-            ResumeSource { task, digest: None }.add_to(spec);
+            ResumeSource { task, digest: None, is_selected: false }.add_to(spec);
         } else {
             return Err(ApiError::parameter(
                 "resume",
@@ -97,13 +114,14 @@ impl TaskService {
         task: TaskId,
         selector: Option<&str>,
     ) -> Result<Option<ResumeSource>, ApiError> {
+        let is_selected = selector.is_some();
         let Some(entry) = self.read_model().task(task).map_err(TaskError::from)? else {
             // A task that never got past its dependencies has at most the checkpoint that it was given.
             let given = self.checkpoints()?.kept(task).map_err(internal)?.pop();
-            return Ok(given.map(|given| ResumeSource { task, digest: Some(given.digest) }));
+            return Ok(given.map(|given| ResumeSource { task, digest: Some(given.digest), is_selected }));
         };
         let found = self.checkpoints()?.obtain(&entry, selector, false).await?;
-        Ok(found.map(|found| ResumeSource { task, digest: Some(found.digest) }))
+        Ok(found.map(|found| ResumeSource { task, digest: Some(found.digest), is_selected }))
     }
 
     /// Makes the element `task` start from its previous round, or else from its index in the array that was resumed.
@@ -139,7 +157,7 @@ impl TaskService {
 
     /// Pins and records the checkpoint that a new task starts from, if there is one.
     pub(super) async fn keep_checkpoint(&self, id: TaskId, spec: &TaskDocument) -> Result<(), TaskError> {
-        let Some(ResumeSource { task, digest: Some(digest) }) = ResumeSource::of(spec) else { return Ok(()) };
+        let Some(ResumeSource { task, digest: Some(digest), .. }) = ResumeSource::of(spec) else { return Ok(()) };
         if self.checkpoints()?.inherit(id, task, digest).await.map_err(std::io::Error::other)? {
             return Ok(());
         }

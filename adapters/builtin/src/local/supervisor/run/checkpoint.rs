@@ -3,7 +3,9 @@
 use super::{Step, Supervision};
 use crate::local::supervisor::{sys, view};
 use crate::local::{clock, folder};
-use adapter_files::checkpoint::{Attempt, Checkpoints, Ending, Monitor, restored_folder};
+use adapter_contract::job::CHECKPOINT_PATHS_VARIABLE;
+use adapter_files::checkpoint::{Attempt, Checkpoints, Ending, Monitor, Selection, restored_folder};
+use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -14,6 +16,9 @@ use std::time::Duration;
 
 /// The packer's exit code if the folder is being written.
 const BUSY: i32 = 2;
+/// The packer creates this file in the run's folder once a paused run may continue.
+const CAPTURED: &str = "checkpoint.captured";
+const CAPTURED_POLL_MS: u64 = 20;
 
 /// The checkpoint state of a run.
 pub(super) struct Saver {
@@ -22,9 +27,28 @@ pub(super) struct Saver {
     packer: Option<(Pid, PipeReader)>,
     /// The warning that the run's progress shows.
     warning: Option<String>,
+    /// While the run is paused for the packer: when to check for [`CAPTURED`].
+    resume_check_ms: u64,
 }
 
 impl Supervision<'_> {
+    fn checkpoint_selection(&self) -> io::Result<Option<Selection>> {
+        Selection::of_run(&self.record.options, self.record.request.env.get(CHECKPOINT_PATHS_VARIABLE))
+    }
+
+    /// Puts a checkpoint of several paths in its places. Call this after the downloads. A failure becomes the `cause`.
+    pub(super) fn prepare_checkpoint_paths(&mut self) {
+        if self.cause.is_some() {
+            return;
+        }
+
+        let prepare = |selection: Selection| selection.prepare(&self.folder.path(folder::WORK), &self.folder.0);
+        if let Err(error) = self.checkpoint_selection().and_then(|selection| selection.map(prepare).transpose()) {
+            let why = format!("failed to prepare the checkpoint's paths: {error}");
+            self.cause = Some(Reason::new(ReasonCode::StartFailed, why));
+        }
+    }
+
     /// Call this just before the command starts.
     pub(super) fn begin_checkpoints(&mut self) {
         let Some(checkpoint) = &self.record.options.checkpoint else { return };
@@ -32,26 +56,39 @@ impl Supervision<'_> {
         let inside = if self.launch.sandbox.has_namespaces() { Path::new(view::WORK) } else { &work };
         let checkpoints = Checkpoints::new(&work, checkpoint, &self.folder.0, self.scratch.bytes_max())
             .mounted_at(inside)
+            .selecting(self.checkpoint_selection().unwrap_or_default())
             .in_chunks(self.record.moves_chunks())
             .of_rank(self.rank);
         let monitor = Monitor::new(checkpoints, restored_folder(&self.record.options).is_some(), clock::boot_ms());
-        self.saver = Some(Saver { monitor, packer: None, warning: None });
+        self.saver = Some(Saver { monitor, packer: None, warning: None, resume_check_ms: 0 });
     }
 
     pub(super) fn packer(&self) -> Option<Pid> {
         self.saver.as_ref()?.packer.as_ref().map(|(pid, _)| *pid)
     }
 
-    /// The time of the next poll, unless an attempt is in progress or the command is ending.
+    /// The time of the next poll, unless the command is ending. During an attempt, only a paused run is polled.
     pub(super) fn checkpoint_due_ms(&self) -> Option<u64> {
+        if self.paused && self.packer().is_some() {
+            return self.saver.as_ref().map(|saver| saver.resume_check_ms);
+        }
+
         let running = self.step == Step::Command && self.child.is_some() && self.kill_at_ms.is_none();
+        let running = running && !self.is_shared_checkpoint_busy();
         self.saver.as_ref().filter(|saver| running && saver.packer.is_none()).map(|saver| saver.monitor.due_ms())
     }
 
     pub(super) fn checkpoint_if_due(&mut self, now_ms: u64) {
         let is_due = self.checkpoint_due_ms().is_some_and(|due_ms| now_ms >= due_ms);
         let Some(mut saver) = self.saver.take_if(|_| is_due) else { return };
+        saver.resume_check_ms = now_ms + CAPTURED_POLL_MS;
+        if saver.packer.is_some() {
+            self.saver = Some(saver);
+            return self.hold(self.lapsed, !self.folder.path(CAPTURED).exists());
+        }
+
         let attempt = saver.monitor.poll(now_ms, &|| self.pids().list());
+        let needs_pause = attempt.is_some_and(|attempt| saver.monitor.needs_pause(attempt));
         let warning = saver.monitor.warning().map(str::to_owned);
         if warning != saver.warning {
             self.set_progress(warning.as_deref());
@@ -59,7 +96,8 @@ impl Supervision<'_> {
         }
         self.saver = Some(Saver { warning, ..saver });
         let Some(attempt) = attempt else { return };
-        self.hold(self.lapsed, attempt != Attempt::Live);
+        let _ = std::fs::remove_file(self.folder.path(CAPTURED));
+        self.hold(self.lapsed, needs_pause);
         match (self.fork_packer(attempt), &mut self.saver) {
             (Ok(packer), Some(saver)) => saver.packer = Some(packer),
             (result, _) => self.attempt_ended(result.map(|_| None)),
@@ -75,7 +113,14 @@ impl Supervision<'_> {
                     // Without root, this process is in the run's PID namespace.
                     nix::sys::prctl::set_dumpable(false)?;
                     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-                    saver.monitor.checkpoints().stage(attempt, &|| pids.list())
+
+                    let checkpoints = saver.monitor.checkpoints();
+                    if !self.paused {
+                        return checkpoints.stage(attempt, &|| pids.list());
+                    }
+                    // If this fails, the run continues when the packer has exited.
+                    let resume = || drop(std::fs::write(self.folder.path(CAPTURED), ""));
+                    checkpoints.stage_paused(attempt, &|| pids.list(), &resume)
                 });
                 let (code, text) = match saved {
                     Ok(None) => return 0,
@@ -136,14 +181,15 @@ impl Supervision<'_> {
         self.set_progress(None);
     }
 
-    /// Call this after all the run's processes have ended.
-    pub(super) fn save_final_checkpoint(&mut self) {
+    /// Call this after all the run's processes have ended. `others` is the ending of the ranks that share the folder.
+    pub(super) fn save_final_checkpoint(&mut self, others: Ending) {
         let ending = match self.status {
             Some(_) if self.cause.is_none() && self.limits.interrupted_a_process() => Ending::Crashed,
             Some(WaitStatus::Exited(_, code)) => Ending::of(Some(code), None, &self.logs.tails()),
             Some(WaitStatus::Signaled(_, signal, _)) => Ending::of(None, Some(signal as i32), ""),
             _ => return,
         };
+        let ending = adapter_files::shared::worse_ending(ending, others);
 
         let began_ms = clock::boot_ms();
         if let Some(note) = self.saver.as_mut().and_then(|saver| saver.monitor.finish(ending)) {

@@ -8,6 +8,7 @@ mod command;
 mod end;
 mod limits;
 mod pull;
+mod shared;
 mod sockets;
 mod transfer;
 mod watch;
@@ -77,15 +78,20 @@ fn supervise(launch: &Launch, name: &str) -> io::Result<()> {
         }
     };
     supervision.download()?;
+    supervision.join_shared_folder();
     supervision.wait_at_barrier()?;
+    supervision.wait_for_shared_folder()?;
+    supervision.prepare_checkpoint_paths();
     if supervision.cause.is_none() {
         supervision.rank = supervision.record.rank().map(adapter_files::ranks::Rank::begin);
         supervision.ending().record_inputs();
         supervision.run_command()?;
     }
 
+    let others_ending = supervision.leave_shared_folder()?;
+
     // The checkpoint goes first, because a machine that shuts down may not have time for the outputs too.
-    supervision.save_final_checkpoint();
+    supervision.save_final_checkpoint(others_ending);
     let upload_failure = supervision.upload()?;
     supervision.finish(upload_failure)
 }
@@ -145,6 +151,8 @@ struct Supervision<'a> {
     saver: Option<checkpoint::Saver>,
     /// Set in a gang, just before the command starts.
     rank: Option<adapter_files::ranks::Rank>,
+    /// Set if the run has a shared folder.
+    shared: Option<adapter_files::shared::Member>,
     step: Step,
     /// The process of the current step until it is reaped, and then its status until the step takes it.
     child: Option<Pid>,
@@ -287,6 +295,7 @@ impl<'a> Supervision<'a> {
             folders: workspace::Folders::default(),
             saver: None,
             rank: None,
+            shared: None,
             step: Step::Download,
             child: None,
             exited: None,
