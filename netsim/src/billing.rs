@@ -124,7 +124,9 @@ impl World {
         records.iter().for_each(|record| remember(&region.disk, record, &node.disk.rows));
         Fact::of_records(records, &node.disk.rows).for_each(|fact| region.machine.note(fact));
         let at = node.clock.now(self.now_us).wall;
-        Observation::of_records(node.member, records, |seen| region.machine.observe(at, seen).expect(NO_FAILURE));
+        Observation::of_extended_records(node.member, records, &node.disk.rows, |seen| {
+            region.machine.observe(at, seen).expect(NO_FAILURE)
+        });
     }
 
     pub(crate) fn bill_notice(&mut self, index: usize, run: Attempt, notice: &RunNotice) {

@@ -28,7 +28,7 @@ pub fn has_room(nodes: &[Node], need: &Need, preferences: &Preferences) -> bool 
                             let micro = spec.price.hour_micro(&quantity);
                             let affordable = preferences.budget.as_ref().is_none_or(|budget| {
                                 // Simulated tasks have the default grace period.
-                                let cost = u128::from(price_of(micro, RunTime::read(need, &[]).total_ms()));
+                                let cost = u128::from(price_of(micro, RunTime::by_default(need).total_ms()));
                                 budget.currency == spec.price.currency
                                     && cost <= u128::from(budget.amount_minor) * 10_000
                             });

@@ -20,9 +20,11 @@ pub mod limits;
 #[doc(hidden)]
 pub mod platform;
 mod plugin;
-mod replica;
 pub mod resources;
+#[doc(hidden)]
+pub mod role;
 pub mod run_key;
+mod shared_folder;
 pub mod sync;
 pub mod ticket;
 pub mod usage;
@@ -37,5 +39,8 @@ pub mod internal {
     pub use crate::fabric::{CHOSEN_ADDRESS_VARIABLE, FABRIC_FILES, FABRIC_PREFIX, Fabric, INTERFACES_VARIABLE};
     pub use crate::image::{is_image_digest, is_manifest_refusal, pinned_image};
     pub use crate::plugin::{Limits, PLUGINS_MAX, SwapError, UnknownPlugin, is_name};
-    pub use crate::replica::{OWN_NETWORK_VARIABLE, REPLICA_VARIABLE};
+    pub use crate::shared_folder::{
+        SHARED_ABANDONED_DAYS, SHARED_DIR_VARIABLE, SHARED_FOLDER_VARIABLE, SHARED_PREFIX, check_shared_folder,
+        has_shared_folder, shared_name, shares_checkpoint,
+    };
 }

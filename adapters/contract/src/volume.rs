@@ -23,10 +23,6 @@ pub const WORKSPACE_VARIABLE: &str = "CAUSEWAY_WORKSPACE";
 #[doc(hidden)]
 pub const WORKSPACE_STORAGE_VARIABLE: &str = "CAUSEWAY_WORKSPACE_STORAGE";
 
-/// The variable of a workspace that names a file in the run's directory. Sessions wait until its command has created that.
-#[doc(hidden)]
-pub const READY_FILE_VARIABLE: &str = "WORKSPACE_READY_FILE";
-
 /// The ids of a run's lasting volumes.
 pub fn volume_ids(env: &BTreeMap<String, String>) -> Vec<TaskId> {
     env.get(VOLUME_IDS_VARIABLE).into_iter().flat_map(|ids| ids.split(',')).filter_map(|id| id.parse().ok()).collect()

@@ -15,8 +15,9 @@ mod ssh;
 mod terminal;
 
 use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
-use adapter_contract::volume::{READY_FILE_VARIABLE, WORKSPACE_VARIABLE};
-use adapter_stream::internal::{SHARED_NETWORK_FILE, SHARED_NETWORK_VARIABLE};
+use adapter_contract::role::{ReplicaNetwork, RunRole, compat};
+use adapter_contract::volume::WORKSPACE_VARIABLE;
+use adapter_stream::internal::SHARED_NETWORK_FILE;
 use nix::sys::resource::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -54,7 +55,12 @@ pub struct Entry {
 impl Entry {
     /// A server whose commands start with `variables`, in `folder` or in a home volume below it.
     pub fn new(mut variables: BTreeMap<String, Vec<u8>>, folder: PathBuf, listeners: Listeners) -> Arc<Self> {
-        let ready_file = variables.remove(READY_FILE_VARIABLE).map(|name| folder.join(OsStr::from_bytes(&name)));
+        let mut ready_file = None;
+        if let RunRole::Workspace { ready_file: Some(name) } = RunRole::of(&variables) {
+            ready_file = Some(folder.join(name));
+            compat::remove_ready_file(&mut variables);
+        }
+
         let home = variables.get("HOME").map(|home| PathBuf::from(OsStr::from_bytes(home)));
         let folder = home.filter(|home| home.starts_with(&folder) && home.is_dir()).unwrap_or(folder);
         variables.insert("PWD".to_owned(), folder.as_os_str().as_bytes().to_vec());
@@ -112,10 +118,10 @@ impl Entry {
                 Ok(Box::new(tokio::io::empty()))
             }
             Target::Folder { path } => files::list(self.folder.join(path)).await,
-            Target::File { path } if path == SHARED_NETWORK_FILE => {
-                let cause = self.variables.get(SHARED_NETWORK_VARIABLE);
-                Ok(files::with_content(cause.map(Vec::as_slice).unwrap_or_default()))
-            }
+            Target::File { path } if path == SHARED_NETWORK_FILE => match RunRole::of(&self.variables) {
+                RunRole::Replica(ReplicaNetwork::Shared(cause)) => Ok(files::with_content(cause.as_bytes())),
+                _ => Ok(files::with_content(&[])),
+            },
             Target::File { path } => files::read(self.folder.join(path)).await,
             Target::TimeLimit { .. } => {
                 Err(Refusal::Unsupported.because("its platform fixes a job's time limit at the start"))

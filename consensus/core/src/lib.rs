@@ -4,6 +4,8 @@
 //! Nothing here opens a socket or a file, so `netsim` runs the same code as the daemon. Replication of the registry is in
 //! `consensus-raft`, storage in `consensus-store`.
 
+#[doc(hidden)]
+pub mod admission;
 pub mod capability;
 pub mod catalogue;
 pub mod codec;

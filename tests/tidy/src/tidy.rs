@@ -1,5 +1,6 @@
 //! Checks of the repository's text. They depend on none of its crates, so that `make quick` responds in seconds.
 
+mod facts;
 mod ignored;
 mod links;
 mod rules;

@@ -3,12 +3,12 @@
 use super::Network;
 use adapter_contract::contract::RunRequest;
 use adapter_contract::gang::RANKS_VARIABLE;
-use adapter_contract::internal::OWN_NETWORK_VARIABLE;
-use adapter_stream::internal::{RANKS_SHARE_NETWORK, SHARED_NETWORK_VARIABLE};
+use adapter_contract::role::{ReplicaNetwork, RunRole};
+use adapter_stream::internal::RANKS_SHARE_NETWORK;
 
 /// Decides once, before the request is stored, so that every step of the run has the same network.
 pub(super) fn drop_if_impossible(of_pool: Network, request: &mut RunRequest, has_namespaces: bool) {
-    if !request.env.contains_key(OWN_NETWORK_VARIABLE) || of_pool != Network::Host {
+    if !RunRole::of(&request.env).wants_own_network() || of_pool != Network::Host {
         return;
     }
 
@@ -21,15 +21,14 @@ pub(super) fn drop_if_impossible(of_pool: Network, request: &mut RunRequest, has
     };
 
     if let Some(cause) = obstacle {
-        request.env.remove(OWN_NETWORK_VARIABLE);
-        request.env.insert(SHARED_NETWORK_VARIABLE.to_owned(), cause);
+        RunRole::Replica(ReplicaNetwork::Shared(cause)).assign(&mut request.env);
     }
 }
 
 /// The network of a run. It is never more open than that of its pool.
 pub(super) fn network_of(of_pool: Network, request: &RunRequest) -> Network {
     match of_pool {
-        Network::Host if request.env.contains_key(OWN_NETWORK_VARIABLE) => Network::Outbound,
+        Network::Host if RunRole::of(&request.env).wants_own_network() => Network::Outbound,
         network => network,
     }
 }

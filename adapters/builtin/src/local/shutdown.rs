@@ -8,7 +8,7 @@
 
 use super::clock;
 use super::folder::{self, Control, RunFolder};
-use adapter_contract::internal::REPLICA_VARIABLE;
+use adapter_contract::role::RunRole;
 use adapter_files::limits::SAVING_GRACE_MS;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -110,7 +110,7 @@ fn has_ended(run: &RunFolder) -> bool {
 }
 
 fn is_replica(run: &RunFolder) -> bool {
-    run.read_record().is_ok_and(|record| record.request.env.contains_key(REPLICA_VARIABLE))
+    run.read_record().is_ok_and(|record| matches!(RunRole::of(&record.request.env), RunRole::Replica(_)))
 }
 
 fn interrupt(run: &RunFolder, grace_ms_max: u64) -> io::Result<()> {

@@ -10,9 +10,6 @@ use std::collections::HashMap;
 use std::io::{self, Read};
 use std::sync::Mutex;
 
-/// The variable of a task that names one of its outputs. The runner makes that a named pipe, and streams it to the store.
-pub const STREAMED_OUTPUT_VARIABLE: &str = "CW_STREAMED_OUTPUT";
-
 const HASHING_THREADS: usize = 2;
 /// A batch and its copies in flight must fit the default memory of a task, 256 MiB.
 const BOUNDS: Bounds = Bounds { batch_bytes: 32 << 20, page_chunks: 1024 };

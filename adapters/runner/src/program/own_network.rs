@@ -3,8 +3,8 @@
 use super::platform::has_pod_network;
 use adapter_builtin::command::variables::Variables;
 use adapter_builtin::internal::NetworkHolder;
-use adapter_contract::internal::OWN_NETWORK_VARIABLE;
-use adapter_stream::internal::{RANKS_SHARE_NETWORK, SHARED_NETWORK_VARIABLE};
+use adapter_contract::role::{ReplicaNetwork, RunRole};
+use adapter_stream::internal::RANKS_SHARE_NETWORK;
 use std::io;
 use std::path::Path;
 use std::process::Command;
@@ -19,14 +19,13 @@ pub(super) fn holder() -> Option<&'static NetworkHolder> {
 
 /// Makes `command` start in a network of its own if `variables` ask for one. If that is impossible, they get the cause.
 pub(super) fn provide(command: &mut Command, variables: &mut Variables, work: &Path, is_gang: bool) {
-    if !variables.contains_key(OWN_NETWORK_VARIABLE) || has_pod_network() {
+    if !RunRole::of(&*variables).wants_own_network() || has_pod_network() {
         return;
     }
 
     let outcome = if is_gang { Err(io::Error::other(RANKS_SHARE_NETWORK)) } else { create(command, variables, work) };
     if let Err(cause) = outcome {
-        variables.remove(OWN_NETWORK_VARIABLE);
-        variables.insert(SHARED_NETWORK_VARIABLE.to_owned(), cause.to_string().into_bytes());
+        RunRole::Replica(ReplicaNetwork::Shared(cause.to_string())).assign(variables);
     }
 }
 

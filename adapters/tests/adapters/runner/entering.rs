@@ -2,7 +2,7 @@
 
 use super::{accept, code, end, gang, is, log, open_gateway, request, start, start_rank};
 use adapter_contract::attach::{Refusal, Target};
-use adapter_contract::internal::OWN_NETWORK_VARIABLE;
+use adapter_contract::role::{ReplicaNetwork, RunRole};
 use adapter_stream::exec::{Frame, FrameCodec, Start};
 use adapter_stream::internal::{RANKS_SHARE_NETWORK, SHARED_NETWORK_FILE};
 use adapters::contract::{LogStream, RunKey, RunState};
@@ -93,7 +93,7 @@ async fn a_replica_has_a_network_of_its_own() {
         open('listens', 'w')\nwhile True: own.accept()[0].sendall(b'hello')"
     );
     let mut run = request(&["python3", "-c", &server]);
-    run.env.insert(OWN_NETWORK_VARIABLE.to_owned(), "1".to_owned());
+    RunRole::Replica(ReplicaNetwork::Own).assign(&mut run.env);
     accept(&gateway, &run);
     let _runner = start(&gateway, &run.key, dir.path());
     is(&gateway, &run.key, RunState::Running).await;
@@ -117,7 +117,7 @@ async fn a_replica_with_ranks_reports_that_it_shares_the_network() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = open_gateway(dir.path()).await;
     let mut run = gang("echo up; exec sleep 600");
-    run.env.insert(OWN_NETWORK_VARIABLE.to_owned(), "1".to_owned());
+    RunRole::Replica(ReplicaNetwork::Own).assign(&mut run.env);
     accept(&gateway, &run);
     let _runners = [0, 1].map(|rank| start_rank(&gateway, &run.key, dir.path(), rank));
     is(&gateway, &run.key, RunState::Running).await;

@@ -3,8 +3,9 @@
 use super::{accept, code, end, open_gateway, request, start};
 use adapter_contract::chunks::{CHUNKS_VARIABLE, StoreLink, StoreMessage};
 use adapter_contract::contract::{RunEnd, RunOutput};
+use adapter_contract::role::RunRole;
 use adapter_contract::sync::lock;
-use adapter_files::delivery::{Descriptor, Request, Response, STREAMED_OUTPUT_VARIABLE, respond};
+use adapter_files::delivery::{Descriptor, Request, Response, respond};
 use adapter_files::store::Chunk;
 use cpi::reason::ReasonCode;
 use std::collections::HashMap;
@@ -44,7 +45,7 @@ async fn run(folder: &Path, script: &str, store: Arc<dyn StoreLink>) -> RunEnd {
     let mut asked = request(&["sh", "-c", script]);
     asked.outputs = vec![RunOutput { path: "out".into(), optional: false }];
     asked.env.insert(CHUNKS_VARIABLE.to_owned(), "run".to_owned());
-    asked.env.insert(STREAMED_OUTPUT_VARIABLE.to_owned(), "out".to_owned());
+    RunRole::Snapshot { streamed_output: Some("out".to_owned()) }.assign(&mut asked.env);
     accept(&gateway, &asked);
     gateway.attach_store(asked.key, &store);
 

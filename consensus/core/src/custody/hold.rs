@@ -10,8 +10,9 @@ use super::record::CustodyRecord;
 use super::releases::understands;
 use super::ring;
 use super::ring::CUSTODIANS;
+use crate::admission::Admission;
 use crate::extension::{Extended, tags};
-use crate::negotiation::{Output, RestoredTask, Row, RowExtensions, TaskEvent, TaskRecord, features_of};
+use crate::negotiation::{Output, RestoredTask, Row, RowExtensions, TaskEvent, TaskRecord};
 use crate::time::Now;
 use cpi::ids::{Epoch, MemberId, TaskId};
 use cpi::task::Durability;
@@ -357,7 +358,7 @@ impl Custodian {
             }
             let left = record.custodians.iter().filter(|m| !lost.contains(m)).copied().collect();
             let mut avoid = excluded.get(&record.origin).unwrap_or(&lost).clone();
-            if !older.is_empty() && features_of(&task.document) != JobFeatures::NONE {
+            if !older.is_empty() && Admission::of_task(task, extensions).needs.features != JobFeatures::NONE {
                 avoid.extend(&older);
             }
             avoid.extend(self.members.keys().filter(|member| !understands(&self.capabilities, **member, extensions)));

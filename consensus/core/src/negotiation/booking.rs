@@ -23,6 +23,10 @@ pub struct BookedPeriod {
     pub until: Timestamp,
     /// For all servers, in millionths.
     pub price_hour_micro: u64,
+    /// Whether that price is the mean of several rates. Earlier releases do not report it.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_average: bool,
 }
 
 impl BookedPeriod {
@@ -159,12 +163,6 @@ impl BookingOrder {
     }
 }
 
-/// The name of the booking that a task document runs on.
-pub(super) fn booking_of(document: &[u8]) -> Option<String> {
-    str::from_utf8(document).ok().filter(|text| text.contains("\"booking\""))?;
-    read_document(document).ok()?.job.booking
-}
-
 impl Negotiator {
     /// What this region would sell to `buyer`: for each suitable server class, the earliest booking.
     pub fn booking_offers(&self, now: Now, buyer: MemberId, query: &BookingQuery) -> Vec<Booking> {
@@ -200,7 +198,8 @@ impl Negotiator {
 
     /// Why a project cannot run this task document on the booking that it names, if it names one.
     pub fn booking_refusal(&self, project: &str, document: &[u8]) -> Option<Reason> {
-        self.origin.booking_refusal(project, &booking_of(document)?, document)
+        let name = read_document(document).ok()?.job.booking?;
+        self.origin.booking_refusal(project, &name, document)
     }
 
     /// Deducts the price of a booking from what a project's hard budgets leave.

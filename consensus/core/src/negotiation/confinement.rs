@@ -5,7 +5,6 @@
 //! identifier has such an address. A custodian of an earlier release therefore finds no pool for the task, and cannot
 //! place it unconfined.
 
-use super::document::read_document;
 use cpi::ids::MemberId;
 use cpi::task::TaskSpec;
 
@@ -30,13 +29,6 @@ impl Confinement {
     /// The confinement of an admitted task.
     pub fn of(task: &TaskSpec) -> Option<Self> {
         Some(Self::split(task.placement.filter.as_deref()?)?.1)
-    }
-
-    /// Parses a document only if it may be confined, because this runs for every ask.
-    pub(super) fn of_document(document: &[u8]) -> Option<Self> {
-        str::from_utf8(document).ok().filter(|text| text.contains("address = "))?;
-        let task = read_document(document).ok()?;
-        Self::of(&task)
     }
 
     /// The inverse of [`Self::to_filter`].

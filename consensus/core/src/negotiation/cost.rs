@@ -1,8 +1,8 @@
 //! The most that a task can be charged. Plans, budgets and prepaid balances all count with it.
 
-use super::document::read_document;
 use super::need::{ChipNeed, Need};
 use super::outage::interruptions_max;
+use super::task_price::{ListPrice, TaskPrice, budget_micro};
 use cpi::task::{GRACE_PERIOD_MS_MAX, TaskDocument};
 
 /// The backends' default grace period, and that of a task with chips or a checkpoint.
@@ -11,8 +11,6 @@ const DEFAULT_GRACE_MS: [u64; 2] = [5_000, 300_000];
 const SIGNAL_MS: u64 = 3_000;
 /// The time that uploads to URLs may take after the command, apart from that for their size.
 const UPLOAD_MS: u64 = 16 * 60_000;
-/// A document without any of these texts has no grace period, checkpoint or upload.
-const MARKERS: [&str; 3] = ["\"grace_period\"", "\"checkpoint\"", "://"];
 const HOUR_MS: u128 = 3_600_000;
 
 /// The price of `ms` in millionths, rounded up.
@@ -28,9 +26,9 @@ pub(super) fn grace_ms(task: &TaskDocument) -> u64 {
 }
 
 /// The most results that a run of the task is declared to send to its origin: the `storage` in its document, if it has
-/// an output that does not stay at the provider as a dataset.
+/// an output. Outputs for a dataset count too, because a failed run returns them.
 pub fn declared_result_bytes(task: &TaskDocument) -> u64 {
-    if task.outputs.len() <= task.job.dataset_outputs.len() {
+    if task.outputs.is_empty() {
         return 0;
     }
 
@@ -55,13 +53,11 @@ impl RunTime {
         Self { limit_ms: task.max_runtime.ms, stop_ms: grace_ms(task) + upload_ms + SIGNAL_MS }
     }
 
-    /// Like [`Self::of`], but parses `document` only if it may matter.
-    pub fn read(need: &Need, document: &[u8]) -> Self {
-        let may_matter = str::from_utf8(document).is_ok_and(|text| MARKERS.iter().any(|marker| text.contains(marker)));
-        let task = may_matter.then(|| read_document(document).ok()).flatten();
+    /// That of a task with `need` that has no grace period, checkpoint or upload.
+    #[doc(hidden)]
+    pub fn by_default(need: &Need) -> Self {
         let has_chips = need.variants.iter().any(|way| way.chips != ChipNeed::None);
-        let default_ms = DEFAULT_GRACE_MS[usize::from(has_chips)] + SIGNAL_MS;
-        Self { limit_ms: need.max_runtime_ms, stop_ms: task.map_or(default_ms, |task| Self::of(&task).stop_ms) }
+        Self { limit_ms: need.max_runtime_ms, stop_ms: DEFAULT_GRACE_MS[usize::from(has_chips)] + SIGNAL_MS }
     }
 
     /// The longest that a run is charged.
@@ -76,7 +72,7 @@ impl RunTime {
     }
 }
 
-/// The most that a task costs at one price, in millionths.
+/// What a task would cost at one price if every possible run took its whole time, in millionths. Its quote is lower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MaxCost {
@@ -91,10 +87,9 @@ pub struct MaxCost {
 impl MaxCost {
     /// `price_hour_micro` is the price of the whole lease, and `egress_micro` the most for the results of one run.
     pub fn of(task: &TaskDocument, price_hour_micro: u64, egress_micro: u64) -> Self {
-        let run_micro = price_of(price_hour_micro, RunTime::of(task).total_ms()).saturating_add(egress_micro);
+        let TaskPrice { run_micro, .. } = TaskPrice::of(task, &ListPrice::offered("", price_hour_micro, egress_micro));
         let runs = task.retry.max_attempts.max(1).saturating_add(interruptions_max(task.max_runtime.ms));
-        let budget = task.budget.as_ref().map_or(u64::MAX, |budget| budget.amount_minor.saturating_mul(10_000));
-        Self { run_micro, runs, task_micro: run_micro.saturating_mul(runs.into()).min(budget) }
+        Self { run_micro, runs, task_micro: run_micro.saturating_mul(runs.into()).min(budget_micro(task)) }
     }
 }
 

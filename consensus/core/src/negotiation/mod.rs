@@ -27,8 +27,11 @@ mod booking;
 pub(crate) mod booking_terms;
 mod capacity;
 mod cause;
+#[doc(hidden)]
+pub mod ceiling;
 mod charging;
 mod class_price;
+mod compat;
 mod config;
 pub(crate) mod confinement;
 mod contents;
@@ -70,7 +73,6 @@ mod ranking;
 mod record;
 pub mod recovery;
 mod region;
-mod replicas;
 mod rows;
 mod shape;
 mod share;
@@ -78,8 +80,9 @@ mod spot;
 mod start_failure;
 mod stay;
 mod target;
+mod task_price;
 pub(crate) mod timers;
-mod volumes;
+pub(crate) mod volumes;
 mod work_order;
 
 pub use crate::legacy::digest::{DIGEST_BODY_BYTES_MAX, DIGEST_BYTES_MAX, IDENTIFIERS_MAX, JOBS_SEQUENCE};
@@ -92,6 +95,7 @@ pub(crate) use cause::Canceller;
 pub use cause::Cause;
 pub use charging::{ChargedRun, ChargingTerms, CheckpointMark, RunEnding};
 pub use class_price::{ClassPrice, is_priced};
+pub use compat::features_of;
 pub use config::{Flaw, NegotiationConfig, ProviderPolicy, Weights};
 #[doc(hidden)]
 pub use confinement::Confinement;
@@ -108,7 +112,6 @@ pub use document::{input_bytes, read_document};
 pub use event::{Actor, DETAIL_CHARS_MAX, EventKind, TaskEvent, TaskState};
 pub use external::{External, Pin, Scores};
 pub(crate) use features::JobNeeds;
-pub use features::features_of;
 pub use forecast::{ClassOutlook, HISTORY_HOURS, HOUR_MS, Outlook, Series};
 pub use frame::{
     FRAME_BYTES_MAX, OpenFrameError, Opened, Received, SignedStatement, StatementBatch, notice_frame,
@@ -124,11 +127,11 @@ pub use message::{
 pub use need::{ChipNeed, DOCUMENT_BYTES_MAX, Need, Preferences, VARIANTS_MAX, VariantNeed};
 pub use negotiator::Negotiator;
 pub use origin::OriginStats;
+#[doc(hidden)]
+pub use origin::fallback::{EarlierCheckpoint, Fallback};
 pub use origin::notes::RunNote;
 pub use origin::queueing::QueuePlace;
 pub use origin::sizing::amounts::default_size;
-#[doc(hidden)]
-pub use origin::sizing::list_prices::ListPrice;
 #[doc(hidden)]
 pub use origin::sizing::survey::SuitableClass;
 pub use origin::spending::{Allowance, BUDGET_PRINCIPAL};
@@ -158,6 +161,8 @@ pub use spot::{SpotHistory, SpotTerms, SpotTermsError};
 pub use start_failure::start_failure;
 pub use stay::{CARBON_G_PER_KWH, CHIP_W, CORE_W, Site, Stay};
 pub use target::Target;
+#[doc(hidden)]
+pub use task_price::{ListPrice, TaskPrice};
 pub use work_order::{ORDER_BARRED_MS, duration_in_words, order_failure};
 
 /// The name of [`RankingRequest`] in release 0.1.0.

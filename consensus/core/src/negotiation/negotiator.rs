@@ -5,12 +5,11 @@ use super::cause::{Canceller, Cause};
 use super::config::NegotiationConfig;
 use super::credit::Credit;
 use super::directory::Directory;
-use super::features::{features_of, tag_task};
+use super::features::tag_task;
 use super::input::{Input, RunNotice};
 use super::keeping::CustodyBridge;
 use super::message::Message;
 use super::need::Need;
-use super::origin::flexibility::Flexibility;
 use super::origin::queueing::QueuePlace;
 use super::origin::{Origin, OriginStats};
 use super::outbox::Outbox;
@@ -18,6 +17,7 @@ use super::provider::Provider;
 use super::quota::Usage;
 use super::record::Restored;
 use super::rows::{Output, RowExtensions};
+use crate::admission::Admission;
 use crate::capability::Capabilities;
 use crate::custody;
 use crate::custody::Custodian;
@@ -55,6 +55,8 @@ pub struct Negotiator {
     pub(super) keeping: CustodyBridge,
     rng: ChaCha8Rng,
     pub(super) out: Outbox,
+    /// The wall clock at the latest input, from which list prices count.
+    pub(super) pricing_time: crate::time::Timestamp,
 }
 
 impl Negotiator {
@@ -78,6 +80,7 @@ impl Negotiator {
             provider: Provider::new(me, incarnation, config),
             rng,
             out,
+            pricing_time: crate::time::Timestamp(0),
         }
     }
 
@@ -148,13 +151,11 @@ impl Negotiator {
         match input {
             Input::Submit(submission) => {
                 let (custodian, residency) = (&self.keeping.custodian, &submission.need.residency);
-                let features = features_of(&submission.document);
-                let mut extensions = Flexibility::tag_task(&submission.document, tag_task(features, extensions));
-                if let Some(name) = super::booking::booking_of(&submission.document) {
-                    extensions.set(tags::BOOKING_NAME, &name);
-                }
+                let admission = Admission::of_submission(&submission, &extensions);
+                let features = admission.needs.features;
+                let extensions = tag_task(&admission.needs, extensions);
                 match custodian.choose_for(residency, submission.wishes.durability, features, &extensions) {
-                    Ok(custodians) => origin.submit(now, *submission, features, custodians, extensions, out),
+                    Ok(custodians) => origin.submit(now, *submission, admission, custodians, extensions, out),
                     Err(reason) => out.push(Action::Admitted { task: submission.task, result: Err(reason) }),
                 }
             }
@@ -257,6 +258,7 @@ impl Negotiator {
 
     /// Applies the consequences of an input. Every entry point that changes a task or a lease ends with it.
     pub(super) fn settle(&mut self, now: Now) {
+        self.pricing_time = now.wall;
         self.settle_custody(now);
         if let Some(shapes) = self.origin.directory_mut().demand_mut().fresh(now.mono) {
             self.provider.set_shapes(shapes);
@@ -289,7 +291,7 @@ impl Negotiator {
         let (origin, provider, rng, out) = (&mut self.origin, &mut self.provider, &mut self.rng, &mut self.out);
         match message {
             Message::Ask(ask) => provider.ask(now, from, *ask, extensions, rng, out),
-            Message::Award(award) => provider.award(now, from, *award, rng, out),
+            Message::Award(award) => provider.award(now, from, *award, extensions, rng, out),
             Message::Release(attempt) => provider.release(now, from, attempt, out),
             Message::Bound(attempt) => provider.bound(now, from, attempt, out),
             Message::Adopt(adopt) => {

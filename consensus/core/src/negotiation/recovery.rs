@@ -5,6 +5,7 @@ use super::capacity::Seats;
 use super::{
     Attempt, ChargedRun, ChargingTerms, LeasePhase, LeaseRecord, Need, TaskEvent, TaskRecord, TaskState, read_document,
 };
+use crate::admission::{Admission, RunProfile, TaskOwner};
 use crate::custody::{self, Binding, CustodyRecord};
 use crate::extension::{Extensions, tags};
 use crate::time::Timestamp;
@@ -111,11 +112,14 @@ impl TaskCopy {
         Some(Self { is_from_lease: true, ..Self::new(record, custody, Extensions::default()) })
     }
 
-    /// Adds the charging terms among the extensions of the lease that this copy was derived from.
+    /// Adds the charging terms and the profile among the extensions of the lease that this copy was derived from.
     #[must_use]
     pub fn with_terms_of(mut self, lease: &Extensions) -> Self {
         if let Some((binding, terms)) = self.custody.binding.as_deref().zip(ChargingTerms::of(lease)) {
             self.extensions.set(tags::CHARGED_RUNS, &vec![ChargedRun::new(binding.clone(), terms)]);
+        }
+        if let Some(profile) = lease.get(tags::RUN_PROFILE) {
+            self.extensions.set(tags::RUN_PROFILE, &profile);
         }
         self
     }
@@ -127,16 +131,27 @@ impl TaskCopy {
 
     /// The extensions of the lease that [`Self::lease_at`] returns.
     pub fn lease_extensions(&self) -> Extensions {
-        ChargingTerms::tag(self.charged_run().map(|run| run.terms).as_ref())
+        let charging = ChargingTerms::tag(self.charged_run().map(|run| run.terms).as_ref());
+        self.profile().into_iter().fold(charging, |all, profile| all.with(tags::RUN_PROFILE, &profile))
+    }
+
+    /// What a provider may know of the task's record. `None` if an earlier release admitted it.
+    fn profile(&self) -> Option<RunProfile> {
+        let of_record = self.extensions.get(tags::ADMISSION).as_ref().map(RunProfile::from);
+        of_record.or_else(|| self.extensions.get(tags::RUN_PROFILE))
     }
 
     /// Removes what only custodians may know.
     pub fn restrict_to_provider(&mut self) {
+        let profile = self.profile();
         (self.record.principal, self.record.idempotency_key, self.custody.cancel) = (String::new(), None, None);
         let (placement, charged) = (self.extensions.get(tags::LEASE_PLACEMENT), self.charged_run());
         self.extensions = placement.map(|it| Extensions::of(tags::LEASE_PLACEMENT, &it)).unwrap_or_default();
         if let Some(run) = charged {
             self.extensions.set(tags::CHARGED_RUNS, &vec![run]);
+        }
+        if let Some(profile) = profile {
+            self.extensions.set(tags::RUN_PROFILE, &profile);
         }
     }
 
@@ -154,6 +169,12 @@ impl TaskCopy {
         let expected = submission_proof(key, *task, principal, document).get(tags::SUBMISSION_MAC);
         if self.custody.origin == me && self.extensions.get(tags::SUBMISSION_MAC) != expected {
             (self.record.principal, self.record.idempotency_key) = (UNVERIFIED_OWNER.to_owned(), None);
+        }
+
+        // The proof covers the principal, but not the owner in the admission record.
+        if let Some(admission) = self.extensions.get(tags::ADMISSION).filter(|_| self.custody.origin == me) {
+            let owner = TaskOwner::of_principal(&self.record.principal);
+            self.extensions.set(tags::ADMISSION, &Admission { owner, ..admission });
         }
         Some(self)
     }
@@ -250,6 +271,23 @@ mod tests {
         assert_eq!(owner(|copy| copy.record.document = "{}".into()).unwrap(), UNVERIFIED_OWNER);
         assert_eq!(owner(|copy| copy.extensions = Extensions::default()).unwrap(), UNVERIFIED_OWNER);
         assert_eq!(owner(|copy| copy.custody.custodians = vec![ME]), None);
+    }
+
+    #[test]
+    fn a_provider_gets_the_profile_and_an_unproven_record_loses_its_owner() {
+        let key = SigningKey::from_bytes(&[1; 32]);
+        let mut copy = submitted(&key);
+        let admission = Admission::of_task(&copy.record, &copy.extensions);
+        copy.extensions.set(tags::ADMISSION, &admission);
+
+        let mut restricted = copy.clone();
+        restricted.restrict_to_provider();
+        assert_eq!(restricted.extensions.get(tags::ADMISSION), None);
+        assert_eq!(restricted.lease_extensions().get(tags::RUN_PROFILE), Some(RunProfile::from(&admission)));
+
+        copy.record.document = "{}".into();
+        let checked = copy.checked(PEER, ME, &key).unwrap();
+        assert_eq!(Admission::of_task(&checked.record, &checked.extensions).owner.project, "_restored");
     }
 
     #[test]

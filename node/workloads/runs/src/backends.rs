@@ -4,6 +4,7 @@ use crate::images::ImagePins;
 use crate::review::{Reviewer, RoomCheck, RunEnding, VerdictSink};
 use crate::shared::FolderSource;
 use adapter_contract::contract::{Adapter, RunKey};
+use consensus_core::admission::RunKind;
 use consensus_core::internal::Shared;
 use consensus_core::negotiation::HostInput;
 use consensus_gang::internal::Verdict;
@@ -12,6 +13,9 @@ use cpi::task::job::{JobFeatures, TaskDocument};
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::{mpsc, watch};
+
+/// Returns the kind that is stored with a run's lease, if one is.
+type KindLookup = Arc<dyn Fn(RunKey) -> Option<RunKind> + Send + Sync>;
 
 /// Table of backends and pools. Clones share the table.
 #[derive(Clone)]
@@ -29,11 +33,14 @@ struct Inner {
     verdict_sink: Option<VerdictSink>,
     room_check: Option<RoomCheck>,
     image_pins: Option<Arc<dyn ImagePins>>,
+    kind_lookup: Option<KindLookup>,
     node_features: JobFeatures,
     /// By pool.
     default_images: BTreeMap<String, String>,
     /// The variables that name the region's package mirrors.
     mirrors: BTreeMap<String, String>,
+    /// The variables that name the proxy of builds.
+    build_proxy: BTreeMap<String, String>,
     fetch_reports: Option<mpsc::UnboundedSender<HostInput>>,
     folder_sources: Vec<Arc<dyn FolderSource>>,
 }
@@ -82,10 +89,29 @@ impl Backends {
         self.write(|inner| inner.mirrors = variables);
     }
 
-    /// Gives a run in `pool` the default image and the mirrors, unless its task has its own.
+    /// Gives the builds of environments the variables that name the region's proxy.
+    #[doc(hidden)]
+    pub fn set_build_proxy(&self, variables: BTreeMap<String, String>) {
+        self.write(|inner| inner.build_proxy = variables);
+    }
+
+    /// Gives a run in `pool` the default image, the mirrors and a build's proxy, unless its task has its own.
     pub(crate) fn add_defaults(&self, pool: &str, spec: &mut TaskDocument) {
         let (image, mirrors) = self.read(|inner| (inner.default_images.get(pool).cloned(), inner.mirrors.clone()));
         crate::environment::add_defaults(spec, image, mirrors);
+        crate::environment::add_build_proxy(spec, self.read(|inner| inner.build_proxy.clone()));
+    }
+
+    /// Makes the executor read the kind of each run with `lookup`.
+    #[doc(hidden)]
+    pub fn read_kinds_with(&self, lookup: impl Fn(RunKey) -> Option<RunKind> + Send + Sync + 'static) {
+        self.write(|inner| inner.kind_lookup = Some(Arc::new(lookup)));
+    }
+
+    /// The kind of the run of `spec`.
+    pub(crate) fn kind_of(&self, run: RunKey, spec: &TaskDocument) -> RunKind {
+        let lookup = self.read(|inner| inner.kind_lookup.clone());
+        lookup.and_then(|lookup| lookup(run)).unwrap_or_else(|| RunKind::implied_by(spec))
     }
 
     /// Shows the end of each run to `reviewer` before it is reported.

@@ -1,7 +1,8 @@
 //! What the region adds to a task's document for its runs: the pool's default image, the region's mirrors, and the
 //! variables that activate a built environment.
 
-use adapter_files::delivery::STREAMED_OUTPUT_VARIABLE;
+use adapter_contract::role::{ReplicaNetwork, RunRole, compat};
+use consensus_core::admission::RunKind;
 use cpi::task::TaskDocument;
 use cpi::task::job::{Environment, EnvironmentStage};
 use std::collections::BTreeMap;
@@ -35,21 +36,45 @@ pub(crate) fn add_defaults(spec: &mut TaskDocument, image: Option<String>, mirro
     }
 }
 
+/// Gives a build the region's proxy, unless its task names one.
+pub(crate) fn add_build_proxy(spec: &mut TaskDocument, proxy: BTreeMap<String, String>) {
+    let resolved = spec.job.environment.as_ref().and_then(|environment| environment.resolved.as_ref());
+    let is_build = resolved.is_some_and(|resolved| resolved.stage == EnvironmentStage::Building);
+
+    let is_set = |name: &str| spec.env.keys().chain(&spec.job.secrets).any(|own| own.eq_ignore_ascii_case(name));
+    if !is_build || ["http_proxy", "https_proxy", "all_proxy", "pip_proxy"].into_iter().any(is_set) {
+        return;
+    }
+
+    let added: Vec<_> = proxy.into_iter().filter(|(name, _)| !is_set(name)).collect();
+    spec.env.extend(added);
+}
+
 /// The host and port of an `http://` URL.
 fn plain_http_host(url: &str) -> Option<&str> {
     let authority = url.strip_prefix("http://")?.split('/').next()?;
     authority.rsplit('@').next()
 }
 
-/// Lets only an output that becomes a dataset be streamed. A stream can exceed the task's `storage`, which bounds the
-/// egress that is charged for results. A dataset's egress is charged by its size.
-pub(crate) fn restrict_streaming(spec: &TaskDocument, env: &mut BTreeMap<String, String>) {
-    let streamed = env.get(STREAMED_OUTPUT_VARIABLE);
-    let index = spec.outputs.iter().position(|output| Some(&output.path) == streamed);
-
-    if !index.is_some_and(|index| spec.job.is_dataset_output(index)) {
-        env.remove(STREAMED_OUTPUT_VARIABLE);
+/// What the backend of a run of this `kind` must know.
+pub(crate) fn role_of(kind: RunKind, spec: &TaskDocument) -> RunRole {
+    match kind {
+        RunKind::Batch => RunRole::Batch,
+        RunKind::Replica { has_own_network: true, .. } => RunRole::Replica(ReplicaNetwork::Own),
+        RunKind::Replica { .. } => RunRole::Replica(ReplicaNetwork::Pool),
+        RunKind::Workspace => RunRole::Workspace { ready_file: compat::ready_file(&spec.env) },
+        RunKind::Snapshot => {
+            let streamed_output = compat::streamed_output(&spec.env).filter(|path| may_stream(spec, path));
+            RunRole::Snapshot { streamed_output }
+        }
     }
+}
+
+/// Only an output that becomes a dataset may be streamed. A stream can exceed the task's `storage`, which bounds the
+/// egress that is charged for results. A dataset's egress is charged by its size.
+fn may_stream(spec: &TaskDocument, path: &str) -> bool {
+    let index = spec.outputs.iter().position(|output| output.path == path);
+    index.is_some_and(|index| spec.job.is_dataset_output(index))
 }
 
 /// Activates the task's environment in the variables of a run. Backends expand `$PWD` to the run's folder.
@@ -97,6 +122,21 @@ mod tests {
     }
 
     #[test]
+    fn only_a_build_without_a_proxy_gets_the_regions() {
+        for (stage, env, is_added) in [
+            ("building", json!({}), true),
+            ("building", json!({ "HTTP_PROXY": "own" }), false),
+            ("ready", json!({}), false),
+        ] {
+            let task = json!({ "name": "t", "env": env, "environment": { "resolved": { "stage": stage } } });
+            let mut spec: TaskDocument = serde_json::from_value(task).unwrap();
+
+            add_build_proxy(&mut spec, [("https_proxy".to_owned(), "region".to_owned())].into());
+            assert_eq!(spec.env.contains_key("https_proxy"), is_added, "{stage} {env}");
+        }
+    }
+
+    #[test]
     fn pip_trusts_a_mirror_only_if_it_has_no_tls() {
         for (mirror, env, expected) in [
             ("http://user:key@mirror:8081/simple", json!({}), Some("mirror:8081")),
@@ -126,14 +166,16 @@ mod tests {
     }
 
     #[test]
-    fn only_an_output_that_becomes_a_dataset_is_streamed() {
+    fn only_a_snapshots_output_that_becomes_a_dataset_is_streamed() {
         let outputs = json!([{ "path": "result" }, { "path": "kept", "to": "data:kept" }]);
-        let spec: TaskDocument = serde_json::from_value(json!({ "name": "t", "outputs": outputs })).unwrap();
+        let mut spec: TaskDocument = serde_json::from_value(json!({ "name": "t", "outputs": outputs })).unwrap();
 
         for (path, is_streamed) in [("kept", true), ("result", false), ("unknown", false)] {
-            let mut env = BTreeMap::from([(STREAMED_OUTPUT_VARIABLE.to_owned(), path.to_owned())]);
-            restrict_streaming(&spec, &mut env);
-            assert_eq!(env.contains_key(STREAMED_OUTPUT_VARIABLE), is_streamed, "{path}");
+            spec.env.insert(compat::STREAMED_OUTPUT_VARIABLE.to_owned(), path.to_owned());
+
+            let streamed_output = is_streamed.then(|| path.to_owned());
+            assert_eq!(role_of(RunKind::Snapshot, &spec), RunRole::Snapshot { streamed_output });
+            assert_eq!(role_of(RunKind::Batch, &spec), RunRole::Batch);
         }
     }
 }

@@ -7,6 +7,7 @@ use adapter_contract::contract::{Adapter, AdapterError, RunEnd, RunKey, RunState
 use adapter_files::limits::SAVING_GRACE_MS;
 use adapter_files::outputs::is_result_of;
 use adapter_files::outputs::report::{LEFT_BEHIND_OUTPUT, REPORT_OUTPUT};
+use consensus_core::admission::RunKind;
 use consensus_core::negotiation::RunOutcome;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{JobFeatures, TaskDocument};
@@ -39,6 +40,7 @@ pub(super) enum Phase {
 pub(super) struct Job {
     pub lease: RunLease,
     pub spec: Arc<TaskDocument>,
+    pub kind: RunKind,
     pub adapter: Arc<dyn Adapter>,
     /// Its runners can call the store while this exists.
     pub _link: Arc<dyn StoreLink>,
@@ -77,6 +79,7 @@ impl Job {
     pub fn new(
         lease: RunLease,
         spec: TaskDocument,
+        kind: RunKind,
         adapter: Arc<dyn Adapter>,
         link: Arc<dyn StoreLink>,
         phase: Phase,
@@ -85,6 +88,7 @@ impl Job {
             _link: link,
             adapter,
             spec: Arc::new(spec),
+            kind,
             lease_until: Instant::now() + Duration::from_millis(lease.lease_ttl_ms),
             lease,
             phase,

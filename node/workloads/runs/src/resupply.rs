@@ -18,7 +18,7 @@ impl RunExecutor {
             return;
         }
         let origin = (self.settings.region_of)(job.lease.origin);
-        let Ok(request) = stage::request(&job.lease, &job.spec, origin, self.fetcher.store()) else { return };
+        let Ok(request) = stage::request(&job.lease, &job.spec, job.kind, origin, self.fetcher.store()) else { return };
         let (lease, mut options) = (job.lease.clone(), stage::options(&job.spec));
         let (adapter, source) = (Arc::clone(&job.adapter), Arc::clone(&custodians.secrets));
         spawn_task(job.stop.clone().run_until_cancelled_owned(async move {

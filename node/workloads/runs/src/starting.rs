@@ -34,6 +34,7 @@ impl RunExecutor {
         }
         let failure = match (self.backends.of_pool(&lease.pool), stage::read_document(&lease)) {
             (Some(adapter), Ok(mut spec)) => {
+                let kind = self.backends.kind_of(key, &spec);
                 self.backends.add_defaults(&lease.pool, &mut spec);
                 self.table.set_pool(key, &lease.pool);
                 self.table.set(key, RunSnapshot { readers: lease.readers(), adapter: Some(Arc::clone(&adapter)) });
@@ -42,7 +43,7 @@ impl RunExecutor {
                     backend.attach_store(key, &link);
                 }
 
-                self.jobs.insert(key, Job::new(lease, spec, adapter, link, phase));
+                self.jobs.insert(key, Job::new(lease, spec, kind, adapter, link, phase));
                 return Some(key);
             }
             (None, _) => {

@@ -27,7 +27,7 @@ pub(super) struct Submission {
 impl Submission {
     /// Takes the job's secrets. `origin` is the name of the task's region.
     pub fn of(job: &mut Job, origin: String, store: &ArtifactStore) -> Result<Self, Reason> {
-        let mut request = stage::request(&job.lease, &job.spec, origin, store)?;
+        let mut request = stage::request(&job.lease, &job.spec, job.kind, origin, store)?;
         report::ask(&mut request, &job.spec, job.adapter.job_features());
 
         let mut options = stage::options(&job.spec);

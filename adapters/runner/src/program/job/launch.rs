@@ -31,7 +31,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The runner's own variables, which the command does not inherit.
-const PRIVATE: [&str; 9] = [
+const PRIVATE: [&str; 10] = [
+    adapter_contract::internal::SHARED_DIR_VARIABLE,
     URL_VARIABLE,
     OTHER_URLS_VARIABLE,
     TOKEN_VARIABLE,
@@ -150,6 +151,7 @@ fn environment<'a>(
     });
     fabric::add_pool(&mut variables);
     add_task(&mut variables, plain);
+    adapter_contract::role::compat::restore_hidden(&mut variables);
     let secrets = options.secrets.env.iter().filter(|(name, _)| !selects_devices(name));
     variables.extend(secrets.map(|(name, value)| (name.clone(), value.expose().to_vec())));
     add_defaults(&mut variables, &order.command, port);

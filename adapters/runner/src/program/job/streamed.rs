@@ -6,7 +6,8 @@ use crate::program::store::GatewayStore;
 use crate::proto;
 use adapter_contract::chunks::{CHUNKS_VARIABLE, Part, PartName};
 use adapter_contract::gang::RANKS_VARIABLE;
-use adapter_files::delivery::{STREAMED_OUTPUT_VARIABLE, adapter_error};
+use adapter_contract::role::RunRole;
+use adapter_files::delivery::adapter_error;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::stat::Mode;
 use std::fs::File;
@@ -81,8 +82,9 @@ fn index_of(order: &proto::Order) -> Option<usize> {
         return None;
     }
 
-    let name = order.env.get(STREAMED_OUTPUT_VARIABLE).filter(|name| !name.contains('/'))?;
-    order.outputs.iter().position(|output| output.path == *name)
+    let RunRole::Snapshot { streamed_output } = RunRole::of(&order.env) else { return None };
+    let name = streamed_output.filter(|name| !name.contains('/'))?;
+    order.outputs.iter().position(|output| output.path == name)
 }
 
 fn reason_of(error: io::Error) -> Reason {

@@ -4,7 +4,6 @@
 use super::Origin;
 use crate::negotiation::Scores;
 use crate::negotiation::document::read_document;
-use crate::negotiation::features::features_of;
 use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::ranking::rank::rank_with;
 use crate::negotiation::ranking::request::RankingRequest;
@@ -32,7 +31,7 @@ impl Origin {
             egress_gib_micro: self.config.egress_gib_micro,
             verbose: false,
         };
-        let ranking = rank_with(&request, features_of(&lease.document), self.directory.iter());
+        let ranking = rank_with(&request, task.features(), self.directory.iter());
 
         ranking.candidates.iter().any(|candidate| {
             candidate.member != self.me || candidate.targets.iter().any(|target| target.pool != lease.target.pool)

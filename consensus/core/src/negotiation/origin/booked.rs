@@ -5,11 +5,12 @@
 use super::Origin;
 use super::task::Task;
 use crate::extension::tags;
-use crate::negotiation::booking::{Booking, booking_of};
+use crate::negotiation::booking::Booking;
 use crate::negotiation::cost::amount_in_words;
+use crate::negotiation::document::read_document;
 use crate::negotiation::external::{Pin, Scores};
 use crate::negotiation::input::PlanRequest;
-use crate::negotiation::volumes::sites;
+use crate::negotiation::volumes::sites_of;
 use crate::time::Timestamp;
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
@@ -55,10 +56,14 @@ impl Origin {
 
     /// Why a project cannot submit a task for the booking with this name.
     pub(in crate::negotiation) fn booking_refusal(&self, project: &str, name: &str, document: &[u8]) -> Option<Reason> {
+        let has_volume_elsewhere = |booking: &Booking| {
+            read_document(document).is_ok_and(|task| sites_of(&task).any(|site| !is_at(booking, site)))
+        };
+
         let detail = match self.bought.all.get(&(project.to_owned(), name.to_owned())) {
             None => format!("project {project} has no confirmed booking {name}; see `causeway booking list`"),
             Some(booking) if booking.is_over(self.bought.at) => format!("the booking {name} has ended"),
-            Some(booking) if !sites(document).iter().all(|site| is_at(booking, site)) => {
+            Some(booking) if has_volume_elsewhere(booking) => {
                 format!("the booking {name} is not for the servers that have the task's volumes")
             }
             Some(_) => return None,
@@ -73,8 +78,8 @@ impl Origin {
     }
 
     /// Pins a plan to the booking that its document names, and returns that. Such a plan has nothing to hold.
-    pub(super) fn plan_on_booking(&self, project: &str, request: &mut PlanRequest) -> Option<TaskId> {
-        let booking = self.bought.all.get(&(project.to_owned(), booking_of(&request.document)?))?;
+    pub(super) fn plan_on_booking(&self, project: &str, name: &str, request: &mut PlanRequest) -> Option<TaskId> {
+        let booking = self.bought.all.get(&(project.to_owned(), name.to_owned()))?;
         (request.scores, request.hold) = (Scores::Pinned(Box::new(pin_of(booking))), false);
         Some(booking.id)
     }

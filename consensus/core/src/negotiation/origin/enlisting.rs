@@ -198,7 +198,7 @@ impl Origin {
                 custodians: Vec::new(),
             };
             let terms = QueueTerms { listed_ms, reserves, ..task.queue_terms(now.mono, &self.projects) };
-            terms.send(member, ask_message(ask, task.features), out);
+            terms.send(member, ask_message(ask, &task.profile()), out);
             self.stats.asks += 1;
             task.inquired = Some(now.mono);
             let start = before.and_then(|listing| listing.start);

@@ -8,6 +8,7 @@ use super::Origin;
 use super::placing::ranked;
 use super::queueing::is_full;
 use super::task::Task;
+use crate::admission::TaskNeeds;
 use crate::extension::{Extensions, tags};
 use crate::negotiation::cause::Cause;
 use crate::negotiation::cost::RunTime;
@@ -23,8 +24,6 @@ use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::{CapacityKind, JobFeatures, StartTime};
 
 const FIELDS: [&str; 3] = ["capacity", "start", "price_per_tonne"];
-/// A document without any of these texts has none of the fields.
-const MARKERS: [&str; 3] = ["\"capacity\"", "\"start\"", "\"price_per_tonne\""];
 /// The transfer rate of inputs that a deadline allows for, in bytes per ms.
 const STAGING_BYTES_PER_MS: u64 = 25_000;
 /// The furthest that `start` may lie ahead.
@@ -44,27 +43,21 @@ pub struct Flexibility {
 }
 
 impl Flexibility {
-    pub(in crate::negotiation) fn read(document: &[u8], submitted: Timestamp) -> Option<Box<Self>> {
-        str::from_utf8(document).ok().filter(|text| MARKERS.iter().any(|marker| text.contains(marker)))?;
-        let job = read_document(document).ok()?.job;
-        (job.capacity.is_some() || job.start.is_some() || job.price_per_tonne.is_some()).then(|| {
-            Box::new(Self {
-                capacity: job.capacity.unwrap_or_default(),
-                start: job.start.unwrap_or_default(),
-                price_per_tonne: job.price_per_tonne.unwrap_or(0),
-                submitted,
-                checkpoint_ms: job.checkpoint.as_ref().map(|checkpoint| checkpoint.every.ms),
-                has_tried_spot: false,
-            })
-        })
-    }
-
-    /// Adds the tag that keeps a task with these fields from custodians that cannot read its document.
-    pub(in crate::negotiation) fn tag_task(document: &[u8], extensions: Extensions) -> Extensions {
-        match Self::read(document, Timestamp::default()) {
-            Some(_) => extensions.with(tags::FLEXIBILITY_FIELDS, &true),
-            None => extensions,
+    /// Parses `document` only if it has any of the fields.
+    pub(super) fn read(needs: &TaskNeeds, document: &[u8], submitted: Timestamp) -> Option<Box<Self>> {
+        if !needs.is_flexible {
+            return None;
         }
+
+        let job = read_document(document).ok()?.job;
+        Some(Box::new(Self {
+            capacity: job.capacity.unwrap_or_default(),
+            start: job.start.unwrap_or_default(),
+            price_per_tonne: job.price_per_tonne.unwrap_or(0),
+            submitted,
+            checkpoint_ms: job.checkpoint.as_ref().map(|checkpoint| checkpoint.every.ms),
+            has_tried_spot: false,
+        }))
     }
 
     /// The time in `start`, if it has one.

@@ -6,14 +6,14 @@ use super::prediction::Kinship;
 use super::sizing::Sizing;
 use super::task::{Bound, Phase, Task};
 use super::{Due, Origin};
+use crate::admission::Admission;
 use crate::custody::CustodyRecord;
 use crate::extension::{Extensions, tags};
 use crate::negotiation::action::Action;
 use crate::negotiation::cause::Cause;
-use crate::negotiation::cost::RunTime;
+use crate::negotiation::ceiling::Ceiling;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
 use crate::negotiation::external::Scores;
-use crate::negotiation::features::features_of;
 use crate::negotiation::input::Submission;
 use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::outbox::Outbox;
@@ -23,7 +23,6 @@ use crate::time::Now;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::Retry;
-use cpi::task::job::JobFeatures;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -33,7 +32,7 @@ impl Origin {
         &mut self,
         now: Now,
         mut submission: Submission,
-        features: JobFeatures,
+        admission: Admission,
         custodians: Vec<MemberId>,
         mut extensions: Extensions,
         out: &mut Outbox,
@@ -45,7 +44,7 @@ impl Origin {
             submission.need.variants.iter_mut().zip(planned).for_each(|(way, planned)| way.base = planned.base);
         }
         let sizing = Sizing::of(&submission.need, &submission.document);
-        let flexibility = Flexibility::read(&submission.document, now.wall);
+        let flexibility = Flexibility::read(&admission.needs, &submission.document, now.wall);
         let refusal = if self.tasks.len() >= self.config.tasks_max {
             Some(Reason::new(
                 ReasonCode::Busy,
@@ -76,7 +75,7 @@ impl Origin {
             None => None,
         };
         self.directory.demand_mut().count(&submission.need);
-        crate::negotiation::volumes::pin(&mut submission.scores, &submission.document);
+        crate::negotiation::volumes::pin(&mut submission.scores, &admission.needs);
         if let Some(pin) = submission.scores.pin() {
             extensions.set(tags::PIN, pin);
         }
@@ -116,13 +115,16 @@ impl Origin {
             charge: self.open_charge(id, &submission.principal, self.me),
             queued: now.mono,
             stopped_by: None,
-            time: RunTime::read(&submission.need, &submission.document),
+            time: admission.needs.run_time(&submission.need),
             spent: (0, false),
+            ceiling: Ceiling::of(id, &admission, &extensions).map(Box::new),
+            ceiling_watch: Default::default(),
             need: submission.need,
             wishes: submission.wishes,
             document: submission.document,
             flexibility,
-            features,
+            features: admission.needs.features,
+            admission,
             activity: (0, now.mono),
             retry: submission.retry,
             extensions,
@@ -192,6 +194,7 @@ impl Origin {
             format!("{} managed this task until now; its last events may be missing", self.directory.name(from))
         });
         let RestoredTask { record, custody, events, state } = task;
+        let admission = Admission::of_task(&record, &extensions);
         let read = record.read();
         let unreadable = read.as_ref().err().map(|error| Reason::new(ReasonCode::InvalidTask, describe_error(error)));
         let (deadline, retry, preferences) = match read {
@@ -207,13 +210,16 @@ impl Origin {
         let mut task = Box::new(Task {
             queue: self.queued(&record.principal, &record.document, &record.need, age_ms),
             sizing: Sizing::of(&record.need, &record.document),
-            time: RunTime::read(&record.need, &record.document),
+            time: admission.needs.run_time(&record.need),
             spent: (0, false),
+            ceiling: Ceiling::of(id, &admission, &extensions).map(Box::new),
+            ceiling_watch: Default::default(),
             need: record.need,
             need_digest,
             wishes: preferences,
-            features: features_of(&record.document),
-            flexibility: Flexibility::read(&record.document, record.submitted),
+            features: admission.needs.features,
+            flexibility: Flexibility::read(&admission.needs, &record.document, record.submitted),
+            admission,
             activity: (0, now.mono),
             document: record.document,
             retry,

@@ -13,7 +13,7 @@ use crate::negotiation::cost::RunTime;
 use crate::negotiation::counter::{Counter, Line, ROUNDS_MAX, Side};
 use crate::negotiation::decision::Answer;
 use crate::negotiation::event::{Actor, EventKind, TaskState};
-use crate::negotiation::features::ask_message;
+use crate::negotiation::features::{ask_message, award_message};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer, TARGETS_MAX};
 use crate::negotiation::need::Preferences;
 use crate::negotiation::outbox::Outbox;
@@ -28,6 +28,7 @@ impl Origin {
     pub(crate) fn offered(&mut self, now: Now, from: MemberId, offer: Offer, out: &mut Outbox) {
         let id = offer.task;
         self.record_late_reply(now, from, id);
+        let egress = self.egress_terms(from, &offer.target.pool, offer.quantity.storage_bytes);
         let Some(task) = self.tasks.get_mut(&id) else {
             if !self.plan_offered(now, from, offer.clone(), out) {
                 out.send(from, Message::Release(Attempt { task: id, fence: offer.fence }));
@@ -35,6 +36,10 @@ impl Origin {
             return;
         };
         let need = task.need_digest;
+        let is_current = matches!(&task.phase, Phase::Placing(round) if round.fence == offer.fence);
+        let over_quote =
+            is_current.then(|| task.quote_objection(&offer.currency, offer.price_hour_micro, Some(&egress)));
+        let is_covered = task.quote_covers(&offer.currency, offer.price_hour_micro);
         let Phase::Placing(round) = &mut task.phase else {
             if !task.is_bound_to(from, &Attempt { task: id, fence: offer.fence }) {
                 out.send(from, Message::Release(Attempt { task: id, fence: offer.fence }));
@@ -50,7 +55,8 @@ impl Origin {
                 // The round is borrowed, so name the fields.
                 let (project, budget) = (Some(&self.projects.all[task.charge.project]), task.wishes.budget.as_ref());
                 let payer = Payer { project, budget, spent: task.spent, time: task.time, egress_micro: 0 };
-                if let Some(reason) = payer.objection(&offer.currency, offer.price_hour_micro) {
+                if let Some(reason) = payer.objection(&offer.currency, offer.price_hour_micro).or(over_quote.flatten())
+                {
                     // The price differs from the one in the region's last digest.
                     asked.status = AskStatus::Declined;
                     round.note(from, Answer::Declined(reason));
@@ -63,7 +69,8 @@ impl Origin {
                     let terms = offered(&candidate.terms, &offer, candidate.price_hour_micro);
                     let (region, dictionary) = (self.directory.get(from), self.directory.dictionary());
                     candidate.terms = with_lead_time(terms, region, &offer.target, &task.wishes, dictionary);
-                    candidate.score = weighted(&weights, &candidate.terms);
+                    let penalty = if is_covered { 0 } else { super::ceiling::UNCOVERED_SCORE };
+                    candidate.score = weighted(&weights, &candidate.terms).saturating_add(penalty);
                 }
                 let target = offer.target.clone();
                 let detail = price_in_words(offer.price_hour_micro, &offer.currency);
@@ -128,7 +135,7 @@ impl Origin {
         if offer.start_in_ms > 0 {
             task.tag_event(tags::PROMISED_START_MS, &offer.start_in_ms);
         }
-        out.send(member, Message::Award(Box::new(award)));
+        out.send(member, award_message(award, &task.profile()));
         let timeout_ms = self.directory.get(member).map_or(0, |r| r.answers.timeout_ms(r.rtt_ms));
         let ms = timeout_ms.clamp(self.config.ask_deadline_ms_min, self.config.ask_deadline_ms_max);
         self.arm_round(now, id, ms + self.config.award_grace_ms);
@@ -299,7 +306,7 @@ impl Origin {
             asked.limit = limit;
         }
         self.stats.asks += 1;
-        task.queue_terms(now.mono, &self.projects).send(member, ask_message(ask, task.features), out);
+        task.queue_terms(now.mono, &self.projects).send(member, ask_message(ask, &task.profile()), out);
         let grace = if mode == AskMode::CommitIf { self.config.award_grace_ms } else { 0 };
         self.arm_round(now, id, ttl_ms + grace);
         true

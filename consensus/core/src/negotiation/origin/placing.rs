@@ -78,6 +78,7 @@ impl Origin {
             let preferred = prefer_holders(&request, &self.directory, &mut ranking.candidates, tie);
             Spreader::choose_of_two(preferred, tie, me, own, &mut self.rng);
         }
+        task.prefer_covered(&mut ranking.candidates);
         task.phase = Phase::Placing(Box::new(Round::new(fence, now.mono, ranking.candidates, ranking.refusals)));
         self.placing += 1;
         self.advance(now, id, out);
@@ -235,6 +236,7 @@ impl Origin {
         }
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let terms = task.queue_terms(now.mono, &self.projects);
+        let profile = task.profile();
         let Phase::Placing(round) = &mut task.phase else { return };
         let start_in_ms_max = task.deadline_at.map(|at| at.since_ms(now.mono));
         for &member in members {
@@ -262,7 +264,7 @@ impl Origin {
             let status = AskStatus::Waiting;
             round.asked.insert(member, Asked { at: now.mono, mode, status, taken, round: 1, limit });
             self.stats.asks += 1;
-            terms.send(member, ask_message(ask, task.features), out);
+            terms.send(member, ask_message(ask, &profile), out);
         }
         task.counts_at(members.first().copied(), &mut self.directory);
         let detail = if mode == AskMode::CommitIf {

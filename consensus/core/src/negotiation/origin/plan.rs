@@ -1,5 +1,6 @@
 //! The state of one plan at its origin: the request, the regions asked and their replies.
 
+use crate::admission::RunProfile;
 use crate::negotiation::cause::Cause;
 use crate::negotiation::decision::{Ranked, Refused};
 use crate::negotiation::input::PlanRequest;
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub request: PlanRequest,
+    pub profile: RunProfile,
     pub started: Monotonic,
     pub candidates: Vec<Ranked>,
     pub refusals: Vec<Refused>,

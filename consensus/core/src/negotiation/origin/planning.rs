@@ -10,12 +10,13 @@ use super::spending::{keep_payable, name_whole_costs};
 use super::starts::add_carbon_price;
 use super::task::Phase;
 use super::{Due, Origin};
+use crate::admission::{RunKind, RunProfile, TaskNeeds};
 use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::Action;
 use crate::negotiation::cause::Cause;
-use crate::negotiation::cost::RunTime;
 use crate::negotiation::decision::{Answer, Clause, Ranked, Refused};
-use crate::negotiation::features::{ask_message, features_of};
+use crate::negotiation::document::read_document;
+use crate::negotiation::features::{ask_message, award_message};
 use crate::negotiation::input::{PlanRequest, Submission};
 use crate::negotiation::message::{Ask, AskMode, Attempt, Award, Decline, Limits, Message, Offer};
 use crate::negotiation::outbox::Outbox;
@@ -41,8 +42,8 @@ const PLANS_MAX: usize = 1024;
 const PLAN_RETENTION_MS: u64 = 600_000;
 
 /// The planned task's own budget.
-fn payer_of(request: &PlanRequest) -> Payer<'_> {
-    let time = RunTime::read(&request.need, &request.document);
+fn payer_of<'a>(request: &'a PlanRequest, needs: &TaskNeeds) -> Payer<'a> {
+    let time = needs.run_time(&request.need);
     Payer { project: None, budget: request.wishes.budget.as_ref(), spent: (0, false), time, egress_micro: 0 }
 }
 
@@ -53,8 +54,14 @@ impl Origin {
 
     /// Begins a plan.
     pub(crate) fn plan(&mut self, now: Now, project: Option<&str>, mut request: PlanRequest, out: &mut Outbox) {
-        crate::negotiation::volumes::pin(&mut request.scores, &request.document);
-        let booking = project.and_then(|project| self.plan_on_booking(project, &mut request));
+        // A plan has no task yet, and so no record.
+        let needs = TaskNeeds::implied_by(read_document(&request.document).ok().as_ref(), &request.need);
+        let profile = RunProfile { kind: RunKind::Batch, needs };
+        let needs = &profile.needs;
+
+        crate::negotiation::volumes::pin(&mut request.scores, needs);
+        let booked = project.zip(needs.booking.as_deref());
+        let booking = booked.and_then(|(project, name)| self.plan_on_booking(project, name, &mut request));
         if self.plans.len() >= PLANS_MAX {
             self.plans.pop_first();
         }
@@ -70,11 +77,12 @@ impl Origin {
             egress_gib_micro: self.config.egress_gib_micro,
             verbose: true,
         };
-        let features = features_of(&request.document);
+        let features = needs.features;
         let mut ranking = rank_with(&ranking_input, features, self.directory.iter());
-        add_carbon_price(&ranking_input, &mut ranking, Flexibility::read(&request.document, now.wall).as_deref());
+        let flexibility = Flexibility::read(needs, &request.document, now.wall);
+        add_carbon_price(&ranking_input, &mut ranking, flexibility.as_deref());
         let project = project.and_then(|name| self.projects.find(name)).map(|id| &self.projects.all[id]);
-        let payer = Payer { project, ..payer_of(&request) };
+        let payer = Payer { project, ..payer_of(&request, needs) };
         if payer.is_limited() && booking.is_none() {
             name_whole_costs(&self.directory, &ranking_input, features, payer.time, &mut ranking);
             keep_payable((&self.directory, &request.need, features), &mut ranking, |currency, price| {
@@ -93,9 +101,9 @@ impl Origin {
                 // Sent first, so that the reply arrives before the offer whose score it affects.
                 out.send(candidate.member, seek(Attempt { task: TaskId(id.0), fence }, &request.wishes));
             }
-            let mut ask = ask(&request, candidate, fence, AskMode::Quote);
+            let mut ask = ask(&request, &profile, candidate, fence, AskMode::Quote);
             if booking.is_some() {
-                let stop_ms = RunTime::read(&request.need, &request.document).stop_ms;
+                let stop_ms = needs.stop_ms;
                 ask.extensions.set(
                     tags::QUEUE_TERMS,
                     &QueueTerms { project: u32::MAX, booking, stop_ms, ..QueueTerms::default() },
@@ -112,6 +120,7 @@ impl Origin {
         }
         let plan = Plan {
             request,
+            profile,
             started: now.mono,
             candidates: ranking.candidates,
             refusals: ranking.refusals,
@@ -139,7 +148,9 @@ impl Origin {
         }
         if plan.holding == Some(from) && offer.fence == plan.fence {
             let Some(candidate) = plan.candidates.iter().find(|c| c.member == from) else { return true };
-            if let Some(reason) = payer_of(&plan.request).refusal(&offer.currency, offer.price_hour_micro) {
+            if let Some(reason) =
+                payer_of(&plan.request, &plan.profile.needs).refusal(&offer.currency, offer.price_hour_micro)
+            {
                 // The price rose since the quote.
                 plan.holding = None;
                 plan.offers.retain(|o| o.member != from);
@@ -153,7 +164,9 @@ impl Origin {
         }
         let Some(asked_at) = plan.waiting.remove(&from) else { return true };
         let Some(candidate) = plan.candidates.iter().find(|c| c.member == from) else { return true };
-        if let Some(reason) = payer_of(&plan.request).refusal(&offer.currency, offer.price_hour_micro) {
+        if let Some(reason) =
+            payer_of(&plan.request, &plan.profile.needs).refusal(&offer.currency, offer.price_hour_micro)
+        {
             plan.refusals.push(Refused { member: from, reason, clause: Clause::Budget });
             self.plan_advance(now, id, out);
             return true;
@@ -236,7 +249,7 @@ impl Origin {
         let candidate = best.and_then(|m| plan.candidates.iter().find(|c| c.member == m));
         match candidate {
             Some(candidate) if plan.request.hold => {
-                let ask = ask(&plan.request, candidate, fence, AskMode::Hold { ttl_ms });
+                let ask = ask(&plan.request, &plan.profile, candidate, fence, AskMode::Hold { ttl_ms });
                 out.send(candidate.member, ask);
                 plan.holding = Some(candidate.member);
                 plan.fence = fence;
@@ -345,15 +358,22 @@ impl Origin {
         round.asked.insert(member, asked);
         task.phase = Phase::Placing(Box::new(round));
         task.counts_at(Some(member), &mut self.directory);
+        let award = award_message(award, &task.profile());
         self.placing += 1;
         self.charge(id, Some(size));
-        out.send(member, Message::Award(Box::new(award)));
+        out.send(member, award);
         let timeout_ms = self.config.ask_deadline_ms_max + self.config.award_grace_ms;
         self.timers.arm(Due::Task(id), now.mono.plus_ms(timeout_ms));
     }
 }
 
-fn ask(request: &PlanRequest, candidate: &Ranked, fence: Fence, mode: AskMode) -> Extended<Message> {
+fn ask(
+    request: &PlanRequest,
+    profile: &RunProfile,
+    candidate: &Ranked,
+    fence: Fence,
+    mode: AskMode,
+) -> Extended<Message> {
     let ask = Ask {
         task: TaskId(request.plan.0),
         fence,
@@ -366,5 +386,5 @@ fn ask(request: &PlanRequest, candidate: &Ranked, fence: Fence, mode: AskMode) -
         document: Some(request.document.clone()),
         custodians: Vec::new(),
     };
-    ask_message(ask, features_of(&request.document))
+    ask_message(ask, profile)
 }

@@ -6,10 +6,11 @@
 
 use super::flexibility::{Flexibility, margin_ms};
 use super::queueing::is_full;
+use crate::admission::TaskNeeds;
 use crate::negotiation::cost::{RunTime, price_of};
 use crate::negotiation::directory::Directory;
+use crate::negotiation::document::read_document;
 use crate::negotiation::external::Scores;
-use crate::negotiation::features::features_of;
 use crate::negotiation::forecast::HOUR_MS;
 use crate::negotiation::need::{ChipNeed, Need, Preferences};
 use crate::negotiation::negotiator::Negotiator;
@@ -316,10 +317,10 @@ impl Negotiator {
             egress_gib_micro: config.egress_gib_micro,
             verbose: false,
         };
-        let window_ms = slack_ms(need, RunTime::read(need, document), deadline_ms).min(WINDOW_MS);
-        let price_per_tonne = Flexibility::read(document, now.wall).map_or(0, |it| it.price_per_tonne);
-        Starts::new(directory, (&request, features_of(document)), (now.wall, window_ms), price_per_tonne, self.me())
-            .compare()
+        let needs = TaskNeeds::implied_by(read_document(document).ok().as_ref(), need);
+        let window_ms = slack_ms(need, needs.run_time(need), deadline_ms).min(WINDOW_MS);
+        let price_per_tonne = Flexibility::read(&needs, document, now.wall).map_or(0, |it| it.price_per_tonne);
+        Starts::new(directory, (&request, needs.features), (now.wall, window_ms), price_per_tonne, self.me()).compare()
     }
 }
 

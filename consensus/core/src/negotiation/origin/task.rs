@@ -4,6 +4,7 @@ use super::fair_queue::Rank;
 use super::projects::Charge;
 use super::round::Round;
 use super::sizing::Sizing;
+use crate::admission::{Admission, RunProfile, TaskKind};
 use crate::custody::CustodyRecord;
 use crate::extension::{Extensions, Tag, tags};
 use crate::negotiation::cause::Cause;
@@ -107,7 +108,9 @@ pub struct Task {
     pub document: Bytes,
     /// Its `capacity`, `start` and `price_per_tonne`, which `document` lacks.
     pub flexibility: Option<Box<super::flexibility::Flexibility>>,
-    /// The job features that the document needs.
+    /// What its origin decided when it admitted it.
+    pub admission: Admission,
+    /// The job features that `document` needs. They differ from those of `admission` only in spot capacity.
     pub features: JobFeatures,
     /// How many activity reports of its runs were recorded, and when the next may be.
     pub activity: (u32, Monotonic),
@@ -115,6 +118,10 @@ pub struct Task {
     pub time: RunTime,
     /// What its runs have cost, and whether they have all ended. Known only if it has a budget.
     pub spent: (u64, bool),
+    /// The most that it is charged, if it has a quote.
+    pub ceiling: Option<Box<crate::negotiation::ceiling::Ceiling>>,
+    /// The state of that for its bound run.
+    pub ceiling_watch: super::ceiling::CeilingWatch,
     /// The retry policy.
     pub retry: Retry,
     /// The task's deadline, if any.
@@ -216,9 +223,14 @@ impl Task {
 
     /// Whether it is a verification probe. Repeating a lost one would only load a faulty provider further.
     pub fn is_probe(&self) -> bool {
-        let has_files =
-            [JobFeatures::LASTING_VOLUMES, JobFeatures::DATASETS].iter().any(|it| self.features.contains(*it));
-        self.scores.pin().is_some() && self.booking().is_none() && !has_files
+        self.admission.kind == TaskKind::Probe
+    }
+
+    /// What a provider learns with the current `document`.
+    pub fn profile(&self) -> RunProfile {
+        let mut profile = RunProfile::from(&self.admission);
+        profile.needs.features = self.features;
+        profile
     }
 
     /// Whether it was cancelled or has passed its deadline.

@@ -5,14 +5,14 @@ use super::calendar::Claim;
 use super::fitting::{Fit, FitRequest};
 use super::hold::Hold;
 use super::lease::Lease;
-use super::leased::Terms;
+use super::leased::{LeasedTask, Terms};
 use super::{Due, Provider, Refusal, random_id, refuse};
+use crate::admission::{ReplicaGroup, RunProfile};
 use crate::capability::CONTINUATION;
 use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::RunOrder;
 use crate::negotiation::amount::share_of;
 use crate::negotiation::charging::ChargingTerms;
-use crate::negotiation::confinement::Confinement;
 use crate::negotiation::counter::{Counter, ROUNDS_MAX};
 use crate::negotiation::document::{input_bytes, read_document};
 use crate::negotiation::features::{EntryPoints, JobNeeds, unsupported};
@@ -22,11 +22,10 @@ use crate::negotiation::origin::queueing::is_full;
 use crate::negotiation::outbox::Outbox;
 use crate::negotiation::queueing::QueueTerms;
 use crate::negotiation::record::LeasePhase;
-use crate::negotiation::replicas::{ReplicaGroup, group_of};
 use crate::negotiation::spot::SpotTerms;
-use crate::negotiation::volumes::{HostKey, host_of};
+use crate::negotiation::target::Target;
+use crate::negotiation::volumes::HostKey;
 use crate::time::Now;
-use bytes::Bytes;
 use cpi::ids::{Epoch, Fence, MemberId, OfferId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
@@ -40,20 +39,50 @@ const PLAN_HOLD_MS_MAX: u64 = 60_000;
 const LOWEST: Fence = Fence { epoch: Epoch { counter: 0, member: MemberId(0) }, attempt: 0 };
 
 /// What an ask's extensions or its document add to its need.
-struct AskFacts {
+struct AskFacts<'a> {
     needs: JobNeeds,
     terms: Option<QueueTerms>,
     host: Option<HostKey>,
     /// The only chips that the task may get, unless empty.
     chips: Vec<String>,
     group: Option<ReplicaGroup>,
+    extensions: &'a Extensions,
+}
+
+impl<'a> AskFacts<'a> {
+    fn of(ask: &Ask, extensions: &'a Extensions) -> Self {
+        let terms = extensions.get(tags::QUEUE_TERMS);
+        let Some(document) = ask.document.as_deref().filter(|_| ask.mode == AskMode::CommitIf) else {
+            return Self {
+                needs: JobNeeds::asked(ask, extensions),
+                terms,
+                host: extensions.get(tags::VOLUME_HOST),
+                chips: extensions.get(tags::CONFINED_CHIPS).unwrap_or_default(),
+                group: extensions.get(tags::REPLICA_GROUP),
+                extensions,
+            };
+        };
+
+        let RunProfile { kind, needs } = RunProfile::of_run(document, extensions);
+        Self {
+            // Few providers need the entry points, so those read them from the document.
+            needs: JobNeeds { features: needs.features.0, entry_points: 0 },
+            terms,
+            host: needs.host,
+            chips: needs.confined_chips.unwrap_or_default(),
+            group: kind.replica_group(),
+            extensions,
+        }
+    }
 }
 
 /// Refuses a document that exceeds its need. Admission checks the need, but the run follows the document.
-/// Returns the features that the document needs.
-fn is_covered(need: &Need, document: &[u8]) -> Result<JobFeatures, Refusal> {
+/// Returns the profile to keep with the lease.
+fn checked_profile(need: &Need, document: &[u8], extensions: &Extensions) -> Result<RunProfile, Refusal> {
     match read_document(document) {
-        Ok(task) if need.covers(&task) && input_bytes(&task) <= need.input_bytes => Ok(task.features()),
+        Ok(task) if need.covers(&task) && input_bytes(&task) <= need.input_bytes => {
+            Ok(RunProfile::of_document(&task, extensions))
+        }
         Ok(_) => Err(refuse(ReasonCode::InvalidTask, "the task document exceeds the requirements sent with it")),
         Err(error) => Err(refuse(ReasonCode::InvalidTask, format!("cannot parse the task document: {error}"))),
     }
@@ -83,29 +112,42 @@ impl Provider {
             // competitors' offers.
             return;
         }
-        let needs = JobNeeds::asked(&ask, extensions);
-        let (attempt, terms) = (Attempt { task: ask.task, fence: ask.fence }, extensions.get(tags::QUEUE_TERMS));
-        if let Some(terms) = &terms {
+        let facts = AskFacts::of(&ask, extensions);
+        let attempt = Attempt { task: ask.task, fence: ask.fence };
+        if let Some(terms) = &facts.terms {
             self.note_load(from, terms);
         }
-        self.unlist_other_kind(from, ask.task, JobFeatures(needs.features).contains(JobFeatures::SPOT));
+        self.unlist_other_kind(from, ask.task, JobFeatures(facts.needs.features).contains(JobFeatures::SPOT));
         if ask.mode != AskMode::Quote {
             self.suspend_call(from, ask.task);
         }
-        let host = extensions.get(tags::VOLUME_HOST).or_else(|| ask.document.as_deref().and_then(host_of));
-        let group = extensions.get(tags::REPLICA_GROUP).or_else(|| ask.document.as_deref().and_then(group_of));
-        let confined = || Some(Confinement::of_document(ask.document.as_deref()?)?.chips);
-        let chips = extensions.get(tags::CONFINED_CHIPS).or_else(confined).unwrap_or_default();
-        self.answer(now, from, ask, AskFacts { needs, terms, host, chips, group }, rng, out);
+        self.answer(now, from, ask, facts, rng, out);
         self.resume_call(attempt);
     }
 
     /// Checks that a pool supports `features`.
     fn supports(&self, pool: &str, features: JobFeatures) -> Result<(), Refusal> {
+        // The driver differs by server class, which the origin has chosen from the catalogue.
+        let features = features.without(JobFeatures::CUDA_13);
         match features.without(self.job_features(pool)).without(JobFeatures::SPOT) {
             JobFeatures::NONE => Ok(()),
             missing => Err(refuse(ReasonCode::BackendUnsupported, unsupported(format_args!("pool {pool}"), missing))),
         }
+    }
+
+    /// Checks a task's document against its need, the pool and the buyer's funds, from which it takes the run's start.
+    fn accept_document(
+        &mut self,
+        buyer: MemberId,
+        (need, document): (&Need, &[u8]),
+        extensions: &Extensions,
+        (target, price): (&Target, u64),
+    ) -> Result<RunProfile, Refusal> {
+        let profile = checked_profile(need, document, extensions)?;
+        self.supports(&target.pool, profile.needs.features)?;
+        self.take_funds(buyer, (target, price), profile.needs.run_time(need))?;
+
+        Ok(profile)
     }
 
     /// Drops the targets whose pools lack a feature of the task. Fails if none is left.
@@ -131,7 +173,7 @@ impl Provider {
         now: Now,
         from: MemberId,
         mut ask: Ask,
-        AskFacts { needs, terms, host, chips, group }: AskFacts,
+        AskFacts { needs, terms, host, chips, group, extensions }: AskFacts<'_>,
         rng: &mut ChaCha8Rng,
         out: &mut Outbox,
     ) {
@@ -229,20 +271,16 @@ impl Provider {
                     self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
                     return;
                 };
-                let paid = |_| self.take_funds(from, (&fit.target, fit.price), (&ask.need, &document));
-                if let Err(refusal) = is_covered(&ask.need, &document).and_then(paid) {
-                    self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
-                    return;
+                let accepted = self.accept_document(from, (&ask.need, &document), extensions, (&fit.target, fit.price));
+                match accepted {
+                    Ok(profile) => {
+                        let task = LeasedTask { document, custodians: ask.custodians, profile };
+                        self.commit_fit(&wanted.claim, attempt, &ask.need, (fit, charging), task, rng, out);
+                    }
+                    Err(refusal) => {
+                        self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
+                    }
                 }
-                self.commit_fit(
-                    &wanted.claim,
-                    attempt,
-                    &ask.need,
-                    (fit, charging),
-                    (document, ask.custodians),
-                    rng,
-                    out,
-                );
             }
         }
     }
@@ -255,7 +293,7 @@ impl Provider {
         attempt: Attempt,
         need: &Need,
         (fit, charging): (Fit, Option<ChargingTerms>),
-        papers: (Bytes, Vec<MemberId>),
+        task: LeasedTask,
         rng: &mut ChaCha8Rng,
         out: &mut Outbox,
     ) {
@@ -265,11 +303,19 @@ impl Provider {
         self.note_taken(claim, slot, &fit.others, &share_of(&fit.quantity, 1 + fit.others.len() as u32));
         let Fit { target, others, quantity, price, spot, .. } = fit;
         let terms = Terms { target, others, quantity, price, charging, spot, span: claim.span };
-        self.commit(claim.now, claim.origin, attempt, need, slot, terms, papers, rng, out);
+        self.commit(claim.now, claim.origin, attempt, need, slot, terms, task, rng, out);
     }
 
     /// Handles an award: converts the hold into a lease, or checks the request again if the hold is gone.
-    pub fn award(&mut self, now: Now, from: MemberId, award: Award, rng: &mut ChaCha8Rng, out: &mut Outbox) {
+    pub fn award(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        award: Award,
+        extensions: &Extensions,
+        rng: &mut ChaCha8Rng,
+        out: &mut Outbox,
+    ) {
         if award.fence.epoch.member != from {
             return;
         }
@@ -286,18 +332,20 @@ impl Provider {
             self.decline(now, from, attempt, (mode, ROUNDS_MAX), refusal, (Vec::new(), None), out);
             return;
         }
-        let features = is_covered(&award.need, &award.document);
-        let is_spot = features.as_ref().is_ok_and(|features| features.contains(JobFeatures::SPOT));
-        let can_continue = features.as_ref().is_ok_and(|features| can_continue(from, *features, out));
-        let supported = features.and_then(|features| self.supports(&award.target.pool, features));
         let price = self.holds.get(&attempt).map(|hold| hold.offer.price_hour_micro);
         let price = price.max(award.limits.price_hour_micro_max).unwrap_or(0);
-        let paid = |()| self.take_funds(from, (&award.target, price), (&award.need, &award.document));
-        if let Err(refusal) = supported.and_then(paid) {
-            self.drop_hold(&attempt, false);
-            self.decline(now, from, attempt, (mode, ROUNDS_MAX), refusal, (Vec::new(), None), out);
-            return;
-        }
+        let accepted = self.accept_document(from, (&award.need, &award.document), extensions, (&award.target, price));
+        let profile = match accepted {
+            Ok(profile) => profile,
+            Err(refusal) => {
+                self.drop_hold(&attempt, false);
+                self.decline(now, from, attempt, (mode, ROUNDS_MAX), refusal, (Vec::new(), None), out);
+                return;
+            }
+        };
+        let is_spot = profile.needs.features.contains(JobFeatures::SPOT);
+        let can_continue = can_continue(from, profile.needs.features, out);
+
         // A hold is valid only for the need that was evaluated. A different need is checked as if there were no hold.
         let held =
             self.holds.get(&attempt).filter(|hold| hold.spot.is_some() == is_spot).is_some_and(|h| {
@@ -316,8 +364,8 @@ impl Provider {
                 spot: hold.spot,
                 span: hold.span,
             };
-            let papers = (award.document, award.custodians);
-            self.commit(now, from, attempt, &award.need, hold.slot, terms, papers, rng, out);
+            let task = LeasedTask { document: award.document, custodians: award.custodians, profile };
+            self.commit(now, from, attempt, &award.need, hold.slot, terms, task, rng, out);
             return;
         }
         if let Some(code) = self.supersede(now, from, attempt, out) {
@@ -338,16 +386,16 @@ impl Provider {
             can_continue,
             claim: self
                 .claim(now, from, award.task, &award.need, None)
-                .on_host(host_of(&award.document))
-                .in_group(group_of(&award.document))
+                .on_host(profile.needs.host)
+                .in_group(profile.kind.replica_group())
                 .with_spot(is_spot),
         };
         let picked = self.check(from, award.task, &award.need, mode).and_then(|()| self.pick(wanted, &targets, rng));
         match picked {
             Ok(fit) => {
-                let papers = (award.document, award.custodians);
+                let task = LeasedTask { document: award.document, custodians: award.custodians, profile };
                 let charging = self.charging_terms(now.wall, from, &award.need, &fit, out);
-                self.commit_fit(&wanted.claim, attempt, &award.need, (fit, charging), papers, rng, out);
+                self.commit_fit(&wanted.claim, attempt, &award.need, (fit, charging), task, rng, out);
             }
             Err(Refusal { reason: why, retry_ms, .. }) => {
                 let status = self.figures(&targets);

@@ -7,6 +7,7 @@ use super::charging::may_buyer_know_terms;
 use super::eviction::eviction_of;
 use super::lease::Lease;
 use super::{Due, Provider, random_id};
+use crate::admission::RunProfile;
 use crate::custody;
 use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::{Action, RunOrder};
@@ -49,6 +50,13 @@ pub(super) struct Terms {
     pub span: Span,
 }
 
+/// The task of a new lease.
+pub(super) struct LeasedTask {
+    pub document: Bytes,
+    pub custodians: Vec<MemberId>,
+    pub profile: RunProfile,
+}
+
 impl Provider {
     #[allow(clippy::too_many_arguments, reason = "the facts of one lease")]
     pub(super) fn commit(
@@ -59,7 +67,7 @@ impl Provider {
         need: &Need,
         slot: Slot,
         terms: Terms,
-        (document, custodians): (Bytes, Vec<MemberId>),
+        LeasedTask { document, custodians, profile }: LeasedTask,
         rng: &mut ChaCha8Rng,
         out: &mut Outbox,
     ) {
@@ -92,6 +100,7 @@ impl Provider {
         self.unlist(origin, attempt.task);
         let charging = terms.charging.filter(|_| may_buyer_know_terms(&record.custodians, out));
         let mut extensions = SpotTerms::tag(terms.spot, ChargingTerms::tag(charging.as_ref()));
+        extensions.set(tags::RUN_PROFILE, &profile);
         if let Some(booking) = &terms.span.booking {
             extensions.set(tags::BOOKING, booking);
         }

@@ -3,7 +3,6 @@
 
 use super::{Provider, Refusal};
 use crate::negotiation::cost::{RunTime, amount_in_words, price_of};
-use crate::negotiation::need::Need;
 use crate::negotiation::target::Target;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -34,13 +33,13 @@ impl Provider {
         &mut self,
         buyer: MemberId,
         (target, price_hour_micro): (&Target, u64),
-        (need, document): (&Need, &[u8]),
+        time: RunTime,
     ) -> Result<(), Refusal> {
         let Some((pool, _)) = self.capacity.find(target).filter(|_| self.buyer_funds.contains_key(&buyer)) else {
             return Ok(());
         };
         let currency = &self.capacity.pool(pool).price.currency;
-        let needed_micro = price_of(price_hour_micro, RunTime::read(need, document).start_ms());
+        let needed_micro = price_of(price_hour_micro, time.start_ms());
         self.check_funds(buyer, currency, needed_micro)?;
         if let Some(left) = self.buyer_funds.get_mut(&buyer).and_then(|funds| funds.get_mut(currency)) {
             *left -= needed_micro;

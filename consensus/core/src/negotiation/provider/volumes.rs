@@ -1,14 +1,17 @@
 //! The provider's part in lasting volumes: their admission and price, and the runs that use one.
 
 use super::Provider;
+use crate::admission::RunProfile;
+use crate::negotiation::document::read_document;
 use crate::negotiation::message::AskMode;
 use crate::negotiation::need::Need;
 use crate::negotiation::record::LeasePhase;
+use crate::negotiation::volumes::sites_of;
 use crate::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::resource::Quantity;
-use cpi::task::OnPartition;
+use cpi::task::{OnPartition, TaskDocument};
 
 /// A volume has no known end, so it gets the highest price of this many ms.
 const PRICED_MS: u64 = 31 * 86_400_000;
@@ -86,7 +89,11 @@ impl Provider {
     pub fn task_with_volume(&self, volume: TaskId) -> Option<TaskId> {
         let mut open = self.leases.iter().filter(|(_, lease)| lease.record.phase != LeasePhase::Ended);
         let (attempt, _) = open.find(|(_, lease)| {
-            crate::negotiation::volumes::sites(&lease.record.document).iter().any(|site| site.id == volume)
+            let document = &lease.record.document;
+            let has_volume = |task: TaskDocument| sites_of(&task).any(|site| site.id == volume);
+
+            RunProfile::of_run(document, &lease.extensions).needs.has_fixed_site
+                && read_document(document).is_ok_and(has_volume)
         })?;
         Some(attempt.task)
     }

@@ -43,7 +43,10 @@ fn submit_with_secret(net: &mut Net) -> Option<usize> {
 #[test]
 fn a_task_with_args_needs_custodians_that_can_read_it() {
     use crate::capability::{Capabilities, EXTENSIONS};
-    let tagged = |features| crate::negotiation::features::tag_task(features, Default::default());
+    let tagged = |features| {
+        let needs = crate::admission::TaskNeeds { features, ..Default::default() };
+        crate::negotiation::features::tag_task(&needs, Default::default())
+    };
     let earlier = Capabilities::default().with(EXTENSIONS);
     assert!(earlier.understands(&tagged(JobFeatures::SECRETS)) && !earlier.understands(&tagged(JobFeatures::ARGS)));
     assert!(Capabilities::current().understands(&tagged(JobFeatures::ARGS)));

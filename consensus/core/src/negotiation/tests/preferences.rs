@@ -2,6 +2,8 @@
 
 use super::net::Net;
 use super::{pool, submission, task, task_id};
+use crate::admission::{Admission, TaskKind};
+use crate::extension::{Extensions, tags};
 use crate::negotiation::*;
 use cpi::identifier::Cpi;
 use cpi::ids::MemberId;
@@ -143,11 +145,19 @@ fn a_spread_outlasts_the_origins_restart() {
 /// Submits small replicas of one service together. Returns how many each used server of node 1 then has, fewest first.
 fn add_replicas(net: &mut Net, numbers: std::ops::Range<u64>) -> Vec<usize> {
     for n in numbers {
-        let env = json!({ "SERVICE_VERSION": "qwen:1", "SERVICE_REPLICA": n.to_string() });
-        let document = json!({ "name": "qwen", "command": ["serve"], "resources": { "cpu": "1" }, "env": env });
+        let document = json!({
+            "name": format!("qwen-{n}"),
+            "command": ["serve"],
+            "resources": { "cpu": "1" },
+            "env": { "PORT": "29000", "SERVICE_VERSION": "qwen:1", "SERVICE_REPLICA": n.to_string() },
+        });
         let document = bytes::Bytes::from(document.to_string());
         let spec = read_document(&document).unwrap().spec;
-        net.feed(0, Input::Submit(Box::new(Submission { document, ..submission(n, &spec) })));
+        let submission = Submission { document, ..submission(n, &spec) };
+
+        let kind = TaskKind::Replica { service: "qwen".to_owned(), version: 1, has_own_network: false };
+        let admission = Admission { kind, ..Admission::of_submission(&submission, &Extensions::default()) };
+        net.feed_extended(0, Input::Submit(Box::new(submission)), Extensions::of(tags::ADMISSION, &admission));
     }
     net.settle();
 

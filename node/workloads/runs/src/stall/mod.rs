@@ -11,6 +11,7 @@ use crate::logs::size;
 use adapter_contract::contract::{Adapter, AdapterError, RunKey};
 use adapter_files::log::{Part, STREAMS};
 use clock::{Finding, SilenceClock};
+use consensus_core::admission::RunKind;
 use consensus_core::negotiation::HostInput;
 use consensus_gang::internal::{EndCause, Verdict};
 use cpi::reason::{Reason, ReasonCode};
@@ -71,9 +72,9 @@ impl StallWatch {
     }
 }
 
-/// Servers, such as the replicas of a service, and workspaces are silent whenever nobody uses them.
-fn is_watched(spec: &TaskDocument) -> bool {
-    let may_idle = spec.env.contains_key("PORT") || spec.job.lasting_volumes.iter().any(|volume| volume.home);
+/// The replicas of a service and runs with a lasting home, such as workspaces, are silent whenever nobody uses them.
+fn is_watched(kind: RunKind, spec: &TaskDocument) -> bool {
+    let may_idle = matches!(kind, RunKind::Replica { .. }) || spec.job.lasting_volumes.iter().any(|volume| volume.home);
     is_expected_to_write(spec) || !may_idle
 }
 
@@ -131,7 +132,7 @@ impl RunExecutor {
         let now = Instant::now();
         for (key, job) in &mut self.jobs {
             let watch = &mut job.stall;
-            if job.phase != Phase::Running || job.cancel || !is_watched(&job.spec) {
+            if job.phase != Phase::Running || job.cancel || !is_watched(job.kind, &job.spec) {
                 if let Some(clock) = &mut watch.clock {
                     clock.pause();
                 }

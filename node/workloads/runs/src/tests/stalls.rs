@@ -1,6 +1,7 @@
 //! Runs that stop logging.
 
 use super::*;
+use consensus_core::admission::RunKind;
 use consensus_core::negotiation::HostInput;
 use tokio::time::{Instant, sleep};
 
@@ -41,11 +42,15 @@ async fn a_silent_run_is_reported_and_then_stopped_but_frozen_time_does_not_coun
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_timeout_a_job_is_only_reported_and_a_server_is_not() {
+async fn without_a_timeout_a_job_is_only_reported_and_a_replica_is_not() {
     let region = Region::new();
     let mut inputs = region.backends.report_fetches();
-    let job = hang(&region, 1, "", DAY_MS).await;
-    hang(&region, 2, r#","env":{"PORT":"8000"}"#, DAY_MS).await;
+    let replica = lease(2, "{}").key;
+    let kind = RunKind::Replica { group: 1, has_own_network: false };
+    region.backends.read_kinds_with(move |run| (run == replica).then_some(kind));
+
+    let job = hang(&region, 1, r#","env":{"PORT":"8000"}"#, DAY_MS).await;
+    hang(&region, 2, "", DAY_MS).await;
     sleep(MINUTE * 70).await;
 
     let inputs = drain(&mut inputs);

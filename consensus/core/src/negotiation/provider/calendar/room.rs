@@ -2,6 +2,7 @@
 
 use super::review::is_useful;
 use super::{Place, Reservation, Span, Turn, Way};
+use crate::admission::ReplicaGroup;
 use crate::negotiation::amount::{elapsed_in_words, in_words_for};
 use crate::negotiation::capacity::{Placement, Seat, Slot};
 use crate::negotiation::cause::Cause;
@@ -9,7 +10,6 @@ use crate::negotiation::need::Need;
 use crate::negotiation::provider::lease::Lease;
 use crate::negotiation::provider::{Provider, Refusal};
 use crate::negotiation::queueing::QueueTerms;
-use crate::negotiation::replicas::ReplicaGroup;
 use crate::negotiation::volumes::HostKey;
 use crate::time::{Monotonic, Now};
 use cpi::ids::{MemberId, TaskId};

@@ -1,6 +1,7 @@
 //! When the present allocations end, at the latest and most likely, and when servers therefore become free.
 
 use super::{Place, Way};
+use crate::admission::{ReplicaGroup, RunProfile};
 use crate::extension::{Extensions, tags};
 use crate::negotiation::amount::share_of;
 use crate::negotiation::capacity::{ChipSet, Seat, Slot};
@@ -10,7 +11,6 @@ use crate::negotiation::need::Need;
 use crate::negotiation::provider::Provider;
 use crate::negotiation::provider::lease::Lease;
 use crate::negotiation::queueing::QueueTerms;
-use crate::negotiation::replicas::{ReplicaGroup, group_of};
 use crate::negotiation::share::cost;
 use crate::negotiation::target::Target;
 use crate::time::{Monotonic, Now, Timestamp};
@@ -45,7 +45,7 @@ pub struct Span {
 
 impl Span {
     pub(super) fn of(need: &Need, terms: Option<&QueueTerms>, is_local: bool) -> Self {
-        let stop_ms = terms.map_or_else(|| RunTime::read(need, &[]).stop_ms, |terms| terms.stop_ms);
+        let stop_ms = terms.map_or_else(|| RunTime::by_default(need).stop_ms, |terms| terms.stop_ms);
         Self {
             lead_ms: START_MS + if is_local { 0 } else { need.input_bytes / INPUT_BYTES_PER_MS },
             limit_ms: need.max_runtime_ms.saturating_add(stop_ms),
@@ -70,7 +70,7 @@ impl Span {
             likely_ms: limit_ms / 2,
             is_preemptible: false,
             booking: extensions.get(tags::BOOKING),
-            group: group_of(document),
+            group: RunProfile::of_run(document, extensions).kind.replica_group(),
         }
     }
 

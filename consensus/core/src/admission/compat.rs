@@ -1,0 +1,289 @@
+//! Derives the record of a task that has none: an earlier release admitted it, or a released function submitted it.
+//!
+//! This is the only code that infers a kind from a document. It requires every mark that an earlier release gave to
+//! tasks of that kind, because a user's task may have some of them by chance.
+
+use super::{Admission, RunKind, RunProfile, TaskKind, TaskNeeds, TaskOwner, TaskRestrictions};
+use crate::extension::{Extensions, tags};
+use crate::legacy::split_owner;
+use crate::negotiation::recovery::UNVERIFIED_OWNER;
+use crate::negotiation::volumes::host_key;
+use crate::negotiation::{Need, RunTime, Submission, TaskRecord, read_document};
+use cpi::task::job::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, EnvironmentStage, JobFeatures};
+use cpi::task::{Durability, TaskDocument};
+
+/// Begins the idempotency key of every replica.
+const REPLICA_KEY_PREFIX: &str = "service:";
+/// `SERVICE:VERSION`, unless the service's document sets it.
+const VERSION_VARIABLE: &str = "SERVICE_VERSION";
+const OWN_NETWORK_VARIABLE: &str = "SERVICE_OWN_NETWORK";
+
+/// What is known of a task without a record.
+struct Evidence<'a> {
+    principal: &'a str,
+    idempotency_key: Option<&'a str>,
+    document: &'a [u8],
+    need: &'a Need,
+    is_pinned: bool,
+    extensions: &'a Extensions,
+}
+
+impl Admission {
+    /// The record in a task's `extensions`, or else the one that its stored form implies.
+    pub fn of_task(task: &TaskRecord, extensions: &Extensions) -> Self {
+        if let Some(admission) = extensions.get(tags::ADMISSION) {
+            return admission;
+        }
+
+        let evidence = Evidence {
+            principal: &task.principal,
+            idempotency_key: task.idempotency_key.as_deref(),
+            document: &task.document,
+            need: &task.need,
+            is_pinned: extensions.get(tags::PIN).is_some(),
+            extensions,
+        };
+        evidence.admission()
+    }
+
+    /// Like [`Self::of_task`], for a task that is being submitted.
+    pub(crate) fn of_submission(submission: &Submission, extensions: &Extensions) -> Self {
+        if let Some(admission) = extensions.get(tags::ADMISSION) {
+            return admission;
+        }
+
+        let evidence = Evidence {
+            principal: &submission.principal,
+            idempotency_key: submission.idempotency_key.as_deref(),
+            document: &submission.document,
+            need: &submission.need,
+            is_pinned: submission.scores.pin().is_some(),
+            extensions,
+        };
+        evidence.admission()
+    }
+}
+
+impl RunProfile {
+    /// The profile in the `extensions` of an ask or a lease, or else the one that its document implies.
+    pub fn of_run(document: &[u8], extensions: &Extensions) -> Self {
+        let implied = || read_document(document).map(|task| Self::of_document(&task, extensions)).unwrap_or_default();
+        extensions.get(tags::RUN_PROFILE).unwrap_or_else(implied)
+    }
+
+    /// The profile of a parsed document. Only its kind is taken from `extensions`.
+    pub(crate) fn of_document(task: &TaskDocument, extensions: &Extensions) -> Self {
+        let kind = extensions.get(tags::RUN_PROFILE).map_or_else(|| RunKind::implied_by(task), |sent| sent.kind);
+        Self { kind, needs: TaskNeeds::of(task) }
+    }
+}
+
+impl RunKind {
+    /// The kind of a run whose lease has no profile.
+    pub fn implied_by(task: &TaskDocument) -> Self {
+        let mut kind = Self::from(&kind_of(task));
+
+        // Earlier releases group replicas by this variable, whoever has set it.
+        if let (Self::Replica { group, .. }, Some(version)) = (&mut kind, task.env.get(VERSION_VARIABLE)) {
+            *group = host_key(version);
+        }
+        kind
+    }
+}
+
+impl TaskOwner {
+    pub(crate) fn of_principal(principal: &str) -> Self {
+        let (user, project) = split_owner(principal);
+        Self { project: project.to_owned(), user: user.to_owned() }
+    }
+}
+
+impl TaskNeeds {
+    /// Those of a document that comes without a record. `None` stands for one that cannot be parsed.
+    pub(crate) fn implied_by(task: Option<&TaskDocument>, need: &Need) -> Self {
+        let mut needs = task.map(Self::of).unwrap_or_default();
+
+        // A caller of a released function may pass a need whose chips the document lacks.
+        let decides_stop = |task: &TaskDocument| {
+            task.job.grace_period.is_some() || task.job.checkpoint.is_some() || !task.job.uploads.is_empty()
+        };
+        if !task.is_some_and(decides_stop) {
+            needs.stop_ms = RunTime::by_default(need).stop_ms;
+        }
+        needs
+    }
+}
+
+impl Evidence<'_> {
+    fn admission(&self) -> Admission {
+        let task = read_document(self.document).ok();
+        let needs = TaskNeeds::implied_by(task.as_ref(), self.need);
+
+        let kind = match task.as_ref().map(kind_of).unwrap_or_default() {
+            TaskKind::Replica { .. } if !self.may_be_replica() => TaskKind::Batch,
+            TaskKind::Batch if self.is_probe(&needs) => TaskKind::Probe,
+            kind => kind,
+        };
+
+        let (residency, classifications) = self.extensions.get(tags::INHERITED_RESTRICTIONS).unwrap_or_default();
+        let custody_residency = self.extensions.get(tags::CUSTODY_RESIDENCY);
+        let restrictions = TaskRestrictions { residency, classifications, custody_residency };
+
+        Admission { kind, owner: TaskOwner::of_principal(self.principal), needs, restrictions, quote: None }
+    }
+
+    /// A task that was recovered from its lease has lost its key, but may have the lease's profile.
+    fn may_be_replica(&self) -> bool {
+        if let Some(profile) = self.extensions.get(tags::RUN_PROFILE) {
+            return profile.kind.replica_group().is_some();
+        }
+
+        let has_key = self.idempotency_key.is_some_and(|key| key.starts_with(REPLICA_KEY_PREFIX));
+        has_key || self.principal == UNVERIFIED_OWNER
+    }
+
+    /// Only a probe has a pin that its document does not explain.
+    fn is_probe(&self, needs: &TaskNeeds) -> bool {
+        let has_files =
+            needs.features.contains(JobFeatures::LASTING_VOLUMES) || needs.features.contains(JobFeatures::DATASETS);
+        self.is_pinned && needs.pin.is_none() && needs.booking.is_none() && !has_files
+    }
+}
+
+fn kind_of(task: &TaskDocument) -> TaskKind {
+    let resolved = task.job.environment.as_ref().and_then(|environment| environment.resolved.as_ref());
+    if resolved.is_some_and(|resolved| resolved.stage == EnvironmentStage::Building) {
+        return TaskKind::Build;
+    }
+
+    as_workspace(task)
+        .or_else(|| as_element(task))
+        .or_else(|| as_replica(task))
+        .or_else(|| as_volume_copy(task))
+        .unwrap_or_default()
+}
+
+/// A workspace's name is reserved for the tasks that have its home.
+fn as_workspace(task: &TaskDocument) -> Option<TaskKind> {
+    let mut homes = task.job.lasting_volumes.iter().filter(|volume| volume.home);
+    let has_own_home = homes.any(|volume| volume.name.strip_suffix("-home") == Some(task.name.as_str()));
+
+    has_own_home.then(|| TaskKind::Workspace { name: task.name.clone() })
+}
+
+/// Users cannot set these variables.
+fn as_element(task: &TaskDocument) -> Option<TaskKind> {
+    let array = task.env.get(ARRAY_ID_VARIABLE)?.parse().ok()?;
+    let index = task.env.get(ARRAY_INDEX_VARIABLE)?.parse().ok()?;
+
+    Some(TaskKind::Element { array, index })
+}
+
+/// The replicas of release 0.3.0 have no variable with their number, so that is not required.
+fn as_replica(task: &TaskDocument) -> Option<TaskKind> {
+    let label = task.env.get(VERSION_VARIABLE)?;
+    let (service, number) = task.name.rsplit_once('-')?;
+
+    let has_marks = number.parse::<u32>().is_ok()
+        && task.env.contains_key("PORT")
+        && task.placement.spread.is_some()
+        && task.durability == Some(Durability::Local);
+    let version = label.rsplit_once(':').and_then(|(_, version)| version.parse().ok());
+
+    has_marks.then(|| TaskKind::Replica {
+        service: service.to_owned(),
+        version: version.unwrap_or(0),
+        has_own_network: task.env.contains_key(OWN_NETWORK_VARIABLE),
+    })
+}
+
+/// These tasks are named after their only volume, and write or read one dataset.
+fn as_volume_copy(task: &TaskDocument) -> Option<TaskKind> {
+    let [volume] = task.job.lasting_volumes.as_slice() else { return None };
+    let action = task.name.strip_suffix(volume.name.as_str()).filter(|_| volume.path == "volume")?;
+
+    match action {
+        "snapshot-" if task.job.dataset_outputs.len() == 1 => Some(TaskKind::Snapshot),
+        "restore-" if task.job.datasets.len() == 1 => Some(TaskKind::Restore),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::time::Timestamp;
+    use cpi::dictionary::Dictionary;
+    use cpi::ids::TaskId;
+    use serde_json::{Value, json};
+
+    fn record(document: &Value, key: Option<&str>) -> TaskRecord {
+        let document = bytes::Bytes::from(document.to_string());
+        let need = Need::of(&read_document(&document).unwrap().spec, &Dictionary::first());
+
+        TaskRecord {
+            task: TaskId([1; 16]),
+            principal: "ada/vision".to_owned(),
+            idempotency_key: key.map(str::to_owned),
+            document,
+            need,
+            submitted: Timestamp(1),
+        }
+    }
+
+    fn kind(document: &Value, key: Option<&str>) -> TaskKind {
+        Admission::of_task(&record(document, key), &Extensions::default()).kind
+    }
+
+    fn replica() -> Value {
+        json!({
+            "name": "qwen-7",
+            "command": ["serve"],
+            "env": { "PORT": "29000", "SERVICE_REPLICA": "7", "SERVICE_VERSION": "qwen:3" },
+            "placement": { "spread": "SERVICE_VERSION" },
+            "durability": "local",
+        })
+    }
+
+    #[test]
+    fn an_older_replica_needs_all_its_marks() {
+        let key = Some("service:1:7");
+        let expected = TaskKind::Replica { service: "qwen".to_owned(), version: 3, has_own_network: false };
+        assert_eq!(kind(&replica(), key), expected);
+        assert_eq!(kind(&replica(), None), TaskKind::Batch);
+
+        for field in ["env", "placement", "durability"] {
+            let mut document = replica();
+            document.as_object_mut().unwrap().remove(field);
+            assert_eq!(kind(&document, key), TaskKind::Batch, "without {field}");
+        }
+    }
+
+    #[test]
+    fn replicas_of_older_and_newer_origins_share_a_group() {
+        let task = record(&replica(), Some("service:1:7"));
+        let admission = Admission::of_task(&task, &Extensions::default());
+
+        assert_eq!(RunProfile::of_run(&task.document, &Extensions::default()).kind, RunProfile::from(&admission).kind);
+    }
+
+    #[test]
+    fn a_sent_profile_overrides_the_marks() {
+        let task = read_document(replica().to_string().as_bytes()).unwrap();
+        let sent = Extensions::of(tags::RUN_PROFILE, &RunProfile::default());
+
+        assert_eq!(RunProfile::of_document(&task, &sent).kind, RunKind::Batch);
+    }
+
+    #[test]
+    fn an_older_task_keeps_its_owner_and_restrictions_and_has_no_ceiling() {
+        let task = record(&json!({ "name": "t", "command": ["x"], "env": { "SERVICE_VERSION": "1.4" } }), None);
+        let inherited = (vec!["CN".to_owned()], vec!["secret".to_owned()]);
+        let admission = Admission::of_task(&task, &Extensions::of(tags::INHERITED_RESTRICTIONS, &inherited));
+
+        assert_eq!(admission.kind, TaskKind::Batch);
+        assert_eq!(admission.owner, TaskOwner { project: "vision".to_owned(), user: "ada".to_owned() });
+        assert_eq!((admission.restrictions.residency, admission.restrictions.classifications), inherited);
+        assert_eq!(admission.quote, None);
+    }
+}

@@ -1,0 +1,61 @@
+//! The part of a task's record that its provider may know.
+
+use super::{Admission, TaskKind, TaskNeeds};
+use crate::negotiation::volumes::host_key;
+use serde::{Deserialize, Serialize};
+
+/// The hashed name and version of a service. A provider keeps the replicas of one group on several servers.
+pub type ReplicaGroup = u64;
+
+/// The kinds of tasks that a provider treats differently. Variants are only appended.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RunKind {
+    /// Any other task. A provider that recognised a probe could favour it.
+    #[default]
+    Batch,
+    Replica {
+        group: ReplicaGroup,
+        has_own_network: bool,
+    },
+    Workspace,
+    Snapshot,
+}
+
+impl RunKind {
+    pub(crate) fn replica_group(self) -> Option<ReplicaGroup> {
+        match self {
+            Self::Replica { group, .. } => Some(group),
+            _ => None,
+        }
+    }
+}
+
+impl From<&TaskKind> for RunKind {
+    fn from(kind: &TaskKind) -> Self {
+        match kind {
+            TaskKind::Replica { service, version, has_own_network } => {
+                Self::Replica { group: host_key(&format!("{service}:{version}")), has_own_network: *has_own_network }
+            }
+            TaskKind::Workspace { .. } => Self::Workspace,
+            TaskKind::Snapshot => Self::Snapshot,
+            TaskKind::Batch | TaskKind::Element { .. } | TaskKind::Build | TaskKind::Probe | TaskKind::Restore => {
+                Self::Batch
+            }
+        }
+    }
+}
+
+/// What a provider knows of a run's task. It is sent with the task's document, and kept with the lease.
+///
+/// A provider trusts the sent `needs` only to select servers. Those of a lease come from its own reading of the document.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunProfile {
+    pub kind: RunKind,
+    pub needs: TaskNeeds,
+}
+
+impl From<&Admission> for RunProfile {
+    fn from(admission: &Admission) -> Self {
+        Self { kind: RunKind::from(&admission.kind), needs: admission.needs.clone() }
+    }
+}
