@@ -41,6 +41,8 @@ OLD_COMMIT ?= $(shell cat tests/released/last-release)
 # make marathon
 MARATHON_SITES ?= workers slurm
 MARATHON_SEEDS ?= 1 2 3
+# make trial-libraries: LIBRARIES selects programs, as in LIBRARIES="optuna megatron"
+LIBRARIES_ENV ?= $(CARGO_TARGET_DIR)/libraries
 # make focus
 PYTHON ?= python3.12
 PYTORCH ?= $(CARGO_TARGET_DIR)/pytorch
@@ -154,7 +156,7 @@ LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh tests/packages/windows/run.sh \
 	$(wildcard scripts/backends/kubelet/*.sh) \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh scripts/ring.sh scripts/ci/busy.sh scripts/deny.sh scripts/syft.sh
-LINTED_PYTHON := tests/marathon tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py tests/counterparts/chat tests/packages/helm
+LINTED_PYTHON := node/workloads/tasks/src/service/environments/build tests/marathon tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py scripts/compare-environments.py tests/counterparts/chat tests/packages/helm
 
 quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
@@ -178,10 +180,14 @@ check-scripts:
 	modules=$$($(NPM))/node_modules && cd tests/counterparts/oidc && NODE_PATH=$$modules $$modules/.bin/eslint .
 	tools=$$(scripts/python.sh) && $$tools/ruff check --no-cache $(LINTED_PYTHON) \
 		&& $$tools/mypy --strict --ignore-missing-imports --cache-dir=/dev/null sdk/python/src examples tests/marathon \
-		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ tests/machines scripts/backends/kubelet scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py tests/packages/helm
+		&& $$tools/mypy --strict --cache-dir=/dev/null --exclude /test_ tests/machines scripts/backends/kubelet scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py scripts/compare-environments.py tests/packages/helm
 	python3 -B -m unittest discover scripts/ci
 check-portal:
 	cd portal && npm run typecheck && npx eslint .
+
+.PHONY: compare-environments
+compare-environments: ## builds each checkout in PROJECTS=FOLDER with the current context, and compares it with its tool run by hand
+	scripts/compare-environments.py "$(PROJECTS)" $(RUN_OPTIONS)
 
 api-check: setup ## rustdoc's lints, and that every public Rust item is as released, or listed as new
 	python3 -B scripts/api/test_check.py
@@ -307,6 +313,10 @@ mix-overspend: build ## shows that the mix finds a hard limit that is exceeded, 
 	@scripts/setup.sh mix
 	$(BIN)/soak --mix --plant-overspending --regions 2 --events restart --output $(CARGO_TARGET_DIR)/soak
 
+mix-overcharge: build ## shows that the mix finds a task that is charged more than its quote, by planting one (needs root)
+	@scripts/setup.sh mix
+	$(BIN)/soak --mix --plant-overcharge --regions 2 --events restart --output $(CARGO_TARGET_DIR)/soak
+
 upgrade-test: build ## a rolling upgrade from the last release under load (OLD_COMMIT=151be17, or OLD=path/to/causeway)
 	old=$$($(if $(OLD),realpath -e -- "$(OLD)",scripts/old-release.sh $(OLD_COMMIT))) \
 		&& CAUSEWAY_OLD=$$old $(CARGO) test --workspace --test e2e -- --ignored --nocapture upgrade:: billing::
@@ -353,6 +363,17 @@ marathon: build $(PYTORCH)/bin/torchrun ## torchrun through 20 disruptions, on w
 	for site in $(MARATHON_SITES); do for seed in $(MARATHON_SEEDS); do \
 		$(MARATHON) --site $$site --seed $$seed --program torchrun --pytorch "$(PYTORCH)" $$(test $$site != workers || echo --recovery 60) || exit; \
 	done; done
+
+.PHONY: trial-libraries
+trial-libraries: build $(LIBRARIES_ENV)/bin/snakemake ## kill Transformers, Orbax, Optuna and Snakemake, and share a folder, on workers and on Slurm (needs root and micromamba; docs/internals/trials.md)
+	@scripts/setup.sh test
+	for site in $(MARATHON_SITES); do \
+		python3 -B tests/marathon/run_libraries.py --programs $(BIN) --environment "$(LIBRARIES_ENV)" --site $$site --seed $(SEED) $(if $(LIBRARIES),--only $(LIBRARIES)) || exit; \
+	done
+
+$(LIBRARIES_ENV)/bin/snakemake:
+	micromamba create --yes --quiet --prefix "$(LIBRARIES_ENV)" --override-channels --channel conda-forge python=3.12 pip pytorch-cpu
+	"$(LIBRARIES_ENV)/bin/python" -m pip install --quiet transformers accelerate jax orbax-checkpoint optuna megatron-core snakemake
 
 wheel: ## a wheel with the Python SDK and a client-only `causeway`, in dist/ (TARGET and other options: scripts/wheel.sh)
 	@CARGO="$(CARGO)" scripts/wheel.sh

@@ -33,6 +33,7 @@ class Task:
     def __init__(self, name: str, origin: Region, site: Site, steps: int = 0) -> None:
         self.origin = origin
         self.site = site
+        self.ranks = site.ranks
         self.folder = site.folder / name
         shutil.copytree(Path(__file__).with_name("job"), self.folder)
 
@@ -56,10 +57,13 @@ class Task:
         if "hang" in site.planned and not steps:
             document["stall_timeout"] = "2m" if site.pytorch else "1m"
 
+        self.submit(document | site.task_fields())
+
+    def submit(self, document: dict[str, Any]) -> None:
         file = self.folder / "task.json"
-        file.write_text(json.dumps(document | site.task_fields()))
+        file.write_text(json.dumps(document))
         wait_for("the site's pool to be on sale", self.is_pool_on_sale)
-        self.id = origin.run("task", "run", file, "-o", "name").strip()
+        self.id = self.origin.run("task", "run", file, "-o", "name").strip()
 
     def is_pool_on_sale(self) -> bool:
         pools = self.origin.json("pool", "list")["items"]
@@ -115,6 +119,6 @@ class Task:
         self.origin.run("task", "artifacts", self.id, "--output", self.folder)
 
         files = sorted(self.folder.glob("result/rank-*.json"))
-        if len(files) != self.site.ranks:
+        if len(files) != self.ranks:
             raise Failure(f"only these ranks returned outputs: {[file.name for file in files]}")
         return [json.loads(file.read_text()) for file in files]

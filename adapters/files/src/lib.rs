@@ -36,6 +36,9 @@ pub mod registry;
 pub mod remote;
 #[doc(hidden)]
 #[cfg(target_os = "linux")]
+pub mod shared;
+#[doc(hidden)]
+#[cfg(target_os = "linux")]
 pub mod space;
 #[cfg(target_os = "linux")]
 pub mod start;

@@ -171,8 +171,11 @@ impl Adapter for PluginAdapter {
     fn job_features(&self) -> JobFeatures {
         let own = self.unit.jobs().map_or(JobFeatures::NONE, |jobs| jobs.features);
         match self.unit.runners() {
-            // The runner provides the rest, but only the platform can keep a volume.
-            Some(link) => link.gateway.job_features().with(JobFeatures(own.0 & JobFeatures::LASTING_VOLUMES.0)),
+            // The runner provides the rest, but only the platform has storage.
+            Some(link) => {
+                let of_platform = JobFeatures::LASTING_VOLUMES.with(JobFeatures::SHARED_FOLDER);
+                link.gateway.job_features().with(JobFeatures(own.0 & of_platform.0))
+            }
             None => own,
         }
     }
@@ -225,6 +228,7 @@ impl Adapter for PluginAdapter {
         if !lacking.is_empty() {
             return Err(AdapterError::unsupported(&format!("use {}", lacking.join(", "))));
         }
+        adapter_contract::internal::check_shared_folder(&request, self.job_features())?;
         if !can.gangs {
             on_one_server(&request)?;
         }

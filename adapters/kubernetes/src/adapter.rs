@@ -183,7 +183,11 @@ impl Adapter for KubernetesAdapter {
     }
 
     fn job_features(&self) -> JobFeatures {
-        if self.inner.lasting_config().is_some() { JobFeatures::LASTING_VOLUMES } else { JobFeatures::NONE }
+        match self.inner.lasting_config() {
+            Some(config) if config.shared => JobFeatures::LASTING_VOLUMES.with(JobFeatures::SHARED_FOLDER),
+            Some(_) => JobFeatures::LASTING_VOLUMES,
+            None => JobFeatures::NONE,
+        }
     }
 
     async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {

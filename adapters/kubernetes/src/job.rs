@@ -207,6 +207,7 @@ pub(super) fn job(request: &RunRequest, context: &JobContext<'_>) -> Result<RunO
     let mut job = convert(context, "submit", source, device)?;
     let template = &mut job["spec"]["template"];
     crate::lasting::mount(&mut template["spec"], request);
+    crate::shared::mount(&mut template["spec"], request);
     let claim_template = pod::complete_run(template, context, request, device)?;
     if config.finished_ttl_ms > 0 && job["spec"]["ttlSecondsAfterFinished"].is_null() {
         job["spec"]["ttlSecondsAfterFinished"] = json!(config.finished_ttl_ms.div_ceil(1000).min(SECONDS_MAX));

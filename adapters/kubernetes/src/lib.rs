@@ -37,6 +37,7 @@ mod quantity;
 mod quota;
 mod runs;
 mod servers;
+mod shared;
 mod state_rules;
 mod tag;
 mod timeouts;

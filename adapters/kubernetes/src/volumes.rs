@@ -78,8 +78,10 @@ impl Inner {
         }
     }
 
-    /// Creates a run's claims on versions without generic ephemeral volumes. Existing claims are kept.
+    /// Creates the claim of a run's shared folder and, on versions without generic ephemeral volumes, those of its
+    /// volumes. Existing claims are kept.
     pub async fn create_claims(&self, request: &RunRequest) -> Result<(), AdapterError> {
+        self.create_shared_claim(request).await?;
         if request.volumes.is_empty() || self.config.volumes.is_none() {
             return Ok(());
         }

@@ -88,6 +88,9 @@ pub struct LocalOptions {
     /// Set outside the node's process.
     #[doc(hidden)]
     pub plugin_mounts: Option<PluginMounts>,
+    /// A folder that all workers of a pool have in common, for tasks' shared folders.
+    #[doc(hidden)]
+    pub shared_dir: Option<PathBuf>,
 }
 
 impl LocalOptions {

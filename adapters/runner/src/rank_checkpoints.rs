@@ -9,6 +9,7 @@ use crate::{is_token, proto};
 use adapter_contract::chunks::CHUNKS_VARIABLE;
 use adapter_contract::contract::{AdapterError, RunKey, RunState};
 use adapter_contract::gang::RankCheckpoint;
+use adapter_contract::internal::{SHARED_FOLDER_VARIABLE, shares_checkpoint};
 use adapter_contract::job::CheckpointFound;
 use adapter_contract::run_key::key_of;
 use adapter_contract::sync::lock;
@@ -106,7 +107,9 @@ impl Inner {
 
         // Held throughout, so that two callers do not write the combined file at once.
         let mut progress = lock(&progress);
-        if let Err(error) = note_restored(&record.request, &folder.0) {
+        // Rank 0 alone saves a shared checkpoint, whoever saved the restored one.
+        let is_shared = shares_checkpoint(record.request.env.get(SHARED_FOLDER_VARIABLE), &record.options);
+        if !is_shared && let Err(error) = note_restored(&record.request, &folder.0) {
             tracing::warn!(task_id = %key.task, %error, "failed to read which ranks saved the restored checkpoint");
         }
         progress.keep_in(&folder.0);

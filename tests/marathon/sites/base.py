@@ -30,6 +30,8 @@ class Site(ABC):
     isolated = True
     ranks = 3
     disruptions: tuple[str, ...] = DISRUPTIONS
+    # An existing folder that all servers get as their shared file system.
+    shared: Path | None = None
     # The longest wait for the job to make progress again.
     recovery_timeout_s = 600
 

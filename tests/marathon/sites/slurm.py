@@ -50,6 +50,9 @@ class Slurm(Site):
         scratch.mkdir()
         scratch.chmod(0o1777)
         cluster = ["--url", f"http://{REST}", "--user", USER, "--pool", "train", "--set", f"run_dir={scratch}"]
+        if self.shared:
+            shutil.chown(self.shared, USER)
+            cluster += ["--set", f"volumes_dir={self.shared}"]
         self.provider.run("adapter", "add", "slurm", *cluster, "--advertise", HEAD, *PRICE)
 
     def stop(self) -> None:

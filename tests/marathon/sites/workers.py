@@ -74,7 +74,8 @@ class Workers(Site):
         if "registry" in self.planned:
             readable.append("/usr")
             engine = f'image_engine = "{self.registry.engine(machine.name)}"\n'
-        return f"readable = {json.dumps(readable)}\n{engine}" if readable else ""
+        shared = f'shared_dir = "{self.shared}"\n' if self.shared else ""
+        return (f"readable = {json.dumps(readable)}\n{engine}" if readable else "") + shared
 
     def boot(self, machine: Machine) -> None:
         machine.connect()

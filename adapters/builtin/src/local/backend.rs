@@ -28,6 +28,7 @@ struct Config {
     readable: Vec<PathBuf>,
     #[serde(default)]
     mountable: Vec<PathBuf>,
+    shared_dir: Option<PathBuf>,
     cache_bytes: Option<u64>,
     #[serde(default)]
     isolation_required: bool,
@@ -85,6 +86,8 @@ impl Backend for LocalBackend {
                     "description": "Paths that runs may read beyond the usual ones." },
                 "mountable": { "type": "array", "items": { "type": "string" },
                     "description": "Folders whose contents the node may mount into a run, such as a shared file system." },
+                "shared_dir": { "type": "string",
+                    "description": "An existing folder on a file system that all workers of the pool share. It holds tasks' shared folders." },
                 "cache_bytes": { "type": "integer", "minimum": 0,
                     "description": "The size of the cache of datasets. Default: half of the disk." },
                 "isolation_required": { "type": "boolean", "default": false },
@@ -138,6 +141,10 @@ impl LocalBackend {
         let mut options = LocalOptions::default();
         options.networks = networks;
         options.plugin_mounts = Some(PluginMounts { mountable: config.mountable, cache_bytes: config.cache_bytes });
+        if let Some(path) = config.shared_dir.as_ref().filter(|path| !path.is_absolute()) {
+            return Err(wrong(format!("shared_dir: {} is not an absolute path", path.display())));
+        }
+        options.shared_dir = config.shared_dir;
         options.accelerators.detect = config.detect_chips.unwrap_or(true);
         options.accelerators.models = config.chip_models;
         options.accelerators.tools_dir = config.chip_tools_dir;

@@ -6,7 +6,7 @@ use super::folder::{Notice, NoticeState, RunFolder, RunRecord};
 use super::group::Controllers;
 use super::launcher::Launcher;
 use super::pids::{Descent, RunPids};
-use super::prepare::{disk_error, fill, remove_tree};
+use super::prepare::{Sources, disk_error, fill, remove_tree};
 use super::supervisor::LaunchHello;
 use super::uids::UidPool;
 use super::{clock, folder};
@@ -275,10 +275,12 @@ impl Runs {
         let _claim = self.space.admit(&draft, &request, &options)?;
         let staged = self.resume.staged(&request.key);
         let network = self.launcher.network_of(&request.pool);
-        let made = fill(&draft, &staged, request, options, uid, grant, network).and_then(|()| {
+        let sources = Sources { staged: &staged, shared_dir: self.launcher.options.shared_dir.as_deref() };
+        let made = fill(&draft, sources, request, options, uid, grant, network).and_then(|()| {
             std::fs::rename(&draft, self.folder(name).0).map_err(|error| disk_error("the run's folder", &error))
         });
         if made.is_err() {
+            super::shared::discard(&draft);
             let _ = remove_tree(&draft);
         }
         made

@@ -36,6 +36,7 @@ mod prepare;
 mod program;
 mod rank_warning;
 mod secrets;
+mod shared;
 pub mod shutdown;
 mod software;
 mod space;

@@ -1,7 +1,7 @@
 //! Validates a request and populates the run's folder before anything runs.
 
 use super::folder::RunRecord;
-use super::{clock, folder, inputs};
+use super::{clock, folder, inputs, shared};
 use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::job::RunOptions;
 use adapter_files::folder::is_pattern;
@@ -15,10 +15,17 @@ pub(super) fn disk_error(what: &str, error: &io::Error) -> AdapterError {
     AdapterError::passing(ReasonCode::DiskFull, format!("{what}: {error}"))
 }
 
-/// `staged` has the run's checkpoint, if that is restored from chunks.
+/// The folders from which a run's own is filled.
+#[derive(Clone, Copy)]
+pub(super) struct Sources<'a> {
+    /// Has the run's checkpoint, if that is restored from chunks.
+    pub staged: &'a Path,
+    pub shared_dir: Option<&'a Path>,
+}
+
 pub(super) fn fill(
     draft: &Path,
-    staged: &Path,
+    sources: Sources<'_>,
     request: RunRequest,
     options: RunOptions,
     uid: Option<u32>,
@@ -28,8 +35,19 @@ pub(super) fn fill(
     let disk = |what: &'static str| move |error: io::Error| disk_error(what, &error);
     let _ = remove_tree(draft);
     make_dir(draft, None).map_err(disk("the run's folder"))?;
-    let work = draft.join(folder::WORK);
-    make_dir(&work, uid).map_err(disk("the run's folder"))?;
+
+    let staged = sources.staged;
+    let shared_run = shared::link(draft, sources.shared_dir, &request).map_err(disk("the run's folder"))?;
+    let mut work = draft.join(folder::WORK);
+    if let Some(run) = shared_run.filter(|_| shared::is_first_rank(&request)) {
+        work = run.create_work(&work, uid).map_err(|reason| AdapterError { retryable: false, reason })?;
+        if staged.exists() {
+            run.take_staged(staged).map_err(disk("copying the checkpoint to the shared file system"))?;
+        }
+    } else {
+        make_dir(&work, uid).map_err(disk("the run's folder"))?;
+    }
+
     for tmp in [folder::TMP, folder::VAR_TMP].map(|name| draft.join(name)) {
         let made = std::fs::create_dir(&tmp);
         made.and_then(|()| std::fs::set_permissions(&tmp, std::fs::Permissions::from_mode(0o1777)))
@@ -64,6 +82,7 @@ pub(super) fn fill(
     for mount in &options.mounts {
         adapter_files::cache::mount_point(&work, &mount.path, uid).map_err(inputs::archive_failure)?;
     }
+    shared::create_folder(&work, &request, uid)?;
     let has_secrets = options.secrets.values().next().is_some();
     let record = RunRecord {
         version: 1,
@@ -94,23 +113,7 @@ fn make_dir(path: &Path, uid: Option<u32>) -> io::Result<()> {
 
 /// Removes a folder, even if the run made parts of it inaccessible to the owner.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(path) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            open_up(path);
-            std::fs::remove_dir_all(path)
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
-}
-
-fn open_up(path: &Path) {
-    let _ = std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700));
-    for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            open_up(&entry.path());
-        }
-    }
+    adapter_files::shared::remove_tree(path)
 }
 
 pub(super) fn check_options(request: &RunRequest, options: &RunOptions) -> Result<(), AdapterError> {

@@ -94,6 +94,11 @@ impl UidPool {
         None
     }
 
+    /// Takes an id outside the range, unless a run has it.
+    pub fn take_given(&mut self, uid: u32) -> Option<u32> {
+        self.taken.insert(uid).then_some(uid)
+    }
+
     /// Notes that a run of an earlier process has `uid`.
     pub fn note(&mut self, uid: u32) {
         self.taken.insert(uid);

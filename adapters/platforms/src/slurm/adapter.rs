@@ -15,6 +15,7 @@ use super::limits::JobLimits;
 use super::nodes::Nodes;
 use super::rest::Rest;
 use super::script::Script;
+use super::shared::{self, SharedRun};
 use super::site::Site;
 use super::submission::{JobSpec, chip_of};
 use super::table::is_live;
@@ -25,6 +26,7 @@ use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
     RunState, RunStatus,
 };
+use adapter_contract::internal::{SHARED_DIR_VARIABLE, has_shared_folder};
 use adapter_contract::job::{AVOID_HOSTS_VARIABLE, ORIGIN_VARIABLE};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{Capabilities, InventoryEvent, Reservation, ReserveRequest};
@@ -75,6 +77,8 @@ pub struct SlurmAdapter {
     gatherer: Arc<Gatherer>,
     console: Console,
     images: ImageDigests,
+    /// The runs with a shared folder that this process has submitted.
+    shared_runs: Mutex<BTreeMap<RunKey, SharedRun>>,
     /// Current problems with the rule files.
     rule_notes: Arc<Mutex<Vec<String>>>,
 }
@@ -114,6 +118,7 @@ impl SlurmAdapter {
             gatherer: Arc::new(Gatherer::new(Arc::clone(&rest), Arc::clone(&converter), config.array_max)),
             console: Console::new(&config, &user),
             images: ImageDigests::default(),
+            shared_runs: Mutex::default(),
             rule_notes: Arc::new(Mutex::new(rule_notes.collect())),
             config,
             site,
@@ -211,7 +216,9 @@ impl SlurmAdapter {
             chip: chip_of(&cluster, &request.pool, &request.class, &request.need).map(|chip| chip.model.as_str()),
             needs_step: has_checkpoint(request) || grace_ms(request).is_some() || request.need.chip_milli > 0,
         };
+        let shared_dir = shared::folder_of(self.site.volumes_dir.as_deref(), request);
         let variables = [
+            (SHARED_DIR_VARIABLE, shared_dir.as_deref()),
             (DIR_VARIABLE, Some(self.config.run_dir.as_str())),
             ("PATH", Some(PATH)),
             // Login scripts expect it.
@@ -238,25 +245,37 @@ impl SlurmAdapter {
         job.source(&self.config, &cluster, api)
     }
 
-    /// Has a job delete a volume's folder in `parent`. Returns whether one has finished.
-    async fn delete_volume(&self, parent: &str, request: &VolumeRequest) -> Result<bool, AdapterError> {
-        let name = volumes::deletion_name(request.id);
-        let jobs = self.jobs.named(&name, Duration::ZERO).await?;
+    /// Has a job delete a run's shared folder, unless its runner has.
+    async fn delete_shared_folder(&self, key: &RunKey) -> Result<(), AdapterError> {
+        let run = lock(&self.shared_runs).get(key).cloned();
+        let Some((run, parent)) = run.zip(self.site.volumes_dir.as_deref()) else { return Ok(()) };
+
+        let jobs = self.jobs.named(&name_of(key), Duration::ZERO).await?;
+        if run.has_image || !jobs.values().any(|job| job.job_state == "COMPLETED") {
+            let program = volumes::deletion(parent, &shared::folder(parent, key));
+            self.run_deletion(&shared::deletion_name(key), &run.pool, program).await?;
+        }
+        Ok(())
+    }
+
+    /// Submits the job `name`, which deletes a folder, unless there is one. Returns whether one has finished.
+    async fn run_deletion(&self, name: &str, pool: &str, program: Vec<String>) -> Result<bool, AdapterError> {
+        let jobs = self.jobs.named(name, Duration::ZERO).await?;
         let is_done = jobs.values().any(|job| job.job_state == "COMPLETED");
         if is_done || jobs.values().any(is_live) {
             return Ok(is_done);
         }
         let cluster = self.nodes.newest(self.poll() * 5).await?;
-        let classes = cluster.pools.iter().filter(|pool| pool.name == request.pool).flat_map(|pool| &pool.classes);
+        let classes = cluster.pools.iter().filter(|spec| spec.name == pool).flat_map(|spec| &spec.classes);
         let class = classes.min_by_key(|class| class.per_server.chip_milli).map_or("", |class| class.name.as_str());
-        let options = self.site.options(&request.pool, None);
-        let limits = self.nodes.job_limits(&cluster, &request.pool, &options);
+        let options = self.site.options(pool, None);
+        let limits = self.nodes.job_limits(&cluster, pool, &options);
         let job = JobSpec {
-            tag: &name,
-            pool: &request.pool,
+            tag: name,
+            pool,
             class,
             need: &Quantity { cpu_milli: 1000, memory_bytes: 256 << 20, ..Quantity::default() },
-            program: volumes::deletion(parent, request.id),
+            program,
             env: BTreeMap::from([("PATH".to_owned(), PATH.to_owned())]),
             time: JobTime::within(DELETION_MS, 0, limits),
             limit_signal: self.site.limit_signal(&self.config),
@@ -266,8 +285,8 @@ impl SlurmAdapter {
             limits,
         };
         let source = job.source(&self.config, &cluster, self.rest.version().await?)?;
-        let document = self.converter.submission(&request.pool, &source)?;
-        self.jobs.submit(&name, 0, self.rest.submit(&document), Duration::ZERO).await.map(|()| false)
+        let document = self.converter.submission(pool, &source)?;
+        self.jobs.submit(name, 0, self.rest.submit(&document), Duration::ZERO).await.map(|()| false)
     }
 
     /// Polls the jobs named `name` until `wanted` holds. Returns `false` on timeout.
@@ -382,6 +401,10 @@ impl Adapter for SlurmAdapter {
 
     async fn submit_by_runner(&self, mut request: RunRequest, ticket: RunnerTicket) -> Result<RunStatus, AdapterError> {
         self.images.pin(&self.site, &mut request).await;
+        if has_shared_folder(&request) {
+            let run = SharedRun { pool: request.pool.clone(), has_image: request.image.is_some() };
+            lock(&self.shared_runs).insert(request.key, run);
+        }
 
         let name = name_of(&request.key);
         let source = self.source(&request, &ticket).await?;
@@ -443,6 +466,11 @@ impl Adapter for SlurmAdapter {
 
     async fn remove(&self, key: RunKey) -> Result<(), AdapterError> {
         self.images.forget(key);
+        if let Err(error) = self.delete_shared_folder(&key).await {
+            tracing::warn!(task_id = %key.task, %error, "failed to delete a shared folder; a later job will");
+        }
+        lock(&self.shared_runs).remove(&key);
+
         // Slurm purges finished jobs itself.
         self.jobs.forget(&name_of(&key)).await
     }
@@ -460,7 +488,8 @@ impl Adapter for SlurmAdapter {
     }
 
     fn job_features(&self) -> JobFeatures {
-        if self.site.volumes_dir.is_some() { JobFeatures::LASTING_VOLUMES } else { JobFeatures::NONE }
+        let storage = JobFeatures::LASTING_VOLUMES.with(JobFeatures::SHARED_FOLDER);
+        if self.site.volumes_dir.is_some() { storage } else { JobFeatures::NONE }
     }
 
     async fn manage_volume(&self, request: VolumeRequest) -> Result<VolumeReport, AdapterError> {
@@ -468,7 +497,11 @@ impl Adapter for SlurmAdapter {
             self.site.volumes_dir.as_deref().ok_or_else(|| AdapterError::unsupported("keep lasting volumes"))?;
         let mut report = VolumeReport::default();
         (report.source, report.is_shared) = (volumes::folder(parent, request.id).into(), true);
-        report.exists = request.action != VolumeAction::Delete || !self.delete_volume(parent, &request).await?;
+        report.exists = true;
+        if request.action == VolumeAction::Delete {
+            let program = volumes::deletion(parent, &volumes::folder(parent, request.id));
+            report.exists = !self.run_deletion(&volumes::deletion_name(request.id), &request.pool, program).await?;
+        }
         Ok(report)
     }
 

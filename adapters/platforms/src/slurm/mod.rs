@@ -38,6 +38,7 @@ mod poller;
 mod reservation;
 mod rest;
 mod script;
+mod shared;
 mod site;
 #[cfg(test)]
 mod stand_in;

@@ -82,6 +82,7 @@ impl Script<'_> {
             format!("{on_exit}\nset -e\n{code}\nset +e\ncauseway_ready=1\n")
         });
         script.push_str(&super::volumes::create(&self.volumes()));
+        script.push_str(&super::shared::sweep(self.site.volumes_dir.as_deref(), self.request));
         script.push_str(&super::npus::export(self.chip, &quote(&self.config.srun)));
         if self.needs_step && self.request.ranks <= 1 {
             // A node without `srun` can still run the task, without the warnings.
@@ -99,8 +100,12 @@ impl Script<'_> {
         Ok(shell.iter().map(|word| (*word).to_owned()).chain([script]).collect())
     }
 
+    /// The run's folders in `volumes_dir`, as shell words.
     fn volumes(&self) -> Vec<String> {
-        super::volumes::folders_of(self.site.volumes_dir.as_deref(), self.request)
+        let parent = self.site.volumes_dir.as_deref();
+        let mut folders = super::volumes::folders_of(parent, self.request);
+        folders.extend(super::shared::folder_of(parent, self.request).as_deref().map(quote));
+        folders
     }
 
     /// Downloads the runner to each node, starts it, and deletes it afterwards. Slurm sends SIGTERM to every process of

@@ -174,7 +174,7 @@ impl Site {
                 "description": "Whether the plugin asks an image's registry for its digest, so that all ranks and runs of a task get the same image." },
             "registry_auth_file": { "type": "string", "x-privileged": true,
                 "description": "File with registries' logins, as docker login or apptainer registry login writes it. With it, pin_images covers private images." },
-            "volumes_dir": text("An existing folder of the jobs' user on a file system that all nodes share. It holds projects' lasting volumes; without it, the cluster keeps none."),
+            "volumes_dir": text("An existing folder of the jobs' user on a file system that all nodes share. It holds projects' lasting volumes and tasks' shared folders; without it, the cluster keeps none."),
             "fabric": { "type": "object", "description": "The interfaces, variables and files for NCCL and HCCL: see docs/operate/accelerators.md." },
             "limit_signal": { "type": "string", "enum": ["URG", "TERM"],
                 "description": "The signal before a job's time limit. URG spares launchers and data loaders, and needs a runner of 0.4.0. Default URG if jobs download the runner." },

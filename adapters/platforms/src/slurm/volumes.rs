@@ -28,10 +28,10 @@ pub(super) fn deletion_name(id: TaskId) -> String {
     format!("delete-volume-{id}")
 }
 
-/// The program of that job. Runs may have left read-only folders.
-pub(super) fn deletion(parent: &str, id: TaskId) -> Vec<String> {
+/// The program of a job that deletes a `folder` in `parent`. Runs may have left read-only folders.
+pub(super) fn deletion(parent: &str, folder: &str) -> Vec<String> {
     let script = r#"[ -d "$1" ] || exit; [ ! -d "$2" ] || chmod -R u+rwX "$2"; rm -rf "$2""#;
-    ["/bin/sh", "-c", script, "sh", parent, &folder(parent, id)].map(str::to_owned).into()
+    ["/bin/sh", "-c", script, "sh", parent, folder].map(str::to_owned).into()
 }
 
 #[cfg(test)]
@@ -50,7 +50,8 @@ mod tests {
         request.env.insert(VOLUME_IDS_VARIABLE.to_owned(), id.to_string());
         let script = create(&folders_of(Some(&parent), &request));
         let creates = || Command::new("/bin/sh").args(["-c", &script]).output().unwrap().status.success();
-        let deletes = || Command::new("/bin/sh").args(&deletion(&parent, id)[1..]).status().unwrap().success();
+        let program = deletion(&parent, &folder(&parent, id));
+        let deletes = || Command::new("/bin/sh").args(&program[1..]).status().unwrap().success();
         assert!(!creates() && !deletes(), "the file system is not mounted");
 
         std::fs::create_dir(&parent).unwrap();

@@ -31,10 +31,15 @@ pub(super) fn create(setting: &Setting, order: &proto::Order) -> Result<PathBuf,
     });
 
     let work = setting.folder().join("work");
-    DirBuilder::new().recursive(true).mode(0o700).create(&work).map_err(|error| {
-        let parent = parent.display();
-        Reason::new(ReasonCode::DiskFull, format!("the job cannot write in {parent} ({DIR_VARIABLE}): {error}"))
-    })?;
+    let create = |folder: &Path| {
+        DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| {
+            let parent = parent.display();
+            Reason::new(ReasonCode::DiskFull, format!("the job cannot write in {parent} ({DIR_VARIABLE}): {error}"))
+        })
+    };
+    create(setting.folder())?;
+    super::shared::SharedFolder::join(setting, order)?;
+    create(&work)?;
 
     setting.folder_lock.get_or_init(|| {
         let _ = std::fs::write(setting.folder().join(RUN_FILE), &setting.run);

@@ -140,7 +140,11 @@ async fn open(
         ranks: true,
         rank: setting.rank.unwrap_or(0),
         address,
-        job_features: RUNNER_FEATURES.with(JobFeatures::RANKS).with(adapter_contract::chunks::CHUNKS_FEATURE).0,
+        job_features: RUNNER_FEATURES
+            .with(JobFeatures::RANKS)
+            .with(JobFeatures::SHARED_FOLDER)
+            .with(adapter_contract::chunks::CHUNKS_FEATURE)
+            .0,
         has_order,
     };
     let first = proto::RunnerSays { says: Some(ToGateway::Hello(hello)) };
@@ -316,18 +320,22 @@ impl Session<'_> {
         let reports = self.progress;
         if preparation.is_none() {
             let order = order.ok_or("received Welcome without an order")?;
-            let options = RunOptions::try_from(order.options.clone().unwrap_or_default()).map_err(|e| e.to_string())?;
+            let mut options =
+                RunOptions::try_from(order.options.clone().unwrap_or_default()).map_err(|e| e.to_string())?;
             match self.fetch(&order).await? {
                 Fetched::All => {}
                 Fetched::Never(reason) => return Ok(Ok(Job::never(order, reason))),
                 Fetched::NotWanted(why) => return Ok(Err(why)),
+            }
+            if self.setting.shared.get().is_some_and(|shared| shared.leaves_checkpoint_to_first(&options)) {
+                options.archives.retain(|archive| archive.input != adapter_files::checkpoint::RESTORED_INPUT);
             }
             let transfer = Transfer::prepare(self.setting, &order, &options);
             *preparation = Some(Preparation { order, options, transfer: Some(transfer), began: Instant::now() });
         }
         let transfer = &mut preparation.as_mut().ok_or("the run is not being prepared")?.transfer;
         let mut progress = reports.subscribe();
-        let mut barrier = std::pin::pin!(phase::until_all_ready(self.setting));
+        let mut barrier = std::pin::pin!(until_startable(self.setting));
         let prepared = loop {
             let is_filled = transfer.is_none();
             tokio::select! {
@@ -335,10 +343,7 @@ impl Session<'_> {
                     Ok(()) => *transfer = None,
                     Err(reason) => break Err(reason),
                 },
-                passed = &mut barrier, if is_filled => {
-                    passed?;
-                    break Ok(());
-                }
+                passed = &mut barrier, if is_filled => break passed?,
                 Ok(()) = progress.changed() => self.send_progress().await?,
                 received = receive(&mut self.inbound) => match received? {
                     FromGateway::Renew(renew) => lease = Some(Duration::from_millis(renew.ttl_ms)),
@@ -497,6 +502,15 @@ impl Session<'_> {
         }
         Ok(Fetched::All)
     }
+}
+
+/// Waits at the gang's barrier, and for the shared folder. The inner error is why the command cannot start.
+async fn until_startable(setting: &Setting) -> Result<Result<(), Reason>, String> {
+    phase::until_all_ready(setting).await?;
+    Ok(match setting.shared.get() {
+        Some(shared) => shared.until_startable().await,
+        None => Ok(()),
+    })
 }
 
 enum Fetched {

@@ -15,6 +15,7 @@ mod phase;
 mod platform;
 mod processes;
 mod rank_report;
+mod shared;
 mod spool;
 mod store;
 mod transfers;
@@ -75,6 +76,8 @@ struct Setting {
     volumes: Option<PathBuf>,
     /// This runner's rank, in a job on several servers.
     rank: Option<u32>,
+    /// Set with the runner's folder, if the run has a shared folder.
+    shared: std::cell::OnceCell<std::sync::Arc<shared::SharedFolder>>,
     progress: transfers::Progress,
     /// Whether the command was started. Its watcher then handles SIGTERM.
     has_started: Cell<bool>,
@@ -133,6 +136,9 @@ pub fn main() -> ExitCode {
         }
     });
     runtime.shutdown_background();
+    if let Some(shared) = setting.shared.get() {
+        shared.remove();
+    }
     folder::remove(setting);
     ExitCode::from(code)
 }
@@ -177,6 +183,7 @@ fn setting() -> Result<Setting, String> {
         entry: std::sync::Arc::default(),
         host: platform::host_name(),
         folder_lock: Default::default(),
+        shared: Default::default(),
         stable_folder: Default::default(),
         own_folder: base.join(format!("causeway-{run}-{}", &instance[..8])),
         run,

@@ -74,6 +74,7 @@ impl GatewayStore {
         folder: &Path,
         into: &str,
         checkpoint: &Restore,
+        shared: Option<&super::shared::SharedFolder>,
         is_cancelled: &Arc<AtomicBool>,
     ) -> io::Result<()> {
         let staging = folder.join("restored");
@@ -88,6 +89,10 @@ impl GatewayStore {
             }
             std::thread::sleep(RETRY_PAUSE);
             began = Instant::now();
+        }
+
+        if let Some(shared) = shared.filter(|shared| shared.is_first) {
+            shared.run.take_staged(&staging)?;
         }
         restore::adopt(&staging, &folder.join("work"), into, folder, None).map(drop)
     }

@@ -15,6 +15,7 @@ pub const BATCH_FIELDS: &[&str] = &[
     "variants",
     "outputs",
     "checkpoint",
+    "shared_folder",
     "array",
     "after",
     "after_any",

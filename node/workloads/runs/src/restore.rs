@@ -4,6 +4,7 @@ use crate::delivery::{blocking, moves_chunks, transfer_all};
 use crate::store_wait::Waiter;
 use adapter_contract::chunks::{Restore, Transfer};
 use adapter_contract::contract::{Adapter, AdapterError, RunInput, RunKey};
+use adapter_contract::internal::shares_checkpoint;
 use adapter_files::checkpoint::RESTORED_INPUT;
 use adapter_files::delivery::restore::disk_bytes;
 use adapter_files::delivery::{Descriptor, Header, Kind, Outage, writers_of};
@@ -46,7 +47,10 @@ pub(super) async fn stage(
     let (input, restore) = prepared.await.map_err(|error| failed(ReasonCode::StagingFull, error))??;
     let Some(restore) = restore else { return Ok(input) };
 
-    let transfers: Vec<Transfer> = (0..restore.ranks).map(|rank| Transfer::Restore(rank, restore)).collect();
+    // Rank 0 alone restores a checkpoint that is in a shared folder.
+    let is_shared = shares_checkpoint(spec.job.shared_folder.as_ref(), &crate::stage::options(spec));
+    let ranks = if is_shared { 1 } else { restore.ranks };
+    let transfers: Vec<Transfer> = (0..ranks).map(|rank| Transfer::Restore(rank, restore)).collect();
     let mut outage = Outage::default();
     let mut began = Instant::now();
     while let Err(error) = transfer_all(store, adapter, key, transfers.clone()).await {

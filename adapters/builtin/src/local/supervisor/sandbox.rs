@@ -9,7 +9,7 @@ use super::namespaces::{Namespaces, enter_user_namespace};
 use super::view::{self, Own, Template, View};
 use super::{LaunchSettings, environment, idmap, image, layers, sys};
 use crate::local::group::RunGroup;
-use crate::local::{Network, Warning, folder};
+use crate::local::{Network, Warning, folder, shared};
 use adapter_machine::internal::Grant;
 use landlock::{
     ABI, Access as _, AccessFs, BitFlags, CompatLevel, Compatible as _, PathBeneath, PathFd, Ruleset, RulesetAttr as _,
@@ -265,7 +265,8 @@ impl Sandbox {
 
     /// Replaces the root of this process. Call this before dropping privileges.
     pub fn enter_view(&self, child: &Child<'_>) -> io::Result<Inside> {
-        let [work, tmp, var_tmp] = [folder::WORK, folder::TMP, folder::VAR_TMP].map(|name| child.folder.path(name));
+        let work = shared::work_of(child.folder);
+        let [tmp, var_tmp] = [folder::TMP, folder::VAR_TMP].map(|name| child.folder.path(name));
         if !self.has_namespaces() {
             return Ok(Inside { work, tmp, readable: self.read_paths.clone(), own_proc: false, in_image: false });
         }
@@ -293,6 +294,7 @@ impl Sandbox {
         }
         if child.is_command {
             layers::add(child.folder, child.record.uid, &mut own.mounts)?;
+            own.mounts.splice(..0, shared::mounts(child.folder, child.record)?);
         }
         if let Some(image) = child.image {
             image::mount_overlay(child, image, &mut own)?;

@@ -75,7 +75,13 @@ impl Job {
         let (order, folder) = (&job.order, setting.folder());
         let rank = setting.rank.filter(|_| order.env.get(RANKS_VARIABLE).is_some_and(|ranks| ranks != "1"));
         let rank = rank.map(Rank::begin);
-        let saver = Saver::new(folder, order, &options, rank);
+        let root = match setting.shared.get() {
+            // The gateway expects a report from every rank, so this one watches a folder that stays empty.
+            Some(shared) if shared.leaves_checkpoint_to_first(&options) => folder.join("unsaved"),
+            _ => folder.join("work"),
+        };
+        let _ = std::fs::create_dir(&root);
+        let saver = Saver::new(folder, &root, order, &options, rank);
 
         let streamed = match StreamedOutput::start(setting, order) {
             Ok(streamed) => streamed,

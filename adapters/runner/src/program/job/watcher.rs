@@ -10,6 +10,7 @@ use crate::program::checkpoints::{Saver, SaverReport};
 use crate::program::memory::{MemoryMonitor, oom_kills};
 use crate::program::platform::{Notice, Notices, Suspensions, is_slurm};
 use crate::program::processes::{age, has_children, pids, reap_orphans};
+use crate::program::shared::{self, SharedFolder};
 use crate::program::spool::Spool;
 use crate::program::transfers::{Progress, Transfer};
 use crate::program::{REPORT_WITHIN, Setting, outputs};
@@ -18,9 +19,11 @@ use adapter_builtin::command::port::Port;
 use adapter_builtin::command::termination::{self, Termination};
 use adapter_builtin::command::variables::CHIPS;
 use adapter_contract::job::RunOptions;
+use adapter_files::checkpoint::Ending;
 use adapter_files::limits::{FROZEN_MS_MAX, Limit, LimitsHit, SAVING_GRACE_MS};
 use adapter_files::ranks::Rank;
 use adapter_files::remote::{self, UploadEvent};
+use adapter_files::shared::worse_ending;
 use cpi::reason::{Reason, ReasonCode};
 use nix::sys::signal::Signal;
 use std::os::unix::process::ExitStatusExt as _;
@@ -35,6 +38,8 @@ use tokio::task::JoinHandle;
 const SHORT_GRACE_MS: u64 = 5_000;
 /// How much later than the command this process may get the platform's SIGTERM.
 const SIGNAL_LAG: Duration = Duration::from_millis(500);
+/// How long rank 0 of a run that has failed waits for the ranks that share its folder, beyond its own grace period.
+const SHARED_WAIT: Duration = Duration::from_secs(30);
 /// Memory poll interval, if there is a limit.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Poll interval during the grace period.
@@ -57,6 +62,7 @@ pub(super) struct Watcher {
     entry: Option<Arc<adapter_entry::Entry>>,
     logs: Spool,
     saver: Option<Saver>,
+    shared: Option<Arc<SharedFolder>>,
     delivery: Delivery,
     /// Set if its files will be combined with those of other ranks.
     pub rank: Option<Rank>,
@@ -112,6 +118,7 @@ impl Watcher {
             entry: setting.entry.get().cloned(),
             logs,
             saver,
+            shared: setting.shared.get().cloned(),
             delivery: Delivery::start(setting, &channels, is_on_request),
             rank: None,
             streamed: None,
@@ -141,6 +148,9 @@ impl Watcher {
         let _oom_guard = OomGuard::start(self.order.memory_bytes);
         let mut overfull = super::lasting::watch(&self.order, &self.folder, self.entry.take());
         let reaper = tokio::spawn(reap_orphans());
+        if let Some(shared) = &self.shared {
+            shared.set_running().await;
+        }
         let status = loop {
             let lease = self.lease_until.filter(|_| self.order.freeze_on_lapse && !self.is_frozen());
             let suspended = Duration::from_millis(if self.is_frozen() { FROZEN_MS_MAX } else { 0 });
@@ -149,7 +159,11 @@ impl Watcher {
             let memory_poll = (self.order.memory_bytes > 0).then(|| Instant::now() + MEMORY_POLL_INTERVAL);
             let checkpoint = self.saver.as_ref().and_then(Saver::due).filter(|_| self.may_save());
             let exit_poll = (!self.termination.is_over()).then(|| Instant::now() + EXIT_POLL_INTERVAL);
-            let next = [lease, limit, self.kill_at, exit_poll, memory_poll, checkpoint].into_iter().flatten().min();
+            let shared_poll = self.shared.as_ref().map(|_| Instant::now() + MEMORY_POLL_INTERVAL);
+            let next = [lease, limit, self.kill_at, exit_poll, memory_poll, shared_poll, checkpoint]
+                .into_iter()
+                .flatten()
+                .min();
             let next = next.unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
             tokio::select! {
                 status = self.child.wait() => break status.ok(),
@@ -172,6 +186,10 @@ impl Watcher {
         let exited_at = Instant::now();
         reaper.abort();
         self.await_late_notice(status).await;
+        if self.failure(status).is_none() {
+            // The report would start the time limit for delivering this rank's files.
+            self.wait_for_other_ranks(status).await;
+        }
         self.channels.set_ending(self.failure(status));
 
         // A shell ends at SIGTERM before its children do, and they have the same grace period.
@@ -278,11 +296,49 @@ impl Watcher {
     }
 
     async fn save_final(&mut self, status: Option<ExitStatus>) {
+        let mut ending = match status.filter(|_| !self.was_oom_killed(status)) {
+            Some(status) => Ending::of(status.code(), status.signal(), &self.logs.tails()),
+            None => Ending::Crashed,
+        };
+        if let Some(shared) = self.shared.clone() {
+            shared.set_ended(ending).await;
+            let others = self.wait_for_other_ranks(status).await;
+            if shared.has_checkpoint(&self.options) {
+                ending = worse_ending(ending, others);
+            }
+        }
+
         let Some(saver) = self.saver.take() else { return };
-        let status = status.filter(|_| !self.was_oom_killed(status));
-        let report = saver.save_final(status, &self.logs.tails()).await;
+        let report = saver.save_final(ending).await;
         self.note_checkpoint(report);
         self.delivery.end_checkpoints();
+    }
+
+    /// On rank 0 of a shared folder, waits until the other ranks no longer write in it. Returns their worst ending.
+    async fn wait_for_other_ranks(&mut self, status: Option<ExitStatus>) -> Ending {
+        let Some(shared) = self.shared.clone().filter(|shared| shared.is_first) else { return Ending::Orderly };
+
+        let mut deadline = None;
+        loop {
+            if let Some(ending) = shared.others_ending().await {
+                return ending;
+            }
+
+            // There is no limit while the run may still succeed.
+            let now = Instant::now();
+            if deadline.is_none() && self.failure(status).is_some() {
+                deadline = Some(self.kill_at.unwrap_or(now).max(now) + SHARED_WAIT);
+            }
+            if self.is_rejected || deadline.is_some_and(|deadline| now >= deadline) {
+                return Ending::Crashed;
+            }
+
+            tokio::select! {
+                control = self.channels.control_rx.recv() => self.apply_control(control.unwrap_or(JobControl::Abandon)),
+                notice = self.notices.recv() => self.stop_for_platform(notice),
+                () = tokio::time::sleep(shared::POLL_INTERVAL) => {}
+            }
+        }
     }
 
     /// Collects what was not uploaded. Returns that, and the run's reason.
@@ -389,7 +445,8 @@ impl Watcher {
     }
 
     fn may_save(&self) -> bool {
-        self.kill_at.is_none() && !self.is_frozen()
+        let is_busy = self.shared.as_ref().is_some_and(|it| it.is_busy() && it.has_checkpoint(&self.options));
+        self.kill_at.is_none() && !self.is_frozen() && !is_busy
     }
 
     fn apply_control(&mut self, control: JobControl) {

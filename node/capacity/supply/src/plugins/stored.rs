@@ -246,6 +246,12 @@ impl Plugins {
         {
             job_features.entry(pool.name.clone()).and_modify(|all| *all = all.without(JobFeatures::ROOT));
         }
+        for pool in config.pools.iter().filter(|pool| pool.backend == node_api::workers::WORKERS_BACKEND) {
+            // Other features need all workers of the node, but each pool may have a file system of its own.
+            let shared = JobFeatures::SHARED_FOLDER;
+            let offered = if self.workers.has_shared_folder(&pool.name) { shared } else { JobFeatures::NONE };
+            job_features.entry(pool.name.clone()).and_modify(|all| *all = all.without(shared).with(offered));
+        }
         let mut stored = self.stored().restrictions.clone();
         if self.workers.hosts.is_closed(NODE_HOST) {
             stored.closed_pools.extend(self.backends.pools_of("local"));

@@ -293,6 +293,17 @@ impl Workers {
         matching.filter_map(|record| Some(record.slot.as_ref()?.class.clone())).collect()
     }
 
+    /// Whether all present and future workers of a pool are known to have a `shared_dir`.
+    pub(crate) fn has_shared_folder(&self, pool: &str) -> bool {
+        let remembered = lock(&self.elastic).pools.get(pool).and_then(|pool| pool.abilities);
+        let workers = lock(&self.workers);
+        let records = workers.values().map(|worker| &worker.record);
+        let placed = records.filter(|record| record.pool == pool && record.slot.is_some());
+
+        let features = placed.map(|record| record.features).chain(remembered.map(|(features, _)| features));
+        features.map(|features| features.contains(JobFeatures::SHARED_FOLDER)).reduce(|a, b| a && b) == Some(true)
+    }
+
     /// The server classes of a pool.
     pub(crate) fn classes(&self, pool: &str) -> Vec<WorkerClass> {
         self.with_vacancies(pool, self.enrolled_classes(pool))

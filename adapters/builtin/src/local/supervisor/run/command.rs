@@ -30,6 +30,9 @@ impl Supervision<'_> {
         self.time_limit_ms = counts_from_ms.saturating_add(self.record.request.max_runtime_ms);
 
         self.begin_checkpoints();
+        if let Some(member) = &mut self.shared {
+            member.set_running();
+        }
         let output = self.logs.connect(self.record.uid)?;
         let port = Port::choose(self.name, self.record.is_rank());
         self.entry = EntrySocket::new().ok();

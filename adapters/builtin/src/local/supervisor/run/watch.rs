@@ -48,6 +48,7 @@ impl Supervision<'_> {
             self.output_ms = clock::boot_ms();
         }
         self.read_reports();
+        self.beat_shared_folder();
         self.bind_sockets_if_due()?;
         self.handle_control();
         self.reap();
@@ -130,7 +131,9 @@ impl Supervision<'_> {
     }
 
     pub(super) fn pids(&self) -> RunPids<'_> {
-        RunPids { group: self.group.as_ref(), uid: self.record.uid, descent: self.namespaces.descent(self.packer()) }
+        // The ranks of a shared folder have one user id, and their workers may share a machine.
+        let uid = self.record.uid.filter(|_| !adapter_contract::internal::has_shared_folder(&self.record.request));
+        RunPids { group: self.group.as_ref(), uid, descent: self.namespaces.descent(self.packer()) }
     }
 
     fn set_lapsed(&mut self, lapsed: bool) {

@@ -15,12 +15,13 @@ const INTERVAL_FILE: &str = "checkpoint-interval";
 const DEFAULT_EVERY_MS: u64 = 1_800_000;
 
 /// Stores in the run's `folder` what its checkpoints need of its submission.
-pub(super) async fn note_start(folder: PathBuf, request: RunRequest, every_ms: u64) {
+pub(super) async fn note_start(folder: PathBuf, request: RunRequest, every_ms: u64, is_shared: bool) {
     let task_id = request.key.task;
     let store = move || {
         std::fs::create_dir_all(&folder)?;
         std::fs::write(folder.join(INTERVAL_FILE), every_ms.to_string())?;
-        note_restored(&request, &folder)
+        // Rank 0 alone saves a shared checkpoint, whoever saved the restored one.
+        if is_shared { Ok(()) } else { note_restored(&request, &folder) }
     };
     if let Ok(Err(error)) = spawn_blocking(store).await {
         tracing::warn!(%task_id, %error, "failed to record how a gang saves its checkpoints");

@@ -16,9 +16,10 @@ use adapter_contract::contract::{
     Adapter as _, AdapterError, LogStream, RunEnd, RunEvent, RunKey, RunRequest, RunState, RunStatus, Usage,
 };
 use adapter_contract::gang::{OWN_ADDRESS_VARIABLE, specialize};
-use adapter_contract::internal::CHOSEN_ADDRESS_VARIABLE;
+use adapter_contract::internal::{CHOSEN_ADDRESS_VARIABLE, SHARED_FOLDER_VARIABLE, shares_checkpoint};
 use adapter_contract::job::RunOptions;
 use adapter_contract::sync::lock;
+use adapter_files::checkpoint::RESTORED_INPUT;
 use adapter_host::WORKER_POOL;
 use consensus_gang::internal::{Coordinator, Journal, Verdict};
 use cpi::reason::ReasonCode;
@@ -133,8 +134,10 @@ impl Workers {
         self.with_gang(key, |gang| gang.is_submitting = true);
         self.open_coordinator(key, &self.names_for(key), Some(policy_of(&request, &options))).await;
         let ssh_key = self.with_gang(key, |gang| *gang.ssh_key.get_or_insert_with(rand::random::<u128>)).to_string();
+        let is_shared = shares_checkpoint(request.env.get(SHARED_FOLDER_VARIABLE), &options);
         if let Some(checkpoint) = &options.checkpoint {
-            checkpoints::note_start(workers[0].adapter.files_folder(&key), request.clone(), checkpoint.every_ms).await;
+            let folder = workers[0].adapter.files_folder(&key);
+            checkpoints::note_start(folder, request.clone(), checkpoint.every_ms, is_shared).await;
         }
         let all: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         let submissions = (0_u32..).zip(workers).zip(&addresses).map(|((rank, worker), address)| {
@@ -149,6 +152,10 @@ impl Workers {
             request.class = WORKER_POOL.to_owned();
             request.ranks = 1;
             adapter_contract::gang::specialize_uploads(&request, &mut options, rank);
+            if rank > 0 && is_shared {
+                request.inputs.retain(|input| input.path != RESTORED_INPUT);
+                options.archives.retain(|archive| archive.input != RESTORED_INPUT);
+            }
             worker.adapter.submit_job(request, options)
         });
         let results = join_all(submissions.collect::<Vec<_>>()).await;
