@@ -64,7 +64,7 @@ test('a folder runs on a chip from the price list, stops at a failure, and leave
   await expect(fact(dialog, 'Memory')).toHaveText(/^\d{2,}[.\d]* GiB automatic/);
   await expect(fact(dialog, 'Time limit')).toHaveText('1 h');
   await expect(fact(dialog, 'Price')).toContainText('CNY / h');
-  await expect(fact(dialog, 'With all retries, at most')).toHaveText(/^[\d,.]+ CNY even after the most outages$/);
+  await expect(dialog).toContainText(/The task costs at most [\d,.]+ CNY in total/);
   await expect(dialog).toContainText('No output is named. New files stay');
   await button(dialog, 'Run in dalian').click();
 

@@ -84,7 +84,9 @@ async fn a_run_is_offered_and_charged_the_highest_rate_it_can_reach_less_its_dis
     assert_eq!(charged(&ring, 2_000_000, "4h", "long").await, 7_500_000);
     let mut long = document("4h");
     let plan = |document: &Value| format!("task plan {}", file(&ring, "task.json", &document.to_string()));
-    prints(&ring, 0, &plan(&long), 1, "at most 30.64 CNY for each run");
+    prints(&ring, 0, &plan(&long), 1, "30.64 CNY");
+    // 1.2 times four hours at the coming rate, whose discount the list price does not show.
+    prints(&ring, 0, &plan(&long), 1, "cost: up to 48.00 CNY in total");
     // The listed rate fits this budget, but the offer does not.
     long["budget"] = json!({ "amount_minor": 2_999, "currency": "CNY" });
     prints(&ring, 0, &plan(&long), 0, "budget_exceeded");

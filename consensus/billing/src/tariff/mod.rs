@@ -32,6 +32,8 @@ pub const TARIFFS_MAX: usize = 10_000;
 const WHOLE: u64 = 100_000_000;
 /// A span that contains every rate of a weekly schedule, even if a daylight saving change skips a rate once.
 const ALL_RATES_MS: u64 = 15 * DAY_MS;
+/// How many of a pool's tariffs are searched for coming rates: more than a year of daily ones.
+const COMING_TARIFFS_MAX: usize = 400;
 
 /// Why a tariff is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -253,6 +255,23 @@ impl PriceSchedule for Schedule {
 
     fn next_gap(&self, at: Timestamp) -> Option<Timestamp> {
         self.first_gap(&(at..Timestamp(u64::MAX)))
+    }
+
+    fn rate_starts(&self, span: Range<Timestamp>) -> Vec<Timestamp> {
+        let mut starts = BTreeSet::from([span.start]);
+        let parts = self.parts(span, true).filter(|(_, part)| !part.is_empty());
+
+        for (tariff, part) in parts.take(COMING_TARIFFS_MAX) {
+            // Outside its days, a tariff's rates stand in only if the pool has no price of its own.
+            let before = part.start..part.end.min(tariff.span.start);
+            let after = part.start.max(tariff.span.end)..part.end;
+
+            for piece in [before, tariff.part_of(&part), after] {
+                let mut listed = BTreeSet::new();
+                starts.extend(tariff.weekly_rates(piece).filter(|(_, index)| listed.insert(*index)).map(|(at, _)| at));
+            }
+        }
+        starts.into_iter().collect()
     }
 }
 

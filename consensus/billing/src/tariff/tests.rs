@@ -233,3 +233,13 @@ fn a_file_from_a_word_processor_or_a_chinese_keyboard_gives_the_same_tariff() {
         assert_eq!(format!("{:?}", parse(&[(old, new)]).unwrap()), expected, "{new}");
     }
 }
+
+#[test]
+fn the_starts_of_coming_rates_include_each_rate_and_the_end_of_the_tariff() {
+    let schedule = tariffs().schedule("main").unwrap();
+    let now = at("2027-01-06T10:00+01");
+    let starts = schedule.rate_starts(now..Timestamp(u64::MAX));
+
+    assert_eq!(starts[..4], [now, at("2027-01-06T22:00+01"), at("2027-01-11T09:00+01"), at("2028-01-01T00:00+01")]);
+    assert_eq!(schedule.rate_starts(now..at("2027-01-06T22:00+01")), [now]);
+}

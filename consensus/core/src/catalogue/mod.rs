@@ -14,6 +14,7 @@
 //! has about 50 bytes for any number of pools. Every row and message can carry [extensions](crate::extension). The driver
 //! authenticates the sender of each message.
 
+pub(crate) mod coming;
 mod publisher;
 pub(crate) mod software;
 mod subscriber;

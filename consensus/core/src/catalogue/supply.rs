@@ -1,5 +1,6 @@
 //! What a region offers: the static facts of its pools, and their free capacity.
 
+use super::coming::ComingRates;
 use super::software::PoolSoftware;
 use crate::negotiation::{BestPlace, ClassPrice, Digest, Outlook, Shape, SpotTerms};
 use cpi::ids::{MemberId, StableKey};
@@ -84,6 +85,9 @@ pub struct PoolTerms {
     pub outlook: Option<Arc<Outlook>>,
     /// If it can start more machines now, how long they usually take to accept work, in seconds.
     pub lead_time_s: Option<u64>,
+    /// `None` if it has neither a tariff nor a series of prices, or runs an older release. It has a tag of its own.
+    #[serde(skip)]
+    pub(crate) coming: Option<Arc<ComingRates>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -197,3 +197,19 @@ fn an_older_peers_digest_keeps_its_layout_and_loses_shapes_first() {
     assert_eq!((twelve.pools[0].classes[0].chip_parts, twelve.pools[0].queue), (0xb405, 0x8000_7803));
     assert!(sent(61).may_lack_pools() && sent(1_000).pools == sent(61).pools);
 }
+
+#[test]
+fn coming_rates_travel_with_a_pools_row_unless_they_are_invalid() {
+    let received = |spot_permille: u32| {
+        let mut entry = supply(1).catalogue.pools[0].clone();
+        let mut rates = coming::ComingRates::default();
+        let rate = coming::ClassRate { spot_permille, ..Default::default() };
+        rates.push(&entry.classes[0].name, crate::time::Timestamp(0), rate);
+        entry.terms.coming = Some(Arc::new(rates));
+
+        wire::decode_entry(&wire::encode_entry(&entry)).unwrap().terms.coming
+    };
+
+    assert!(received(400).is_some());
+    assert!(received(1001).is_none());
+}

@@ -9,6 +9,7 @@ use cpi::ids::ContentDigest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 pub(super) const VERSION: u8 = 1;
 /// Maximum size of a report, in bytes.
@@ -108,13 +109,22 @@ pub(super) fn encode_entry(entry: &PoolEntry) -> Bytes {
     if entry.details.software != PoolSoftware::default() {
         extensions.set(tags::POOL_SOFTWARE, &entry.details.software);
     }
+    if !entry.details.software.cuda.is_empty() {
+        extensions.set(tags::POOL_CUDA, &entry.details.software.cuda);
+    }
+    if let Some(coming) = entry.terms.coming.as_deref() {
+        extensions.set(tags::COMING_RATES, coming);
+    }
     encode(&Extended::new(entry, extensions))
 }
 
 pub(super) fn decode_entry(row: &[u8]) -> Result<PoolEntry, CodecError> {
     let Extended { mut value, extensions } = codec::decode::<Extended<PoolEntry>>(VERSION, row, PAGES_BYTES_MAX)?;
     value.details.software = extensions.get(tags::POOL_SOFTWARE).unwrap_or_default();
-    Ok(PoolEntry { terms: extensions.get(tags::POOL_TERMS).unwrap_or_default(), ..value })
+    value.details.software.cuda = extensions.get(tags::POOL_CUDA).unwrap_or_default();
+    value.terms = extensions.get(tags::POOL_TERMS).unwrap_or_default();
+    value.terms.coming = extensions.get(tags::COMING_RATES).filter(|it| it.is_valid(&value.classes)).map(Arc::new);
+    Ok(value)
 }
 
 /// Adds a table to `pages` and returns its hashes. A page ends after each row for which `ends_page` is true.

@@ -113,6 +113,22 @@ pub struct EstimateView {
     pub needs_approval: bool,
     /// Why a hard budget or a prepaid balance would refuse it now.
     pub refusal: Option<String>,
+    /// For what runs: one run of each element for its whole time limit, at today's rates and without egress.
+    #[serde(default)]
+    pub expected: Vec<CostEstimate>,
+    /// For a task or an array: `costs` without the build of its environment. Send these totals as the submission's `up_to`.
+    #[serde(default)]
+    pub task_costs: Option<Vec<CostEstimate>>,
+}
+
+impl EstimateView {
+    /// The parameter `up_to`, which holds a submission to this estimate. `None` if there is no price, or if the node
+    /// runs a release that would refuse the parameter.
+    pub fn up_to(&self) -> Option<String> {
+        let costs = self.task_costs.as_ref().filter(|_| self.priced)?;
+        let totals: Vec<String> = costs.iter().map(|cost| format!("{}:{}", cost.currency, cost.total_micro)).collect();
+        Some(totals.join(","))
+    }
 }
 
 /// A budget, with what is committed beyond the spending.
@@ -126,6 +142,9 @@ pub struct CommittedBudget {
     pub available_micro: u64,
     /// For a monthly budget, what is committed in later months.
     pub later_micro: u64,
+    /// For a monthly budget, the time zone in which its months end. Invoices and costs use each provider's.
+    #[serde(default)]
+    pub time_zone: Option<String>,
 }
 
 /// A project's threshold in one currency.

@@ -90,6 +90,8 @@ impl Spend {
             count: self.count,
             needs_approval: false,
             refusal: None,
+            expected: Vec::new(),
+            task_costs: None,
         }
     }
 }

@@ -10,6 +10,10 @@ import { roundedUp } from './currency';
 
 const t = texts({
   cost: [(cost: string) => `Costs at most ${cost}.`, (cost: string) => `最高费用：${cost}。`],
+  expected: [
+    (cost: string) => `Expected at today's rates, for one run until the time limit: ${cost}.`,
+    (cost: string) => `按当前单价运行一次直至时限，预计费用：${cost}。`,
+  ],
   total: [(amount: string) => `${amount} in total`, (amount: string) => `共 ${amount}`],
   day: [(amount: string) => `${amount} a day`, (amount: string) => `每天 ${amount}`],
   and: [', and ', '，另加'],
@@ -31,6 +35,16 @@ export function costsInWords(costs: Schema['CostEstimate'][]): string {
       .filter(Boolean)
       .join(t.and);
   return costs.map(inWords).join('; ');
+}
+
+/** The parameter that holds a submission to the totals that were shown. */
+export function upTo({ priced, task_costs }: Schema['EstimateView']): string | undefined {
+  if (!priced || !task_costs) return undefined;
+  return task_costs.map(({ currency, total_micro }) => `${currency}:${total_micro}`).join(',');
+}
+
+export function Expected({ estimate: { expected } }: { estimate: Schema['EstimateView'] }): ReactNode {
+  return expected && expected.length > 0 && <span className="muted">{t.expected(costsInWords(expected))}</span>;
 }
 
 /** Why the request would be refused for its price. */
@@ -55,6 +69,7 @@ export function Estimate({ query }: { query: Query<Schema['EstimateView']> }): R
         <div className="stack" aria-live="polite">
           {estimate.costs.length > 0 && <strong>{t.cost(costsInWords(estimate.costs))}</strong>}
           {estimate.costs.length === 0 && <span>{estimate.priced ? t.free : t.unpriced}</span>}
+          <Expected estimate={estimate} />
           <Obstacles estimate={estimate} />
         </div>
       )}

@@ -49,7 +49,7 @@ export function submit(
   document: Schema['TaskSpec'],
   project: string,
   key: string,
-  query: { plan?: string; resume?: string; checkpoint?: string },
+  query: { plan?: string; resume?: string; checkpoint?: string; up_to?: string },
 ): Promise<Submitted> {
   const headers = { 'X-Project': project, 'Idempotency-Key': key };
   // Only a dry run has another response.

@@ -18,8 +18,8 @@ class Cost:
     day_micro: int
 
 
-def _costs(raw: Json) -> list[Cost]:
-    return [Cost(cost["currency"], cost["total_micro"], cost["day_micro"]) for cost in raw["costs"]]
+def _costs(raw: Json, key: str = "costs") -> list[Cost]:
+    return [Cost(cost["currency"], cost["total_micro"], cost["day_micro"]) for cost in raw.get(key) or []]
 
 
 @dataclass(frozen=True)
@@ -38,6 +38,36 @@ class Estimate:
     @classmethod
     def parse(cls, raw: Json) -> Self:
         return cls(_costs(raw), raw["priced"], raw["needs_approval"], raw.get("refusal"), raw)
+
+    @property
+    def expected(self) -> list[Cost]:
+        """The cost if each task runs once until its time limit, at today's rates."""
+        return _costs(self.raw, "expected")
+
+
+def up_to_parameter(shown: Estimate | None) -> Json:
+    """The query that holds a submission to an estimate. Older nodes state no `task_costs`, and would refuse it."""
+    if shown is None or not shown.priced or shown.raw.get("task_costs") is None:
+        return {}
+    return {"up_to": ",".join(f"{cost.currency}:{cost.total_micro}" for cost in _costs(shown.raw, "task_costs"))}
+
+
+@dataclass(frozen=True)
+class Quote:
+    """The most that a task is charged, in millionths by currency. `needed` is empty unless that is too little."""
+
+    totals: dict[str, int]
+    needed: dict[str, int]
+    enforced: bool
+    raw: Json = field(repr=False)
+
+    @classmethod
+    def parse(cls, raw: Json) -> Self:
+        def by_currency(totals: list[Json]) -> dict[str, int]:
+            return {total["currency"]: total["total_micro"] for total in totals}
+
+        needed = [raw["needed"]] if raw.get("needed") else []
+        return cls(by_currency(raw["totals"]), by_currency(needed), raw["enforced"], raw)
 
 
 @dataclass(frozen=True)

@@ -29,7 +29,7 @@ from ._places import PlaceCalls
 from ._portable import Names
 from ._rules import git_commit
 from ._services import Services
-from ._spending import Approvals, Estimate, estimate
+from ._spending import Approvals, Estimate, Quote, estimate, up_to_parameter
 from ._streams import Forward, execute
 from ._table import TableCalls
 from ._volumes import Volumes
@@ -145,12 +145,14 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         resume: Task | str | None = None,
         checkpoint: Checkpoint | int | str | None = None,
         follow_links: bool = False,
+        up_to: Estimate | None = None,
     ) -> Task:
         """Uploads the local inputs and submits a task, exactly as in `plan` if that is given.
 
         Paths are relative to the document's file, or to the current folder. Repeating a submission with the same
         `idempotency_key` returns the same task. With `resume`, the task starts from that task's latest checkpoint, or
-        from `checkpoint`. `follow_links` sends the targets of links that leave a folder.
+        from `checkpoint`. `follow_links` sends the targets of links that leave a folder. With `up_to`, a result of
+        `estimate`, the task is charged no more than that, even if prices have risen since.
         """
         began = time.time()
         with self._prepared(document, follow_links, plan) as (resolved, inputs):
@@ -159,6 +161,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         if commit := git_commit(inputs.code_folder):
             headers["X-Git-Commit"] = commit
         params = _given(plan=plan and plan.id, resume=resume and self.get(resume).id, checkpoint=_selector(checkpoint))
+        params |= up_to_parameter(up_to)
         call = self._connection.call_when_ready if resume else self._connection.call
         task = Task.parse(call("POST", "/v1/tasks", json=resolved, headers=headers, params=params))
         if idempotency_key is None:
@@ -184,6 +187,17 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         body |= _given(checkpoint=_selector(checkpoint), fresh=fresh or None)
         # A name moves on to the new task, and the request may be repeated.
         return Task.parse(self._connection.call_when_ready("POST", _path(self.get(task)) + "/retry", json=body))
+
+    def get_quote(self, task: Task | str) -> Quote:
+        """Returns the most that a task, or each element of an array, is charged."""
+        return Quote.parse(self._connection.call("GET", _path(task) + "/quote"))
+
+    def raise_quote(self, task: Task | str, *, total_micro: int | None = None, currency: str | None = None) -> Quote:
+        """Raises a task's quote to a total in millionths or, without one, to what the task needs to finish."""
+        if (total_micro is None) != (currency is None):
+            raise ValueError("give both total_micro and currency, or neither")
+        body = {} if total_micro is None else {"to": {"currency": currency, "total_micro": total_micro}}
+        return Quote.parse(self._connection.call("POST", _path(task) + "/raise", json=body))
 
     def purchase(self, task: Task | str) -> Purchase:
         """Returns a task's amounts, time limit and price. They are estimates until it is placed."""

@@ -3,6 +3,7 @@
 //! A signal overrides a series, which overrides a tariff. Offers are firm, also for the hours that are only forecast.
 
 use super::{Due, Provider, Signal};
+use crate::catalogue::coming::ComingRates;
 use crate::negotiation::amount::total_of;
 use crate::negotiation::forecast::{ClassOutlook, Forecast, HORIZON_HOURS, HOUR_MS, Outlook, Series};
 use crate::negotiation::negotiator::Negotiator;
@@ -33,6 +34,10 @@ pub(super) struct Outlooks {
     hour: u64,
     /// The pools whose outlook must be derived again.
     pub stale: BTreeSet<String>,
+    /// Only the pools that have a schedule or a series of prices.
+    pub coming: BTreeMap<String, Arc<ComingRates>>,
+    /// The pools whose coming rates must be derived again.
+    pub repriced: BTreeSet<String>,
 }
 
 impl Negotiator {
@@ -115,7 +120,11 @@ impl Provider {
             self.outlooks.stale.extend(pools);
         }
         if !self.outlooks.stale.is_empty() {
+            self.outlooks.repriced.extend(self.outlooks.stale.iter().cloned());
             self.refresh_outlooks(now.wall);
+        }
+        if !self.outlooks.repriced.is_empty() {
+            self.refresh_coming_rates(now.wall);
         }
         let is_idle = self.outlooks.series.is_empty() && self.outlooks.listed.is_empty();
         if is_idle || now.mono < self.outlooks.next_sample {
@@ -159,6 +168,21 @@ impl Provider {
             let (before, after) = (self.outlooks.listed.remove(&pool), derived.remove(&pool));
             self.changes += u64::from(before != after);
             self.outlooks.listed.extend(after.map(|outlook| (pool, outlook)));
+        }
+    }
+
+    fn refresh_coming_rates(&mut self, now: Timestamp) {
+        let repriced = std::mem::take(&mut self.outlooks.repriced);
+        let mut derived = BTreeMap::new();
+        for spec in self.capacity.specs().filter(|spec| repriced.contains(&spec.name)) {
+            derived.extend(self.coming_rates(spec, now).map(|rates| (spec.name.clone(), Arc::new(rates))));
+        }
+
+        for pool in repriced {
+            let before = self.outlooks.coming.remove(&pool);
+            let after = derived.remove(&pool);
+            self.changes += u64::from(before != after);
+            self.outlooks.coming.extend(after.map(|rates| (pool, rates)));
         }
     }
 

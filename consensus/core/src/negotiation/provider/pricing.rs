@@ -7,17 +7,21 @@
 
 use super::{Due, Provider, Signal};
 use crate::catalogue::PoolTerms;
+use crate::catalogue::coming::{ClassRate, ComingRates};
 use crate::negotiation::class_price::{ClassPrice, dominant_part, is_priced};
 use crate::negotiation::spot::SpotTerms;
 use crate::time::{Now, Timestamp};
 use cpi::ids::MemberId;
 use cpi::resource::{GIB, PoolSpec, PriceList, Quantity, ServerClass};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The longest time for which a listed rate is not checked, in case the wall clock steps.
 const RELIST_MS_MAX: u64 = 60_000;
 const OPEN_ENDED_MS: u64 = 31 * 86_400_000;
+/// How many changes of rate are read from a schedule that cannot list its different rates.
+const RATE_CHANGES_MAX: usize = 256;
 
 /// Prices that vary with time and buyer. Billing's tariffs implement it; this crate cannot depend on them.
 pub trait PriceSchedule: std::fmt::Debug + Send + Sync {
@@ -52,6 +56,12 @@ pub trait PriceSchedule: std::fmt::Debug + Send + Sync {
     /// The first time from `at` for which it has no rate.
     fn next_gap(&self, at: Timestamp) -> Option<Timestamp> {
         self.rate_at(at).0.is_none().then_some(at)
+    }
+    /// Times in `span`, in ascending order. They include its start, and the first time of each rate within it.
+    #[doc(hidden)]
+    fn rate_starts(&self, span: Range<Timestamp>) -> Vec<Timestamp> {
+        let starts = std::iter::successors(Some(span.start), |at| Some(self.rate_at(*at).1));
+        starts.take_while(|at| *at < span.end).take(RATE_CHANGES_MAX).collect()
     }
 }
 
@@ -155,6 +165,7 @@ impl Provider {
             spot,
             outlook,
             lead_time_s: self.lead_time_s(pool),
+            coming: self.outlooks.coming.get(pool).cloned(),
             ..listed
         }
     }
@@ -212,6 +223,7 @@ impl Provider {
             if let Some(scheduled) = self.schedules.get_mut(&pool) {
                 scheduled.terms = terms;
             }
+            self.outlooks.repriced.insert(pool);
             self.changes += 1;
         }
     }
@@ -240,6 +252,42 @@ impl Provider {
         terms.egress_gib_micro = schedule.egress_gib_micro("", *at);
         terms.spot = schedule.spot_terms(*at);
         Some((price, terms))
+    }
+
+    /// The rates of a pool from `now` on, if it has a schedule or a series of prices.
+    pub(super) fn coming_rates(&self, pool: &PoolSpec, now: Timestamp) -> Option<ComingRates> {
+        let schedule = self.schedule_of(&pool.name);
+        if schedule.is_none() && !self.has_price_series(&pool.name) {
+            return None;
+        }
+        let declared = self.declared.get(&pool.name)?;
+
+        let mut rates = ComingRates::default();
+        let mut from = now;
+        while from.0 < u64::MAX {
+            // A series changes the signal each hour until its horizon.
+            let (signal, until) = self.signal_at(&pool.name, from);
+            let starts = schedule.map_or_else(|| vec![from], |schedule| schedule.rate_starts(from..until));
+
+            for at in starts {
+                let spot = self.spot_terms(&pool.name, at);
+                let terms = ClassRate {
+                    price: ClassPrice::default(),
+                    egress_gib_micro: schedule.map_or(0, |schedule| schedule.egress_gib_micro("", at)),
+                    charges_checkpoints: schedule.is_some_and(|schedule| schedule.egress_includes_checkpoints(at)),
+                    spot_permille: spot.map_or(0, |spot| 1000_u32.saturating_sub(spot.discount_permille)),
+                };
+
+                for class in &pool.classes {
+                    let has_fallback = is_priced(declared, class.per_server.chip_milli > 0);
+                    let rate = schedule.and_then(|schedule| schedule.class_rate_at(&class.name, at, has_fallback));
+                    let price = rate.unwrap_or_else(|| declared.into()).signalled(signal, &class.per_server);
+                    rates.push(&class.name, at, ClassRate { price, ..terms });
+                }
+            }
+            from = until;
+        }
+        Some(rates)
     }
 
     /// The hourly price for `origin` of a run that may last `span.1` ms from `span.0`, if the pool has a schedule or a

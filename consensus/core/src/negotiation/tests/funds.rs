@@ -94,12 +94,12 @@ fn a_refusal_names_a_budget_that_is_enough() {
 }
 
 #[test]
-fn only_outputs_that_return_to_the_origin_are_reserved_for() {
+fn outputs_are_reserved_for_even_if_only_a_failed_run_returns_them() {
     let bytes = |outputs: Value| {
         let fields = json!({ "outputs": outputs, "ranks": 2, "resources": { "storage": "1 TiB" } });
         declared_result_bytes(&read_document(&document(&fields)).unwrap())
     };
     assert_eq!(bytes(json!([])), 0);
-    assert_eq!(bytes(json!([{ "path": "out", "to": "data:kept" }])), 0);
+    assert_eq!(bytes(json!([{ "path": "out", "to": "data:kept" }])), 2 << 40);
     assert_eq!(bytes(json!([{ "path": "out" }])), 2 << 40);
 }

@@ -1,6 +1,7 @@
 //! Scenario and property tests of origin and provider together, on a network that drops, duplicates and reorders
 //! messages, with disks that lose unsynced writes.
 
+mod ceilings;
 mod charging;
 mod continuing;
 mod credit;
@@ -23,6 +24,7 @@ mod places;
 mod platforms;
 mod preferences;
 mod pricing;
+mod quotes;
 mod random;
 mod scenarios;
 mod shared;

@@ -2,7 +2,7 @@
 
 use super::{PlanView, ReasonView};
 use crate::spot::{SpotView, StartsView};
-use consensus_core::negotiation::MaxCost;
+use consensus_core::negotiation::{ListPrice, MaxCost, TaskPrice};
 use cpi::task::TaskDocument;
 use cpi::task::job::Amount;
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,7 @@ pub struct PurchasePrice {
     /// The most runs that the task can have: its attempts, and the interruptions that use none.
     #[serde(default)]
     pub runs_max: u32,
-    /// The most for the task: all those runs at this price, or its budget if that is lower.
+    /// The total for the task at this price, with the restarts that it asks for, or its budget if that is lower.
     #[serde(default)]
     pub task_max_micro: u64,
     /// ISO 4217 currency code.
@@ -69,9 +69,15 @@ pub struct PurchasePrice {
 impl PurchasePrice {
     /// What `task` can cost at this price, with at most `egress_micro` for the results of each run.
     pub fn new(hour_micro: u64, egress_micro: u64, currency: &str, task: &TaskDocument) -> Self {
-        let MaxCost { run_micro, runs, task_micro, .. } = MaxCost::of(task, hour_micro, egress_micro);
-        let currency = currency.to_owned();
-        Self { hour_micro, max_micro: run_micro, runs_max: runs, task_max_micro: task_micro, currency }
+        let price = TaskPrice::of(task, &ListPrice::offered(currency, hour_micro, egress_micro));
+
+        Self {
+            hour_micro,
+            max_micro: price.run_micro,
+            runs_max: MaxCost::of(task, hour_micro, egress_micro).runs,
+            task_max_micro: price.total_micro,
+            currency: price.currency,
+        }
     }
 }
 

@@ -5,17 +5,31 @@ pub mod approval;
 use crate::client::Client;
 use crate::exit::CliError;
 use crate::output::Output;
-use node_api::spending::{CostEstimate, EstimateView, SpendKind};
+use node_api::spending::{CostEstimate, EstimateView, SpendKind, amount_in_words, costs_in_words};
 use serde::Serialize;
+use serde_json::Value;
 
 /// Shows the estimate of a request that is about to be made. A failure, as at an older node, is left to that request.
 pub(crate) async fn announce(client: &Client, output: &Output, noun: &str, request: &impl Serialize) {
-    if !output.quiet
-        && let Ok(estimate) = fetch(client, noun, request).await
-        && !estimate.costs.is_empty()
-    {
+    announce_estimate(client, output, noun, request).await;
+}
+
+/// Like [`announce`]. Returns the estimate, unless there is none or the output is quiet.
+pub(crate) async fn announce_estimate(
+    client: &Client,
+    output: &Output,
+    noun: &str,
+    request: &impl Serialize,
+) -> Option<EstimateView> {
+    if output.quiet {
+        return None;
+    }
+
+    let estimate = fetch(client, noun, request).await.ok()?;
+    if !estimate.costs.is_empty() {
         output.say(quote(&estimate, request));
     }
+    Some(estimate)
 }
 
 /// Like [`announce`], for a dry run. It also says if there is no charge, and what would refuse the request.
@@ -88,19 +102,60 @@ fn show_obstacle(output: &Output, estimate: &EstimateView) {
     }
 }
 
-/// The cost of a request. Only the estimate of a task or an array includes the build of an environment.
+/// The cost of a request, then what is expected and what recurs. Only the first line has the words "up to".
 fn quote(estimate: &EstimateView, request: &impl Serialize) -> String {
+    if estimate.costs.is_empty() {
+        return cost_text(estimate);
+    }
+
     let request = serde_json::to_value(request).unwrap_or_default();
     // A workspace has its task in `document`.
     let task = request.get("document").unwrap_or(&request);
 
-    let text = cost_text(estimate);
-    if task["environment"].is_null() || estimate.costs.is_empty() {
-        return text;
+    let (limited, rent) = without_rent(estimate);
+    let mut first = cost_text(&limited);
+    if !task["environment"].is_null() {
+        // Only the estimate of a task or an array includes the build.
+        let relation = if matches!(estimate.kind, SpendKind::Task | SpendKind::Array) { "including" } else { "plus" };
+        first.push_str(&format!(", {relation} the build of its environment if that is not built yet"));
     }
 
-    let relation = if matches!(estimate.kind, SpendKind::Task | SpendKind::Array) { "including" } else { "plus" };
-    format!("{text}, {relation} the build of its environment if that is not built yet")
+    let mut lines = vec![first];
+    lines.extend(expected_text(estimate));
+    if !rent.is_empty() {
+        lines.push(format!("recurring: {} for its home, until it is deleted", costs_in_words(&rent)));
+    }
+    if writes_dataset(task) {
+        lines.push("recurring: rent for the datasets that it writes, by their size, until they are deleted".to_owned());
+    }
+    lines.join("\n")
+}
+
+/// Separates the rent of a workspace's home from the total of its runs, if it has both.
+fn without_rent(estimate: &EstimateView) -> (EstimateView, Vec<CostEstimate>) {
+    let totals = CostEstimate::sum(estimate.costs.iter().map(|cost| CostEstimate { day_micro: 0, ..cost.clone() }));
+    if estimate.kind != SpendKind::Workspace || totals.is_empty() {
+        return (estimate.clone(), Vec::new());
+    }
+
+    let rent = CostEstimate::sum(estimate.costs.iter().map(|cost| CostEstimate { total_micro: 0, ..cost.clone() }));
+    (EstimateView { costs: totals, ..estimate.clone() }, rent)
+}
+
+fn expected_text(estimate: &EstimateView) -> Option<String> {
+    let totals = estimate.expected.iter().filter(|cost| cost.total_micro > 0);
+    let amounts: Vec<String> = totals.map(|cost| amount_in_words(cost.total_micro, &cost.currency)).collect();
+    if amounts.is_empty() {
+        return None;
+    }
+
+    let subject = if estimate.kind == SpendKind::Array { "each element" } else { "it" };
+    Some(format!("expected: {} if {subject} runs once until its time limit, at today's rates", amounts.join(" or ")))
+}
+
+fn writes_dataset(task: &Value) -> bool {
+    let mut destinations = crate::output::items(&task["outputs"]).iter().filter_map(|output| output["to"].as_str());
+    destinations.any(|to| to.starts_with("data:"))
 }
 
 fn cost_text(estimate: &EstimateView) -> String {
@@ -115,7 +170,7 @@ fn cost_text(estimate: &EstimateView) -> String {
         (SpendKind::Array, count) => format!(" for {count} elements"),
         (SpendKind::Service, 1) => " for 1 replica, until it is taken down".to_owned(),
         (SpendKind::Service, count) => format!(" for {count} replicas, until it is taken down"),
-        (SpendKind::Workspace, _) => "; the total is for each start, up to its time limit".to_owned(),
+        (SpendKind::Workspace, _) => "; the total is for each start, until its time limit".to_owned(),
         _ => String::new(),
     };
     format!("cost: up to {}{scope}", costs.join(separator))
@@ -126,11 +181,41 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    fn estimate_of(kind: SpendKind, count: u64, costs: Vec<CostEstimate>) -> EstimateView {
+        let fields = json!({ "kind": kind, "costs": costs, "priced": true, "count": count, "needs_approval": false });
+        serde_json::from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn what_is_expected_and_what_recurs_have_lines_of_their_own() {
+        let costs = vec![CostEstimate { day_micro: 3_000_000, ..CostEstimate::total("CNY", 1_200_000) }];
+        let mut estimate = estimate_of(SpendKind::Workspace, 1, costs);
+        estimate.expected = vec![CostEstimate::total("CNY", 1_000_000)];
+
+        assert_eq!(
+            quote(&estimate, &json!({})),
+            "cost: up to 1.20 CNY in total; the total is for each start, until its time limit\n\
+             expected: 1.00 CNY if it runs once until its time limit, at today's rates\n\
+             recurring: 3.00 CNY a day for its home, until it is deleted"
+        );
+    }
+
+    #[test]
+    fn only_a_node_that_states_the_totals_of_the_task_is_held_to_them() {
+        let mut estimate = estimate_of(SpendKind::Task, 1, vec![CostEstimate::total("CNY", 9)]);
+        assert_eq!(estimate.up_to(), None);
+
+        estimate.task_costs = Some(vec![CostEstimate::total("CNY", 7), CostEstimate::total("EUR", 1)]);
+        assert_eq!(estimate.up_to().as_deref(), Some("CNY:7,EUR:1"));
+
+        estimate.priced = false;
+        assert_eq!(estimate.up_to(), None);
+    }
+
     #[test]
     fn a_quote_says_whether_it_includes_the_build() {
         let costs = vec![CostEstimate::total("CNY", 1_000_000)];
-        let estimate =
-            EstimateView { kind: SpendKind::Task, costs, priced: true, count: 1, needs_approval: false, refusal: None };
+        let estimate = estimate_of(SpendKind::Task, 1, costs);
         let task = json!({ "environment": "requirements.txt" });
 
         assert!(quote(&estimate, &task).contains("including the build"));
@@ -141,9 +226,7 @@ mod tests {
 
     #[test]
     fn a_cost_names_its_total_or_its_day_in_each_currency() {
-        let text = |kind, count, costs| {
-            cost_text(&EstimateView { kind, costs, priced: true, count, needs_approval: false, refusal: None })
-        };
+        let text = |kind, count, costs| cost_text(&estimate_of(kind, count, costs));
 
         let totals = vec![CostEstimate::total("CNY", 1_200_000_001), CostEstimate::total("EUR", 5_000_000)];
         assert_eq!(

@@ -14,8 +14,28 @@ use std::path::Path;
 /// Programs whose presence in a command suggests that it installs its own packages.
 const INSTALLERS: [&str; 5] = ["pip", "pip3", "uv", "conda", "micromamba"];
 
-/// Points out a file of packages that `run` sends, but that nothing installs.
+/// Locks that a user may expect to apply.
+const LOCKS: [&str; 7] =
+    ["uv.lock", "poetry.lock", "pdm.lock", "Pipfile.lock", "pixi.lock", "conda-lock.yml", "pylock.toml"];
+
+/// The locks next to an environment's `file` that its build does not read.
+fn unused_locks(file: &Path) -> Vec<&'static str> {
+    let mut locks: Vec<&str> = LOCKS.into_iter().filter(|lock| file.with_file_name(lock).is_file()).collect();
+    if file.ends_with("pyproject.toml") && matches!(locks.first(), Some(&("uv.lock" | "poetry.lock"))) {
+        locks.remove(0);
+    }
+    locks.retain(|lock| !file.ends_with(lock));
+    locks
+}
+
+/// Points out a lock or a file of packages that `run` sends, but that nothing installs.
 pub(super) fn suggest(task: &TaskDocument, output: &Output) {
+    if let Some(file) = task.job.environment.as_ref().and_then(|environment| environment.file.as_deref()) {
+        for lock in unused_locks(Path::new(file)) {
+            output.say(format!("warning: {lock} is not used, because the environment is built from {file}"));
+        }
+    }
+
     let Some(workdir) = task.job.workdir.as_deref().filter(|_| task.job.environment.is_none()) else { return };
     let Some(name) = usual_file(Path::new(workdir)) else { return };
 
@@ -36,7 +56,7 @@ pub(super) async fn show_build(context: &Context, task: &Value, follows: bool) -
     if !output.quiet
         && let Some(cost) = most_for(context, build).await
     {
-        output.say(format!("cost of the build: up to {cost}"));
+        output.say(format!("cost of the build: at most {cost}, which is part of the task's total"));
     }
 
     if follows && !output.quiet {

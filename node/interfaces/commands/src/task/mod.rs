@@ -19,6 +19,7 @@ pub(crate) mod logs;
 mod overview;
 pub(crate) mod places;
 pub(crate) mod purchase;
+mod raise;
 mod report;
 mod retry;
 pub mod shortcuts;
@@ -453,10 +454,8 @@ async fn plan(context: &Context, file: &str, work: &work::WorkArgs) -> Result<Ex
     inputs.report_missing(&client, &context.output).await;
     let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
     show_plan(&context.output, &plan, file)?;
-    let cost =
-        serde_json::from_value::<node_api::tasks::purchase::PurchasePrice>(plan.json["purchase"]["price"].clone());
-    if let Some(cost) = cost.ok().filter(|cost| plan.feasible && cost.max_micro > 0 && cost.runs_max > 0) {
-        context.output.say(show::cost_text(&cost));
+    if plan.feasible {
+        crate::spending::announce(&client, &context.output, "tasks", &spec).await;
     }
     if plan.feasible && spec.job.start.unwrap_or_default() == cpi::task::job::StartTime::Now {
         inputs.save_times(&plan.id, &context.output);

@@ -90,9 +90,6 @@ fn text(purchase: &PurchaseView, at_terminal: bool) -> String {
     text + &match purchase.price.as_ref().zip(purchase.region.as_ref()) {
         None => "no offer yet".to_owned(),
         Some((cost, region)) if cost.hour_micro == 0 => format!("no charge in {region}"),
-        Some((cost, region)) => {
-            let [hour, most] = [cost.hour_micro, cost.max_micro].map(|micro| price(micro, &cost.currency));
-            format!("{hour} per hour in {region}, at most {most} for each run")
-        }
+        Some((cost, region)) => format!("{} per hour in {region}", price(cost.hour_micro, &cost.currency)),
     }
 }

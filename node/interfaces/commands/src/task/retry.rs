@@ -11,8 +11,10 @@ use crate::exit::{CliError, Exit};
 use crate::output::Output;
 use clap::Args;
 use cpi::task::TaskDocument;
+use node_api::spending::CostEstimate;
 use node_api::tasks::TaskView;
 use node_api::tasks::checkpoint::RetryRequest;
+use node_api::tasks::quote::TaskQuoteView;
 use std::path::PathBuf;
 
 /// A task that may run longer than this should have a checkpoint.
@@ -101,6 +103,7 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
             |saved| format!("checkpoint {}, saved at {}", saved.sequence, saved.saved_at),
         );
         output.say(format!("task {id} runs again as {}, from {start}", task.id));
+        announce_cost(&client, output, &task.id).await;
         if task.checkpoint.is_some() {
             output.say(format!(
                 "only the checkpoint carries over; earlier outputs stay in `causeway task artifacts {id}`"
@@ -119,6 +122,17 @@ pub(super) async fn run(context: &Context, arguments: RetryArgs) -> Result<Exit,
         None,
     )
     .await
+}
+
+/// Shows the quote of a task that has just been admitted again. A failure, as at an older node, is not an error.
+async fn announce_cost(client: &crate::client::Client, output: &Output, id: &str) {
+    let Ok(quote) = client.get_as::<TaskQuoteView>(&format!("/v1/tasks/{id}/quote"), Vec::new()).await else { return };
+
+    let totals = quote.totals.iter().map(|total| CostEstimate::total(&total.currency, total.total_micro).in_words());
+    let totals: Vec<String> = totals.collect();
+    if !totals.is_empty() {
+        output.say(format!("cost: up to {}", totals.join(", or ")));
+    }
 }
 
 /// The command that continues an unsuccessful task from its checkpoint, if it has one.

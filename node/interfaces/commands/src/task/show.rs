@@ -84,18 +84,6 @@ pub(crate) fn plan_text(output: &Output, plan: &PlanView, file: &str) -> Result<
     Ok(out)
 }
 
-/// States the most that a task can cost at the price of its plan.
-pub(crate) fn cost_text(cost: &node_api::tasks::purchase::PurchasePrice) -> String {
-    let why = match cost.task_max_micro < cost.max_micro.saturating_mul(cost.runs_max.into()) {
-        true => "which is its `budget`".to_owned(),
-        false => format!(
-            "if retries and interruptions make it run {} times at this price; a `budget` lowers that",
-            cost.runs_max
-        ),
-    };
-    format!("the task costs at most {}, {why}", price(cost.task_max_micro, &cost.currency))
-}
-
 fn offer_row(offer: &OfferView) -> Value {
     let mut row = json!(offer);
     row["mark"] = json!(if offer.chosen { "*" } else { " " });

@@ -116,7 +116,7 @@ pub(super) async fn submit(
         return Ok(Exit::Ok);
     }
 
-    spending::announce(&client, output, "tasks", &spec).await;
+    let estimate = spending::announce_estimate(&client, output, "tasks", &spec).await;
     inputs.upload(&client, output).await?;
     let key = arguments.idempotency_key.clone().unwrap_or_else(|| new_key(origin.as_ref()));
     if arguments.has_default_name {
@@ -124,6 +124,7 @@ pub(super) async fn submit(
     }
     let resumes = !query.is_empty();
     query.push(("plan", arguments.plan.clone()));
+    query.push(("up_to", estimate.and_then(|estimate| estimate.up_to())));
     let post = || post_task(&client, &spec, &query, &key, git_commit.as_deref());
     let posted = if resumes { super::checkpoint::when_arrived(output, post).await } else { post().await };
     let task = posted.inspect_err(|error| {

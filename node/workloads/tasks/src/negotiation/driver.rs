@@ -314,7 +314,10 @@ impl Driver {
                 let _ = answer.send(());
             }
             Control::Feed(input) => {
-                let changes_pools = matches!(*input, Input::Pools(_) | Input::PoolDown { .. });
+                let changes_pools = matches!(
+                    *input,
+                    Input::Pools(_) | Input::PoolDown { .. } | Input::PriceSchedule(..) | Input::Signal { .. }
+                );
                 if let Input::Pools(pools) = &*input {
                     for pool in pools {
                         self.configured.entry(pool.spec.name.clone()).or_insert(pool.spec.cordoned);
@@ -322,7 +325,7 @@ impl Driver {
                 }
                 self.input(*input);
                 // At once, or a task that fits only a pool that was just added would fail as too large, and a pool
-                // that has just come up would be passed over.
+                // that has just come up would be passed over. A quote would miss a price that was just set.
                 if changes_pools {
                     self.publish_digest();
                 }

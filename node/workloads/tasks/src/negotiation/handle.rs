@@ -191,7 +191,11 @@ impl NegotiationHandle {
         &self,
         read: impl FnOnce(&Negotiator) -> T + Send + 'static,
     ) -> Result<T, HandleError> {
-        self.update(move |machine, _| read(machine)).await
+        self.update(move |machine, now| {
+            machine.set_pricing_time(now.wall);
+            read(machine)
+        })
+        .await
     }
 
     /// Calls the negotiator and performs the resulting actions. Returns before their records are durable.

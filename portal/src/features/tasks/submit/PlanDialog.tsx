@@ -5,8 +5,7 @@ import { Alert, Button, Modal } from 'antd';
 import { useRef, type ReactNode } from 'react';
 import type { Schema } from '@/api/client';
 import { ApiError } from '@/api/error';
-import { roundedUp } from '@/features/billing/currency';
-import { costsInWords, Obstacles } from '@/features/billing/Estimate';
+import { costsInWords, Expected, Obstacles, upTo } from '@/features/billing/Estimate';
 import { texts } from '@/i18n';
 import { bytes, duration, number } from '@/ui/format';
 import { Facts } from '@/ui/Page';
@@ -34,14 +33,11 @@ const t = texts({
   held: [(time: string) => `Held for ${time}`, (time: string) => `报价保留 ${time}`],
   expired: ['These offers have expired.', '这些报价已过期。'],
   best: ['Best offer', '最优报价'],
-  runAtMost: ['One run costs at most', '单次运行最高费用'],
-  taskAtMost: ['With all retries, at most', '含全部重试的最高费用'],
-  elementAtMost: ['Each element with all retries, at most', '每个子任务含全部重试的最高费用'],
+  taskAtMost: [(cost: string) => `The task costs at most ${cost}.`, (cost: string) => `任务的最高费用：${cost}。`],
   arrayAtMost: [
     (count: number, cost: string) => `All ${count} elements cost at most ${cost}.`,
     (count: number, cost: string) => `全部 ${count} 个子任务的最高费用：${cost}。`,
   ],
-  runs: ['even after the most outages', '已计入最多次数的故障中断'],
   start: ['Expected start', '预计启动'],
   atOnce: ['At once', '立即'],
   all: ['All offers and refusals', '全部报价与拒绝原因'],
@@ -75,7 +71,7 @@ export interface Proposal {
 
 function Offers({ proposal: { plan, estimate, document, warnings } }: { proposal: Proposal }): ReactNode {
   const best = plan.feasible && plan.offers.find((offer) => offer.chosen);
-  const price = plan.purchase?.price;
+  const total = costsInWords(estimate.costs);
   const candidates = plan.offers.map((offer) => ({
     ...offer,
     answer: offer === best ? 'chosen' : 'offered',
@@ -95,22 +91,12 @@ function Offers({ proposal: { plan, estimate, document, warnings } }: { proposal
         <Facts
           items={[
             [t.best, <strong>{best.region}</strong>],
-            [t.runAtMost, <strong>{roundedUp(price?.max_micro ?? best.cost_max_micro, best.currency)}</strong>],
-            [
-              document.array ? t.elementAtMost : t.taskAtMost,
-              price?.runs_max && price.task_max_micro ? (
-                <>
-                  {roundedUp(price.task_max_micro, price.currency)} <small className="muted">{t.runs}</small>
-                </>
-              ) : null,
-            ],
             [t.start, best.start_in_ms >= 1000 ? duration(best.start_in_ms) : t.atOnce],
           ]}
         />
       )}
-      {document.array && estimate.costs.length > 0 && (
-        <strong>{t.arrayAtMost(estimate.count, costsInWords(estimate.costs))}</strong>
-      )}
+      {total && <strong>{document.array ? t.arrayAtMost(estimate.count, total) : t.taskAtMost(total)}</strong>}
+      <Expected estimate={estimate} />
       <Obstacles estimate={estimate} />
       {plan.purchase && <Purchase purchase={plan.purchase} />}
       <Cautions document={document} warnings={warnings} />
@@ -136,7 +122,7 @@ interface PlanDialogProps {
 }
 
 export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose }: PlanDialogProps): ReactNode {
-  const { plan, document, project, resume, key } = proposal;
+  const { plan, estimate, document, project, resume, key } = proposal;
   // No offer is held for an array, or for a task that waits for others or for its environment.
   const isDeferred = Boolean(
     document.array ||
@@ -147,7 +133,8 @@ export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose 
   );
   const best = !isDeferred && !resume && plan.feasible && plan.offers.find((offer) => offer.chosen);
   const run = useMutation({
-    mutationFn: (id: string) => submit(document, project, key, best ? { plan: id } : { resume }),
+    mutationFn: (id: string) =>
+      submit(document, project, key, { ...(best ? { plan: id } : { resume }), up_to: upTo(estimate) }),
     onSuccess: onSubmitted,
     onError: () => void (sent.current = false),
   });

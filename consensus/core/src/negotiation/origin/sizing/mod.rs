@@ -5,7 +5,7 @@
 //! is available then. The document never changes, because a provider takes the amounts from the need.
 
 pub(in crate::negotiation) mod amounts;
-pub(in crate::negotiation) mod list_prices;
+mod list_prices;
 mod resume;
 mod shares;
 pub(crate) mod survey;

@@ -2,14 +2,14 @@
 
 use super::bases::{self, Base};
 use super::builds::{Build, BuildResult};
-use super::recipe::{Recipe, key_in};
+use super::recipe::{Recipe, SETTINGS_VARIABLE, key_in};
 use super::{attachment, awaited_build, spending, submission_time};
 use consensus_core::internal::SuitableClass;
 use consensus_core::negotiation::{ListPrice, RunTime};
 use cpi::dictionary::Dictionary;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::resource::{ChipKind, ChipModel, GIB, Quantity};
-use cpi::task::job::{ARRAY_INDEX_VARIABLE, Architecture, JobFeatures};
+use cpi::task::job::{ARRAY_INDEX_VARIABLE, Architecture, FolderInput, JobFeatures};
 use cpi::task::{Budget, Format, TaskDocument, parse_task, validate_task};
 use serde_json::json;
 
@@ -28,6 +28,7 @@ fn class(region: &str, chip: &str, default_image: Option<&str>) -> SuitableClass
         region: region.parse().unwrap(),
         default_image: default_image.map(str::to_owned),
         architecture: Architecture::X86_64,
+        cuda: None,
         chip: Some(ChipModel { model: chip.to_owned(), kind: ChipKind::Gpu }),
         per_server: Quantity { cpu_milli: 64_000, memory_bytes: 4 * GIB, storage_bytes: 500 * GIB, chip_milli: 8000 },
         rank: Some(0),
@@ -36,7 +37,15 @@ fn class(region: &str, chip: &str, default_image: Option<&str>) -> SuitableClass
 
 fn running_build() -> Build {
     let dataset = "env-1".to_owned();
-    Build { dataset, task: TaskId([1; 16]), starter: None, regions: Vec::new(), result: None, used_ms: 0 }
+    Build {
+        dataset,
+        task: TaskId([1; 16]),
+        starter: None,
+        lineage: None,
+        regions: Vec::new(),
+        result: None,
+        used_ms: 0,
+    }
 }
 
 fn key(task: &TaskDocument, base: &Base) -> String {
@@ -75,9 +84,75 @@ fn a_build_is_a_valid_task_without_chips_that_fits_its_servers() {
     assert_eq!((build.resources.chips.as_ref(), build.ranks), (None, 1));
     assert_eq!((build.resources.cpu.milli, build.resources.memory.0), (2000, 2 * GIB));
     assert_eq!(build.inputs[0].path, "requirements.txt");
-    assert_eq!(Vec::from_iter(build.env.keys()), ["UV_TORCH_BACKEND"]);
+    assert_eq!(Vec::from_iter(build.env.keys()), [SETTINGS_VARIABLE, "UV_TORCH_BACKEND"]);
     assert_eq!(json!(build.placement.regions), json!(["dalian"]));
     assert!(build.features().contains(JobFeatures::BUILDS.with(JobFeatures::PYTHON).with(JobFeatures::X86_64)));
+}
+
+/// Like [`task`], with another name for the environment's file.
+fn task_with(name: &str, fields: &str) -> TaskDocument {
+    let mut task = task("", fields);
+    let path = format!(".causeway-requirements/{name}");
+    task.inputs[0].path.clone_from(&path);
+    task.job.environment.as_mut().unwrap().file = Some(path);
+    task
+}
+
+#[test]
+fn the_build_gets_the_code_but_an_edit_keeps_the_key() {
+    let base = Base::default();
+    let with_code = |code: &str| {
+        let mut task = task("-e .", "");
+        let digest = ContentDigest::of(code.as_bytes());
+        task.job.folders.push(FolderInput { path: ".".to_owned(), digest, size_bytes: 1 });
+        task
+    };
+    assert_eq!(key(&with_code("first"), &base), key(&with_code("edited"), &base));
+
+    let build = Recipe::of(&with_code("first")).unwrap().smallest_task(&base).unwrap();
+    assert_eq!(build.job.folders[0].path, ".causeway-code");
+}
+
+#[test]
+fn extras_change_the_key_and_are_hidden_from_earlier_releases() {
+    let plain = task_with("poetry.lock", "");
+    let mut written = plain.clone();
+    written.job.environment.as_mut().unwrap().extras.push("train".to_owned());
+    assert_ne!(key(&written, &Base::default()), key(&plain, &Base::default()));
+
+    let mut spec = written.clone();
+    attachment::await_build(&mut spec, &Base::default(), &running_build());
+    let environment = json!(spec.job.environment);
+    assert!(environment["extras"].is_null() && environment["file"].is_null(), "{environment}");
+
+    attachment::detach(&mut spec);
+    assert_eq!(spec, written);
+}
+
+#[test]
+fn conda_builds_for_the_oldest_driver_and_its_need_limits_placement() {
+    let mut user = task_with("environment.yml", "resources: { gpus: 1 }");
+    let newer = SuitableClass { cuda: Some(13), ..class("a", "NVH800S80", None) };
+    let base_of = |classes| bases::of(&user, classes).unwrap().remove(0);
+
+    let new = base_of(vec![newer.clone()]);
+    let mixed = base_of(vec![newer, class("b", "NVH800S80", None)]);
+    assert_eq!([new.cuda, mixed.cuda], [Some(13), Some(12)]);
+    assert_ne!(key(&user, &new), key(&user, &mixed));
+
+    let dataset = serde_json::from_value(json!({ "path": ".causeway-environment", "from": "data:env-1@1" })).unwrap();
+    attachment::await_build(&mut user, &new, &running_build());
+    attachment::attach(&mut user, &BuildResult { cuda: Some(13), ..BuildResult::default() }, dataset).unwrap();
+    assert!(user.features().contains(JobFeatures::CUDA_13));
+}
+
+#[test]
+fn builds_that_differ_only_in_packages_share_a_lineage() {
+    let lineage = |task: TaskDocument| Recipe::of(&task).unwrap().lineage(&Base::default());
+
+    assert_eq!(lineage(task("six", "")), lineage(task("idna", "")));
+    assert_ne!(lineage(task("six", "")), lineage(task("six", "env: { PIP_INDEX_URL: x }")));
+    assert_eq!(lineage(task_with("environment.yml", "")), None);
 }
 
 #[test]
@@ -140,7 +215,7 @@ fn a_task_that_waited_for_its_build_keeps_its_submission_time() {
 #[test]
 fn a_build_runs_only_as_long_as_the_budget_pays() {
     let prices = [("CNY", 72_000_000), ("CNY", 36_000_000), ("EUR", 0)];
-    let prices = prices.map(|(code, hour_micro)| ListPrice { currency: code.into(), hour_micro, egress_micro: 0 });
+    let prices = prices.map(|(code, hour_micro)| ListPrice::offered(code, hour_micro, 0));
     let seconds = |amount_minor, currency: &str| {
         let budget = Budget { amount_minor, currency: currency.to_owned() };
         let mut build = Recipe::of(&task("six", "")).unwrap().smallest_task(&Base::default()).unwrap();
@@ -177,8 +252,7 @@ fn a_build_leaves_the_task_enough_of_the_budget_for_a_run() {
     // A run takes 100 s with its stop, and needs the money for 16 s to start.
     let time = RunTime::of(&task("six", "max_runtime: 92s"));
     let share = |amount_minor: u64, fen_a_second: [u64; 2]| {
-        let prices =
-            fen_a_second.map(|fen| ListPrice { currency: "CNY".into(), hour_micro: fen * 36_000_000, egress_micro: 0 });
+        let prices = fen_a_second.map(|fen| ListPrice::offered("CNY", fen * 36_000_000, 0));
         spending::share_of(&Budget { amount_minor, currency: "CNY".to_owned() }, time, &prices).amount_minor
     };
 
