@@ -41,6 +41,14 @@ pub(super) async fn retries_and_resumed_tasks_start_from_a_kept_checkpoint(ring:
     std::fs::write(ring.folder().join("new.json"), document("new", "cat state/n", 1).to_string()).unwrap();
     assert_eq!(log_of(format!("task run new.json --resume {first} --at {oldest}")).await, "2\n");
 
+    // This program cannot load the fourth save, and is given the third, unless the user has chosen the fourth.
+    std::fs::write(ring.folder().join("picky.json"), document("picky", "grep -x 3 state/n", 3).to_string()).unwrap();
+    let newest = kept.lines().next().unwrap();
+    for (flags, state) in [(String::new(), "succeeded"), (format!(" --at {newest}"), "failed")] {
+        let id = ok(ring, 0, &format!("task run picky.json --resume {first}{flags} -q -o name"));
+        assert_eq!(finish(id.trim()).await["state"], state, "{}", ok(ring, 0, &format!("task events {}", id.trim())));
+    }
+
     assert_eq!(log_of(format!("task retry {first} --max-runtime 11m")).await, "6\n");
     assert_eq!(log_of(format!("task retry {dependent}")).await, "ran\n");
     for (flags, count) in [("", "2\n"), ("", "3\n"), (" --fresh", "1\n")] {

@@ -5,6 +5,7 @@
 use super::baseline::Baseline;
 use super::formats::Content;
 use super::tree::{Entry, Listing};
+use super::unfinished::{StepReview, Unfinished};
 use crate::ranks::series_of;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,7 +18,7 @@ pub(super) const CRASH_WINDOW: Duration = Duration::from_secs(2);
 /// The time from a worker's failure to its launcher's exit. `torchrun` gives the other workers 30 seconds.
 pub(super) const SUSPECT_WINDOW: Duration = Duration::from_secs(40);
 /// A torn file that is this much older than the newest was abandoned by a program that has recovered.
-const ABANDONED_AFTER: Duration = Duration::from_secs(15 * 60);
+pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(15 * 60);
 /// What interpreters and shells print about a crash that they turn into an ordinary exit code.
 const CRASH_REPORTS: [&str; 6] =
     ["Traceback (most recent call last)", "\n  File \"", "panicked at", "Segmentation fault", "Killed", "Aborted"];
@@ -88,6 +89,20 @@ impl Observations {
         }
     }
 
+    /// Whether the way in which the command ended shows that it had finished `step`.
+    pub fn vouches_for(&self, step: &Unfinished, ending: Ending) -> bool {
+        let ending = if self.killed.is_some() { Ending::Crashed } else { ending };
+        let Some(signal) = self.terminated else { return ending == Ending::Orderly };
+
+        // A handler that merely exits does not finish a save that hangs. File times lag the clock by up to a tick.
+        let is_after_signal = |at: SystemTime| at + Duration::from_millis(10) >= signal;
+        match ending {
+            Ending::Orderly => is_after_signal(step.changed),
+            Ending::Failed => is_after_signal(step.began),
+            Ending::Crashed => false,
+        }
+    }
+
     /// When an entry was last written or open.
     fn active(&self, entry: &Entry) -> SystemTime {
         self.open.get(&entry.inode).map_or(entry.changed, |open| open.at.max(entry.changed))
@@ -107,15 +122,16 @@ pub(super) struct Damage<'a> {
 }
 
 impl<'a> Damage<'a> {
-    pub fn of(listing: &'a Listing, baseline: &Baseline, observed: &'a Observations) -> Self {
+    pub fn of(listing: &'a Listing, baseline: &Baseline, observed: &'a Observations, steps: &StepReview<'_>) -> Self {
         let changed = || listing.entries.iter().filter(|entry| !entry.is_log && Some(entry.changed) > baseline.changed);
         let newest = changed().filter(|entry| entry.is_state()).max_by_key(|entry| entry.changed);
         let substitute = newest.filter(|_| !baseline.exists()).map(|newest| Baseline::before(listing, newest));
         let (mut torn, mut suspect) = (Vec::new(), Vec::new());
         for entry in changed().filter(|entry| newest.is_none_or(|new| new.changed < entry.changed + ABANDONED_AFTER)) {
             let (content, open) = (listing.content(entry), observed.open.get(&entry.inode));
+            let has_shrunk = substitute.as_ref().unwrap_or(baseline).has_shrunk(entry);
             let is_short =
-                content == Content::Unterminated || substitute.as_ref().unwrap_or(baseline).has_shrunk(entry);
+                content == Content::Unterminated || (has_shrunk && !steps.cleared.contains(entry.path.as_path()));
             if content == Content::Complete || (content == Content::Closed && !is_short) {
                 continue;
             }

@@ -10,7 +10,7 @@ const EARLY_MS_MIN: u64 = 3000;
 /// A finished save does not wait for the interval, but only until the previous checkpoint is this old.
 pub(super) const SPACING_MS: u64 = 60_000;
 /// The rate at which a checkpoint is assumed to be written and copied: 20 MB/s.
-const BYTES_PER_MS: u64 = 20_000;
+pub(super) const BYTES_PER_MS: u64 = 20_000;
 
 /// The time between the checkpoints of a run of this age, whose folder has this size. It is at most `every_ms`.
 pub fn interval_ms(every_ms: u64, age_ms: u64, bytes: u64) -> u64 {

@@ -2,6 +2,7 @@
 //!
 //! Counting saves cannot align ranks that save faster than they pack, but their names can show a mismatch.
 
+use super::step_names::{FOLDER_WORDS, STEP_WORDS};
 use crate::archive::HeaderLimit;
 use crate::delivery::Descriptor;
 use crate::ranks::INHERITED;
@@ -10,10 +11,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-
-const STEP_WORDS: [&str; 4] = ["step", "epoch", "iter", "iteration"];
-/// In the name of a file, the number after these is often a rank's.
-const FOLDER_WORDS: [&str; 2] = ["checkpoint", "ckpt"];
 
 /// The path up to its first step number, and that number.
 fn step_of(path: &str, rank: usize) -> Option<(&str, u64)> {

@@ -40,6 +40,9 @@ pub struct Header {
     pub saves: u64,
     /// For a checkpoint: the ranks that alone were given some restored files, so that it needs their parts.
     pub shard_holders: BTreeSet<u32>,
+    /// For a checkpoint: the step folders that rank 0 has deleted. Once it is merged, those that all ranks are to delete.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deleted_steps: Vec<PathBuf>,
 }
 
 impl Header {

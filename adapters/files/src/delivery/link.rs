@@ -8,6 +8,7 @@ use adapter_contract::sync::lock;
 use cpi::ids::ContentDigest;
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -69,6 +70,9 @@ pub struct Response {
     pub addresses: Vec<Option<Address>>,
     /// Set if the body is an encrypted object.
     pub key: Option<[u8; 32]>,
+    /// After `Keep`: the step folders that rank 0 has deleted, and that the other ranks are to delete too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deleted_steps: Vec<PathBuf>,
     #[serde(skip)]
     pub body: Vec<u8>,
 }

@@ -1,6 +1,7 @@
 //! Merges the manifests of a gang's ranks by the rules of [`crate::ranks`], without reading a chunk.
 
 use super::{Descriptor, Header};
+use crate::checkpoint::agreed_deletions;
 use crate::ranks::{Names, Place};
 use crate::store::{Content, Entry, FolderManifest};
 use std::collections::HashSet;
@@ -25,11 +26,16 @@ pub(crate) fn merge(parts: &[(usize, Descriptor)], writers: &[usize]) -> io::Res
     let mut merged = FolderManifest::default();
     merged.reserve(parts.iter().map(|(_, part)| part.manifest.as_bytes().len()).sum());
     let mut replicated = HashSet::new();
+    let deleted_steps = agreed_deletions(parts);
 
     for is_inherited in [false, true] {
         for (rank, part) in parts {
             let entries = part.manifest.positioned_entries();
             for (position, mut entry) in entries.filter(|(_, entry)| entry.is_inherited == is_inherited) {
+                if deleted_steps.iter().any(|step| entry.path.starts_with(step)) {
+                    continue;
+                }
+
                 let is_file = matches!(entry.content, Content::File(_) | Content::Packed { .. });
                 let content =
                     (entry.content != Content::Folder).then_some(EntryRef { manifest: &part.manifest, position });
@@ -54,7 +60,7 @@ pub(crate) fn merge(parts: &[(usize, Descriptor)], writers: &[usize]) -> io::Res
     drop(names);
 
     let manifest = if replicated.is_empty() { merged } else { without_writers(&merged, &replicated)? };
-    let mut header = Header { size_bytes: manifest.file_bytes(), ..Header::default() };
+    let mut header = Header { size_bytes: manifest.file_bytes(), deleted_steps, ..Header::default() };
     for (_, part) in parts {
         header.parts.extend(&part.header.parts);
         header.saves = header.saves.saturating_add(part.header.saves);

@@ -2,10 +2,11 @@
 
 use super::link::{Request, StoreClient};
 use super::spool::{Location, Origin, Spool};
-use super::{BATCH_CHUNKS, invalid};
+use super::{BATCH_CHUNKS, DELETED_STEPS, invalid};
 use crate::archive::tree::Folder;
 use crate::store::{Chunk, Content, FolderManifest, decode_chunks, encode_chunks};
 use adapter_contract::chunks::{Part, PartName, StoreLink};
+use adapter_contract::vault::replace_file;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
@@ -75,7 +76,13 @@ impl Sender<'_> {
             }
 
             let age_ms = self.origin.written.elapsed().unwrap_or_default().as_millis() as u64;
-            self.client.call(&Request::Keep { part, page, pages: pages.len(), age_ms }, encode_chunks(chunks))?;
+            let keep = Request::Keep { part, page, pages: pages.len(), age_ms };
+            let response = self.client.call(&keep, encode_chunks(chunks))?;
+
+            if part.rank > 0 && !response.deleted_steps.is_empty() {
+                // After a failure, the next checkpoint names them again.
+                let _ = replace_file(&self.store.join(DELETED_STEPS), &serde_json::to_vec(&response.deleted_steps)?);
+            }
         }
         Ok(())
     }

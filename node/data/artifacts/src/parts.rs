@@ -15,7 +15,7 @@ use cpi::ids::ContentDigest;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -57,6 +57,8 @@ struct RunParts {
     offered: BTreeMap<Part, BTreeSet<Chunk>>,
     /// The manifest that ranks are reading in pieces. Its chunks are already shared with the run.
     open_manifest: Option<(ContentDigest, Arc<FolderManifest>)>,
+    /// The step folders that the ranks are to delete.
+    deleted_steps: Vec<PathBuf>,
 }
 
 /// The parts of the runs that have called the store.
@@ -84,6 +86,12 @@ impl ArtifactStore {
         let labels = known.pages.values().filter(|label| parts.contains(&label.part));
         let written_ms = labels.map(|label| label.written_ms).max()?;
         Some(Duration::from_millis(node_api::time::now_ms().saturating_sub(written_ms)))
+    }
+
+    /// Makes the ranks delete these step folders, when they next deliver a checkpoint. Blocking.
+    #[doc(hidden)]
+    pub fn note_deleted_steps(&self, key: RunKey, steps: Vec<PathBuf>) {
+        lock(&self.parts_of(key)).deleted_steps = steps;
     }
 
     /// Frees the space of those of these parts that were not delivered in full. Blocking.
@@ -161,6 +169,9 @@ impl RankService {
             Request::Keep { part, page, pages, age_ms } => {
                 let written_ms = node_api::time::now_ms().saturating_sub(age_ms);
                 self.keep(&parts, Label { part, page, pages, written_ms }, &decode_chunks(body)?)?;
+                if matches!(part.name, PartName::Checkpoint(_)) {
+                    response.deleted_steps.clone_from(&lock(&parts).deleted_steps);
+                }
             }
             Request::Manifest { digest, offset } => response.body = self.manifest_piece(&parts, &digest, offset)?,
             Request::DownloadAddresses => {

@@ -49,6 +49,12 @@ pub async fn store_checkpoint(
         return Err(AdapterError::fatal(ReasonCode::StagingFull, why));
     }
 
+    if header.parts.len() > 1 {
+        let store = store.clone();
+        let steps = header.deleted_steps.clone();
+        let _ = spawn_blocking(move || store.note_deleted_steps(key, steps)).await;
+    }
+
     let Stored { digest, size_bytes } = commit(store, adapter, key, descriptor, Naming::Manifest).await?;
     let age = blocking(move || {
         here.release_parts_before(key, &header.parts)?;

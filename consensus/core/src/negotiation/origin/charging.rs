@@ -98,8 +98,9 @@ impl Origin {
         let Some(task) = self.tasks.get_mut(&run.task) else { return };
         let is_new = task.change_charged(run.fence, |charged| charged.note_checkpoint(checkpoint));
         let is_first = task.note_saved(run.fence);
+        let has_progressed = task.note_progress(run.fence, checkpoint.at);
         // Otherwise the task's next write includes it.
-        if (is_new || is_first) && task.bound().is_some() {
+        if (is_new || is_first || has_progressed) && task.bound().is_some() {
             out.persist(task.take_records());
         }
     }

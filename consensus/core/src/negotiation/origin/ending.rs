@@ -79,6 +79,10 @@ impl Origin {
         self.leave_phase(now, id, out);
         self.abandon_overdue(now, id);
         let Some(task) = self.tasks.get_mut(&id) else { return };
+        let reason = match task.failure_before_fallback() {
+            Some(failure) if reason.code == ReasonCode::BudgetExceeded => failure,
+            _ => reason,
+        };
         let mark = EndMark {
             fence: None,
             digest: ContentDigest::of(reason.to_string().as_bytes()),

@@ -5,21 +5,23 @@
 //! compares replies, `binding` binds a provider, `running` tracks bound runs and `planning` makes plans. `projects`
 //! counts each project's use, `limiting` enforces its quota, and `fair_queue` shares capacity between projects.
 //! `enlisting` lists waiting tasks at providers, and `prediction` predicts their run times.
-//! `spending` applies their hard budgets, and `sizing` chooses default amounts. `outage` waits for unreachable runs, and
+//! `spending` applies their hard budgets, `ceiling` tasks' quotes, and `sizing` chooses default amounts. `outage` waits for unreachable runs, and
 //! `overdue` keeps them until they are replaced. `flexibility` chooses between spot and guaranteed capacity, `starts`
 //! compares starting times, and `deferral` holds tasks back until theirs.
-//! `retrying` decides whether a task runs again, and `returning` brings it back to its servers.
+//! `retrying` decides whether a task runs again, `fallback` from which checkpoint, and `returning` brings it back to its servers.
 
 mod alternatives;
 mod binding;
 mod booked;
 mod booked_quota;
+mod ceiling;
 mod charging;
 mod deferral;
 mod ending;
 mod enlisting;
 mod extending;
 mod fair_queue;
+pub(crate) mod fallback;
 pub(super) mod flexibility;
 mod funding;
 mod hindsight;
@@ -368,6 +370,7 @@ impl Origin {
         if let Some(deadline) = task.spot_until().filter(|until| *until > now.mono).or(task.deadline_at) {
             at = at.min(deadline);
         }
+        let lacks_money = reason.code == ReasonCode::BudgetExceeded;
         if reason.code == ReasonCode::QuotaExceeded {
             task.stopped_by = Some(reason.clone());
         }
@@ -391,6 +394,10 @@ impl Origin {
             out.persist(task.take_records());
         }
         self.timers.arm(Due::Task(id), at);
+
+        if lacks_money {
+            self.end_unpaid_fallback(now, id, out);
+        }
     }
 
     /// Arms a task's timer for the earliest deadline of its phase.

@@ -30,6 +30,8 @@ pub(super) enum Restart {
     Setback,
     /// Any other end that uses no attempt.
     Interrupted,
+    /// A failure that the restored checkpoint may have caused.
+    FellBack,
     /// A failure that uses an attempt.
     Failed,
 }
@@ -75,6 +77,9 @@ impl Task {
         let is_crash = matches!(reason.code, ReasonCode::ExitNonzero | ReasonCode::KilledBySignal | ReasonCode::Oom);
         let was_working = has_saved && outcome.wall_ms >= DEFAULT_RETRY_AFTER_MS;
 
+        // The attempts that the owner has asked for come first, from the same checkpoint.
+        let is_repeated = self.is_retried(reason, outcome) && self.has_attempts_left();
+
         match self.cause {
             Cause::Preemption => Some(Restart::Preempted),
             Cause::Stalled => may_progress.then_some(Restart::Interrupted),
@@ -83,6 +88,7 @@ impl Task {
             Cause::StartFailure if !bound.started => Some(Restart::Setback),
             _ if (is_interruption(reason) || is_source_down) && !self.is_probe() => Some(Restart::Setback),
             _ if is_crash && was_working && has_default_retry(&self.retry) => Some(Restart::Interrupted),
+            _ if !is_repeated && self.may_fall_back(bound, outcome) => Some(Restart::FellBack),
             _ => self.is_retried(reason, outcome).then_some(Restart::Failed),
         }
     }
@@ -144,6 +150,7 @@ impl Task {
         match restart {
             Restart::Preempted => self.count_preemption(bound.fence, outcome.wall_ms, bound.saved_ms),
             Restart::Interrupted => self.count_interruption(),
+            Restart::FellBack => self.count_free_run(&mut history),
             Restart::Continued => {
                 history.used_ms = history.used_ms.saturating_add(outcome.wall_ms.max(1_000));
                 self.count_free_run(&mut history);

@@ -70,10 +70,10 @@ impl Origin {
                     out.send(to, task.dated_adoption(now, fence));
                 }
             }
-            Phase::Collecting(bound, outcome) if bound.repeat_at <= now.mono => {
+            Phase::Collecting(bound, _) if bound.repeat_at <= now.mono => {
                 bound.repeat_at = now.mono.plus_ms(10 * resend_ms);
-                fetch(id, bound.fence, bound.provider, outcome, out);
                 task.renew_servers(now, out);
+                self.fetch(now, id, out);
             }
             _ => {}
         }
@@ -325,8 +325,8 @@ impl Origin {
         if outcome.has_files() {
             out.persist(task.take_records());
             bound.repeat_at = now.mono.plus_ms(10 * self.config.resend_every_ms);
-            fetch(ended.task, bound.fence, from, &outcome, out);
             task.phase = Phase::Collecting(bound, Box::new(outcome));
+            self.fetch(now, ended.task, out);
             self.rearm(ended.task);
         } else {
             task.phase = Phase::Collecting(bound, Box::new(outcome));
@@ -345,6 +345,16 @@ impl Origin {
         let in_hand = matches!(&task.phase, Phase::Placing(round) if round.fence == attempt.fence);
         if !in_hand && !matches!(task.phase, Phase::Ending(..)) {
             out.send(from, Message::EndAck(attempt));
+        }
+    }
+
+    /// Fetches the files of an ended run, if their egress is paid for.
+    fn fetch(&mut self, now: Now, id: TaskId, out: &mut Outbox) {
+        if self.pay_for_results(now, id, out)
+            && let Some(Task { phase: Phase::Collecting(bound, outcome), .. }) = self.tasks.get(&id).map(Box::as_ref)
+        {
+            let files = outcome.outputs.iter().chain(&outcome.logs).cloned().collect();
+            out.push(Action::Fetch { attempt: Attempt { task: id, fence: bound.fence }, from: bound.provider, files });
         }
     }
 
@@ -434,6 +444,9 @@ impl Origin {
         {
             if restart == Some(Restart::Continued) {
                 reason.detail = "the pool's time limit came first; the task continues from its checkpoint".to_owned();
+            }
+            if restart == Some(Restart::FellBack) {
+                task.fall_back(now, self.me, bound.fence, reason.clone());
             }
             task.note_run(now, reason.clone(), true);
             self.place_again(now, id, reason, Some((bound.provider, attempt)), out);
@@ -535,11 +548,6 @@ impl Origin {
             region.learned.failure.learn(false);
         }
     }
-}
-
-fn fetch(id: TaskId, fence: cpi::ids::Fence, from: MemberId, outcome: &RunOutcome, out: &mut Outbox) {
-    let files = outcome.outputs.iter().chain(&outcome.logs).cloned().collect();
-    out.push(Action::Fetch { attempt: Attempt { task: id, fence }, from, files });
 }
 
 fn describe_outcome(outcome: &RunOutcome) -> String {

@@ -111,6 +111,54 @@ impl Rack {
     }
 }
 
+impl Rack {
+    /// The run of task `n` has restored the task's first checkpoint, which dates from time 1.
+    fn resume(&mut self, n: u64) -> Attempt {
+        let run = self.lease(n).expect("it runs").attempt;
+        let at = crate::time::Timestamp(1);
+        let fallback = Fallback { run: run.fence, sequence: 1, at, previous: None, failure: None };
+        self.net.update(0, |machine, now| machine.note_fallback(now, run, fallback.clone()));
+        run
+    }
+
+    fn store(&mut self, run: Attempt, at: u64) {
+        let mark = CheckpointMark::new(2, crate::time::Timestamp(at));
+        self.net.update(0, |machine, now| machine.note_stored_checkpoint(now, run, mark));
+    }
+}
+
+#[test]
+fn a_resumed_run_that_fails_without_progress_is_followed_by_one_more() {
+    let mut rack = Rack::new(1);
+    rack.submit(1, json!({}));
+    let run = rack.resume(1);
+
+    // Only its logs have changed.
+    rack.store(run, 1);
+    rack.fail(1, ExitNonzero, MINUTE_MS);
+    rack.pass(10, 1000);
+    assert_eq!(rack.failure(1), None);
+
+    rack.resume(1);
+    rack.fail(1, ExitNonzero, MINUTE_MS);
+    assert_eq!(rack.failure(1), Some(ExitNonzero));
+}
+
+#[test]
+fn a_task_does_not_fall_back_after_progress_or_without_retries() {
+    for (attempts, saved_at, wall_ms) in [(1, None, MINUTE_MS), (3, Some(2), MINUTE_MS), (3, None, HOUR_MS)] {
+        let mut rack = Rack::new(1);
+        rack.submit(1, json!({ "retry": { "max_attempts": attempts } }));
+        let run = rack.resume(1);
+        if let Some(at) = saved_at {
+            rack.store(run, at);
+        }
+
+        rack.fail(1, ExitNonzero, wall_ms);
+        assert_eq!(rack.failure(1), Some(ExitNonzero), "{attempts} attempts, saved at {saved_at:?}, {wall_ms} ms");
+    }
+}
+
 /// Task 1 had servers 0 to 2 and has lost the last, task 2 has server 3, and task 3 waits with the highest priority.
 fn interrupted_gang() -> Rack {
     let mut rack = Rack::new(4);

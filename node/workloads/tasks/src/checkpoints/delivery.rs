@@ -7,9 +7,11 @@
 use super::TaskCheckpoints;
 use crate::negotiation::TaskEntry;
 use crate::service::now_ms;
-use consensus_core::negotiation::{Attempt, CheckpointMark, TaskState, read_document};
+use consensus_core::admission::TaskNeeds;
+use consensus_core::negotiation::{Attempt, CheckpointMark, TaskState};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
+use cpi::task::job::JobFeatures;
 use futures::StreamExt as _;
 use node_mesh::Endpoint;
 use node_telemetry::background;
@@ -24,10 +26,8 @@ const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(20);
 const CALLS_MAX: usize = 32;
 
 /// Whether a task's work is kept in its volumes. One with a checkpoint continues from that, and repeats the rest.
-fn keeps_work_in_volumes(document: &[u8]) -> bool {
-    let has_volumes = str::from_utf8(document).is_ok_and(|text| text.contains("\"site\""));
-    has_volumes
-        && read_document(document).is_ok_and(|it| !it.job.lasting_volumes.is_empty() && it.job.checkpoint.is_none())
+fn keeps_work_in_volumes(needs: &TaskNeeds) -> bool {
+    needs.features.contains(JobFeatures::LASTING_VOLUMES) && !needs.features.contains(JobFeatures::CHECKPOINTS)
 }
 
 impl TaskCheckpoints {
@@ -56,8 +56,9 @@ impl TaskCheckpoints {
     fn running_with_volumes(&self) -> Vec<TaskId> {
         let read_model = self.peers.negotiation.read_model();
         let me = self.peers.mesh.me();
-        let is_wanted =
-            |task: TaskEntry| task.custody.written.member == me && keeps_work_in_volumes(&task.record.document);
+        let is_wanted = |task: TaskEntry| {
+            task.custody.written.member == me && keeps_work_in_volumes(&read_model.admission(&task).needs)
+        };
 
         let mut tasks = read_model.ids_before(|state| state == TaskState::Running, None, usize::MAX);
         tasks.retain(|id| read_model.task(*id).ok().flatten().is_some_and(is_wanted));
@@ -73,6 +74,7 @@ impl TaskCheckpoints {
             self.clone(),
             |this, from, offer| async move { this.offer(from, offer).await },
         );
+        self.peers.mesh.serve(super::fallback::RESUMING, self.clone(), Self::resuming);
         self.peers.mesh.serve(super::local::SHARE, self.clone(), Self::share);
         self.peers.mesh.serve(super::local::RENEW, self.clone(), Self::renew);
     }

@@ -53,6 +53,7 @@ impl TaskCheckpoints {
     pub(super) async fn retire(&self, task: TaskId, replaced: Checkpoint, latest: Checkpoint) -> Result<(), String> {
         let is_origin = !self.peers.negotiation.read_model().is_kept(task);
         let earlier_max = if is_origin { EARLIER_AT_ORIGIN } else { EARLIER_ELSEWHERE };
+        let rejected_at = self.chosen_fallback(task)?.map(|fallback| fallback.at);
         let add = |CheckpointHistory { earlier, .. }: &mut CheckpointHistory| {
             earlier.retain(|one| one.digest != latest.digest && one.digest != replaced.digest);
             // Only logs have changed, which must not push an earlier state out.
@@ -60,7 +61,12 @@ impl TaskCheckpoints {
                 return vec![replaced];
             }
             earlier.insert(0, replaced);
-            earlier.split_off(earlier_max.min(earlier.len()))
+
+            // The checkpoint that the task went back from stays, since the failure may have had another cause.
+            let beyond = earlier.split_off(earlier_max.min(earlier.len()));
+            let (rejected, oldest): (Vec<_>, Vec<_>) = beyond.into_iter().partition(|one| Some(one.at) == rejected_at);
+            earlier.extend(rejected);
+            oldest
         };
         let (oldest, store) = (self.change_history(task, add).await?, self.fetcher.store().clone());
         blocking(move || {

@@ -12,6 +12,7 @@
 mod archives;
 mod custodian;
 mod delivery;
+mod fallback;
 mod history;
 mod local;
 mod protocol;

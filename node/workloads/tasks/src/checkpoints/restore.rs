@@ -1,5 +1,6 @@
 //! The provider's driver before a run starts: finds and fetches the task's latest checkpoint.
 
+use super::fallback;
 use super::protocol::{self, CheckpointRecord, CustodianSet, Restore, position};
 use super::{Request, ResumeSource, TaskCheckpoints, blocking};
 use consensus_core::negotiation::{Attempt, HostInput, RunNote, read_document};
@@ -35,6 +36,7 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
     let source = read_document(&lease.document).ok().and_then(|spec| ResumeSource::of(&spec));
     let source = source.filter(|source| source.digest.is_some());
     let mut waits_for_all = false;
+    let mut may_fall_back = true;
     let mut is_outage_shown = false;
     let mut denied_at: Option<Instant> = None;
     let progress = service.fetcher.progress(run.task);
@@ -56,7 +58,20 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
         }
         let responders: Vec<_> = records.keys().copied().collect();
         let last_provider = add_last_provider(service, lease, &custodians, &mut records, &unusable);
-        let awaited = match protocol::restore(&custodians, &records, has_waited) {
+        let decision = protocol::restore(&custodians, &records, has_waited);
+
+        if let Restore::Start { found: Some(found), .. } = decision
+            && may_fall_back
+            && let Some(detour) = fallback::announce(service, run, &responders, Some(found)).await
+        {
+            match fallback::follow(service, lease, &responders, found, detour).await {
+                Ok(restored) => return Ok(restored),
+                Err(text) => service.note(run, responders.clone(), RunNote::Checkpoint(text)).await,
+            }
+            may_fall_back = false;
+        }
+
+        let awaited = match decision {
             Restore::NoQuorum if has_waited => {
                 let detail = "too few of the task's custodians responded to find its latest checkpoint";
                 return Err(Reason::new(ReasonCode::PeerUnreachable, detail));
@@ -69,10 +84,12 @@ pub(super) async fn restore(service: &TaskCheckpoints, lease: &RunLease) -> Resu
                 // The first run had only handed its checkpoint over, and its provider is lost.
                 if has_waited && source.is_none() && records.values().all(|record| record.saved.is_none()) {
                     let text = format!("started from the beginning, because {lost} was lost before it was copied");
+                    fallback::announce(service, run, &responders, None).await;
                     service.note(run, responders, RunNote::Checkpoint(text)).await;
                     return Ok(None);
                 }
                 if has_waited {
+                    fallback::announce(service, run, &responders, None).await;
                     let detail =
                         format!("no reachable custodian stores {lost}; `causeway task retry --fresh` starts over");
                     return Err(Reason::new(ReasonCode::PeerUnreachable, detail));
@@ -156,7 +173,7 @@ fn add_last_provider(
 }
 
 /// Records on the lease that the run's checkpoints follow number `base`, and waits until that is written.
-async fn record_base(service: &TaskCheckpoints, run: Attempt, base: u64) {
+pub(super) async fn record_base(service: &TaskCheckpoints, run: Attempt, base: u64) {
     let mut pause = PAUSE.0;
     while pause <= PAUSE.1 && service.records().checkpoint_base(run).ok() != Some(base) {
         let input = HostInput::CheckpointBase(run, base);

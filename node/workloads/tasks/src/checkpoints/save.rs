@@ -110,7 +110,7 @@ impl Driver<'_> {
         match self.local.saves().newest {
             Some(newest) => self.sequence = newest.sequence.saturating_sub(self.number_of(0)?),
             // It may not have reached another region yet.
-            None if self.run.restored.is_some() => {
+            None if self.run.restored.is_some() && !self.local.saves().has_fallen_back => {
                 let restored = self.run.restored;
                 let changed = self.local.change(|saves| {
                     saves.newest = restored;
@@ -210,6 +210,11 @@ impl Driver<'_> {
         let key = self.run.lease.key;
         let sequence = self.number_of(found.sequence).map_err(failed)?;
         let stored = store_checkpoint(service.fetcher.store(), self.run.adapter.as_ref(), key, found).await?;
+
+        // If this run fails too, the newer checkpoint must still be the task's latest.
+        if self.local.saves().has_fallen_back && stored.saves == Some(0) {
+            return Ok(());
+        }
 
         let written_ms = now_ms().saturating_sub(stored.age.as_millis() as u64);
         let checkpoint = Checkpoint {

@@ -160,6 +160,30 @@ async fn lacks_inputs(service: &Arc<TaskService>, task: &TaskEntry) -> Result<bo
     Ok(spawn_blocking(lacks).await?)
 }
 
+impl TaskService {
+    /// The newest checkpoint that a task can continue from, and a later one that is lost.
+    pub(crate) fn newest_checkpoint(&self, id: TaskId) -> (Option<Checkpoint>, Option<Checkpoint>) {
+        let records = self.read_model().records();
+        let record = records.checkpoints(id).unwrap_or_default();
+        let Some(latest) = record.latest else { return (None, None) };
+
+        // A run has had to start without it.
+        if position(latest) > position(record.stored)
+            && let Ok(state) = records.copy_state(id)
+            && position(state.lost) == position(latest)
+        {
+            return (state.restored, Some(latest));
+        }
+
+        let is_reported = self.read_model().repairs().has_fault(Subject::Task(id), CHECKPOINT_LOST);
+        if is_reported && !self.parts.store.has(&latest.digest) {
+            let kept = self.checkpoints().ok().and_then(|checkpoints| checkpoints.kept(id).ok());
+            return (kept.unwrap_or_default().first().copied(), Some(latest));
+        }
+        (Some(latest), None)
+    }
+}
+
 /// `None` if a region that may have the latest checkpoint does not respond.
 async fn is_checkpoint_lost(service: &TaskService, task: &TaskEntry) -> Result<Option<bool>, RepairError> {
     let Some(latest) = checkpoint_elsewhere(service, task)? else { return Ok(Some(false)) };

@@ -29,6 +29,12 @@ pub(crate) struct CopyState {
     pub copied: Option<(Checkpoint, MemberId)>,
     /// The last one of a run that ended before it was copied.
     pub handed_over: Option<Checkpoint>,
+    /// The latest checkpoint, if a run has had to start without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost: Option<Checkpoint>,
+    /// The one that this run restored in its place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored: Option<Checkpoint>,
     /// The bytes of checkpoints and of second copies of results that this region has received.
     pub received_bytes: u64,
     /// At the origin: a run, and how many of those bytes it may charge as egress.
@@ -52,6 +58,9 @@ pub(crate) struct RunSaves {
     pub saved: Option<Checkpoint>,
     /// Whether they may have recorded one that no other region stores.
     pub is_only_copy: bool,
+    /// Whether the run went back behind the task's latest checkpoint, which only new work may replace.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_fallen_back: bool,
     /// The bytes that billing has been told to charge.
     pub charged_bytes: u64,
 }
