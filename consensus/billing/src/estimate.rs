@@ -21,6 +21,17 @@ const PAUSE_MS_MAX: u64 = 15_000;
 const RECEIPT_DELAY_MS: u64 = 60_000;
 /// An ended run counts with its whole estimate if its final receipt takes longer, so that a provider hides nothing.
 const FINAL_RECEIPT_MS: u64 = 3_600_000;
+/// A run's machine may have been dead for this long before its provider reports that.
+const LOSS_NOTICE_MS: u64 = 120_000;
+
+/// What a run will be charged.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Due {
+    pub micro: u64,
+    /// The time that this pays for.
+    pub ms: u64,
+}
 
 /// What the checks have found of one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +87,18 @@ pub struct RunCost {
     /// The price of one GiB of them.
     #[doc(hidden)]
     pub egress_gib_micro: u64,
+    /// Whether it is still its task's bound run.
+    #[doc(hidden)]
+    pub is_bound: bool,
+    /// The time for which it is known to have run.
+    #[doc(hidden)]
+    pub running_ms: u64,
+    /// The part of `checked_micro` that is charged if it is interrupted.
+    #[doc(hidden)]
+    pub saved_micro: u64,
+    /// The part of `checked_micro` that may yet turn out to be free. It raises no warning.
+    #[doc(hidden)]
+    pub doubtful_micro: u64,
 }
 
 /// The tallies of the runs that have no final receipt.
@@ -164,7 +187,20 @@ impl Estimates {
             let checked_micro = checked_micro.min(cost.micro());
             spending.lower(purchase, &config.settlement.calendar, now, checked_micro);
             let terms = purchase.charging.as_ref().filter(|run| run.end.is_none()).map(|run| &run.terms);
+
+            let is_bound = purchase.ending.is_none();
+            let doubtful_micro = if is_bound {
+                let certain_micro = signed_micro.saturating_add(purchase.streams_micro());
+                checked_micro.saturating_sub(certain_micro).min(price_of(price_hour_micro, LOSS_NOTICE_MS))
+            } else {
+                checked_micro.saturating_sub(purchase.due(now).micro)
+            };
+
             costs.push(RunCost {
+                is_bound,
+                running_ms: tally.running_ms.min(longest_ms),
+                saved_micro: purchase.saved().micro.min(checked_micro),
+                doubtful_micro,
                 egress_micro: terms.map_or(0, |terms| terms.egress_micro_max()),
                 egress_gib_micro: terms.map_or(0, |terms| terms.egress_gib_micro()),
                 run,

@@ -143,6 +143,12 @@ impl Spending {
         *self.amounts.entry((project.into(), currency.clone(), self.month)).or_default() += i128::from(micro);
     }
 
+    /// Takes back an amount of this month that may not be charged.
+    #[doc(hidden)]
+    pub fn leave_out(&mut self, project: &str, currency: &Currency, micro: u64) {
+        *self.amounts.entry((project.into(), currency.clone(), self.month)).or_default() -= i128::from(micro);
+    }
+
     /// Adds a commitment of a project to the months in which it will be charged.
     #[doc(hidden)]
     pub fn add(&mut self, project: &str, commitment: &Commitment, calendar: &Calendar) {

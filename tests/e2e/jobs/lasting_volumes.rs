@@ -9,6 +9,14 @@ use serde_json::{Value, json};
 const TARIFF: &str = "name = 'disk'\npool = 'main'\ncurrency = 'CNY'\nfirst_day = 2020-01-01\n\
     [price]\ncpu_core_hour = 0\nmemory_gib_hour = 0\nchip_hour = 1\nstorage_gib_hour = 64\n";
 
+/// Sets the tariff at r1, and waits until r0 quotes its tasks by it.
+async fn set_tariff(ring: &Ring) {
+    prints(ring, 1, &format!("tariff set {}", file(ring, "disk.toml", TARIFF)), 0, "current");
+
+    let is_listed = |pool: &Value| pool["region"] == "r1" && pool["cpu_core_hour_micro"] == 0;
+    ring.wait_for(0, "/v1/pools", |page| e2e::ring::items(page).iter().any(is_listed)).await;
+}
+
 fn task(script: &str, volumes: &[&str]) -> Value {
     let mut task = shell_task("volume", script, &[]);
     (task["volumes"], task["retry"]) = (json!(volumes), json!({ "max_attempts": 1 }));
@@ -23,7 +31,7 @@ async fn start(ring: &Ring, task: &Value) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_volume_in_another_region_keeps_files_has_a_size_and_is_charged() {
     let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
-    prints(&ring, 1, &format!("tariff set {}", file(&ring, "disk.toml", TARIFF)), 0, "current");
+    set_tariff(&ring).await;
     prints(&ring, 1, "volume quota 40MiB --partner r0", 0, "r0");
     prints(&ring, 0, "volume create cache --size 1GiB --in r1", 1, "causeway volume quota SIZE --partner r0");
     prints(&ring, 0, "volume create cache --size 16MiB --in r1 --dry-run", 0, "24.00 CNY");
@@ -83,7 +91,7 @@ async fn a_volume_in_another_region_keeps_files_has_a_size_and_is_charged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_saved_volume_is_charged_where_it_is_stored_and_fills_another() {
     let mut ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::default() }).await.unwrap();
-    prints(&ring, 1, &format!("tariff set {}", file(&ring, "disk.toml", TARIFF)), 0, "current");
+    set_tariff(&ring).await;
     prints(&ring, 0, "volume create home --size 16MiB --in r1", 0, "ready");
     let write =
         "mkdir h/.ssh; head -c 4000000 /dev/zero > h/.ssh/key; chmod 600 h/.ssh/key; ln -s /bin/sh h/sh; echo ok > out";

@@ -3,6 +3,7 @@
 pub(crate) mod billing;
 mod bookings;
 pub(crate) mod budgets;
+mod ceilings;
 mod charging;
 mod credit_notes;
 mod machine_billing;

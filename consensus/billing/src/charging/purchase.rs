@@ -1,6 +1,7 @@
 //! The buyer's side of the rule: its own figure for a run, and the most that it accepts.
 
 use super::rates::Rates;
+use crate::estimate::Due;
 use crate::money::{Money, MoneyError};
 use crate::observation::{Award, Ending};
 use crate::receipt::Receipt;
@@ -37,6 +38,34 @@ impl Purchase {
             Some(ms.min(self.ending?.at.0.saturating_sub(award.at.0)))
         };
         self.charged().and_then(span).unwrap_or(0)
+    }
+
+    /// The time and the amount that are charged if the run is interrupted: those up to its last saved checkpoint.
+    pub(crate) fn saved(&self) -> Due {
+        let saved_ms = |(award, charged): (&Award, &ChargedRun)| {
+            let at = charged.checkpoint?.at.0;
+            let elapsed_ms = at.saturating_sub(self.start_at_provider(award, charged));
+
+            // A receipt leaves out the time in which the run was frozen.
+            let metered = |receipt: &Receipt| receipt.usage.billed_ms() + at.saturating_sub(receipt.until.0);
+            Some(self.receipts.agreed().map_or(elapsed_ms, |receipt| metered(receipt).min(elapsed_ms)))
+        };
+
+        let ms = self.charged().and_then(saved_ms).unwrap_or(0);
+        Due { micro: self.rated(ms).map_or(0, |cost| cost.micro()), ms }
+    }
+
+    /// What the run will be charged. Unlike [`Self::cost`], this leaves out what interim receipts have charged after an
+    /// interrupted run's last checkpoint, because its final receipt takes that back.
+    #[doc(hidden)]
+    pub fn due(&self, now: Timestamp) -> Due {
+        let last = self.receipts.agreed().filter(|receipt| receipt.is_closing());
+        let whole = Due {
+            micro: self.cost(now).map_or(0, |cost| cost.micro()),
+            ms: last.map_or_else(|| self.estimated_ms(now), |receipt| receipt.usage.billed_ms()),
+        };
+
+        if last.is_none() && self.is_interrupted() { self.saved().min(whole) } else { whole }
     }
 
     /// The cost of `ms` without a pause from the run's start, and of its egress. `None` without charging terms.

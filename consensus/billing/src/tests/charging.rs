@@ -67,6 +67,28 @@ fn freeze(world: &mut World, deal: Deal, ms: u64) {
 }
 
 #[test]
+fn a_run_whose_provider_vanishes_is_due_up_to_its_checkpoint_without_a_final_receipt() {
+    for (has_checkpoint, expected) in [(true, 40_000), (false, 0)] {
+        let mut world = World::new(0);
+        let deal = start(&mut world, &[]);
+        world.pass(40_000);
+        if has_checkpoint {
+            save(&mut world, deal, true);
+        }
+        world.pass(30_000);
+
+        world.nodes[1].is_down = true;
+        world.nodes[0].disk.charged_runs().get_mut(&deal.run).unwrap().end = Some((world.now, RunEnding::Interrupted));
+        world.end_at_buyer(deal, None, true);
+        world.pass(5_000);
+
+        let Some(Run::Purchase(purchase)) = world.stored(0, deal.run, Side::Buyer) else { panic!("no purchase") };
+        assert!(purchase.cost(world.now).unwrap().micro() > 50_000, "interim receipts have charged more");
+        assert!(purchase.due(world.now).micro.abs_diff(expected) <= 1_000, "{:?}", purchase.due(world.now));
+    }
+}
+
+#[test]
 fn a_lost_run_is_charged_up_to_its_checkpoint_or_in_full_if_the_buyer_ended_it() {
     for (ending, outcome, has_checkpoint, expected) in [
         (RunEnding::Interrupted, evicted(70_000), true, 40_000),

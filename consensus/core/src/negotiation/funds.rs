@@ -29,8 +29,11 @@ pub struct HeldRuns {
     /// The bound runs, and whether each is known to run now: its provider is reachable, has reported its start to this
     /// incarnation and renews its lease.
     pub is_running: BTreeMap<Attempt, bool>,
-    /// The tasks that have a budget and have had a run.
+    /// The tasks that have had a run, and have a budget or else wait under a quote.
     pub budgeted: Vec<TaskId>,
+    /// The tasks that wait for money, each with the task that alerts name.
+    #[doc(hidden)]
+    pub unpaid: Vec<(TaskId, TaskId, super::ceiling::Shortfall)>,
 }
 
 impl Negotiator {
@@ -45,7 +48,7 @@ impl Negotiator {
         self.origin.held_runs(now)
     }
 
-    /// Whether an open task that this node holds has a budget of its own.
+    /// Whether an open task that this node holds has a budget of its own, or may reach its quote.
     pub fn holds_budgeted_task(&self) -> bool {
         self.origin.holds_budgeted_task()
     }
@@ -70,6 +73,9 @@ impl Negotiator {
     pub(super) fn handle_funds_notice(&mut self, now: Now, from: MemberId, notice: &Extensions) {
         if let Some((run, warning)) = notice.get(tags::FUNDS_WARNING) {
             self.origin.warn_of_funds(now, Some(from), run, warning, &mut self.out);
+        }
+        if let Some((task, change)) = notice.get(tags::CEILING_CHANGE) {
+            self.origin.change_ceiling(now, from, task, change, &mut self.out);
         }
     }
 }

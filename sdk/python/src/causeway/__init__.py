@@ -3,7 +3,7 @@
 from ._chips import Chip
 from ._machines import Machine
 from ._places import Policy, Restrictions
-from ._spending import Approval, Cost, Estimate
+from ._spending import Approval, Cost, Estimate, Quote
 from ._streams import Forward
 from ._table import Spending, TaskRow
 from .client import Client, Document
@@ -54,6 +54,7 @@ __all__ = [
     "Plan",
     "Policy",
     "Purchase",
+    "Quote",
     "Reason",
     "Refusal",
     "Replica",

@@ -14,7 +14,9 @@ charged() {
 print(receipt["state"], receipt["amount_micro"] // 10**6)'
 }
 
+# No quote includes streams.
 start little --in r1 --storage 64MiB
+causeway task raise little --to 100CNY
 [ "$(causeway ssh little -- -F /dev/null head -c 21M /dev/zero | wc -c)" = $((21 << 20)) ]
 causeway cancel little --yes
 
@@ -27,6 +29,7 @@ resources: { storage: 8MiB }
 placement: { regions: [r1] }
 END
 causeway task run much.yaml
+causeway task raise much --to 100CNY
 causeway exec much -- true
 [ "$(causeway ssh much -- -F /dev/null head -c 20M /dev/zero | wc -c)" = $((20 << 20)) ]
 causeway exec much -- touch "done" || true
@@ -43,8 +46,15 @@ placement: { regions: [r1] }
 budget: { amount_minor: 1000, currency: CNY }
 END
 causeway task run limited.yaml
+causeway task raise limited --to 100CNY
 causeway exec limited -- head -c 12M /dev/zero > /dev/null || true
 eventually prints 'is used up' causeway task status limited
+
+# Results that the quote does not cover wait at the provider until it is raised.
+causeway run --name noisy --in r1 --storage 16MiB --no-workdir --detach -- sh -c 'yes "$(printf %0999d 0)" | head -c 1M'
+eventually prints 'causeway task raise' causeway task status noisy
+causeway task raise noisy --to 5CNY
+causeway task wait noisy
 
 # An output that is kept as a dataset is charged when it first leaves its region.
 cat > writer.yaml <<'END'
@@ -67,11 +77,13 @@ eventually prints "[('confirmed', 5)]" transfers
 
 # The copies of checkpoints are free, unless the tariff counts them as egress.
 saver() {
-  causeway run --name "$1" --in r1 --storage 16MiB --checkpoint state -- sh -c 'mkdir -p state; head -c 2M /dev/urandom > next; mv next state/weights'
+  causeway run --name "$@" --in r1 --storage 16MiB --checkpoint state -- sh -c 'mkdir -p state; head -c 2M /dev/urandom > next; mv next state/weights'
 }
 saver free
 echo 'egress_includes_checkpoints = true' >> tariff.toml
 AT=$NODE1 causeway tariff set tariff.toml
+estimate() { saver priced --dry-run 2>&1; }
+eventually prints 'cost: up to' estimate
 saver priced
 eventually prints 'confirmed 0' charged free
 eventually prints 'confirmed 2' charged priced

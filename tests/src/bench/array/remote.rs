@@ -85,6 +85,11 @@ async fn start_workers(ring: &Ring, registry: &Registry) -> anyhow::Result<Vec<W
 
     // The runs are billed, as on the single node.
     provider_cli(ring, &["pool", "change", POOL, "--core-price", "0.1", "--currency", "CNY"])?;
+    let is_priced = || async {
+        let pools = items(&client.get("/v1/pools", vec![]).await.unwrap_or_default());
+        pools.iter().any(|pool| pool["name"] == POOL && pool["cpu_core_hour_micro"] == 100_000)
+    };
+    until(WAIT_TIMEOUT, is_priced).await.context("waiting for the origin to list the price")?;
     Ok(workers)
 }
 

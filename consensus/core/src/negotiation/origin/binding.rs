@@ -78,6 +78,7 @@ impl Origin {
         if let Some(placement) = extensions.get(tags::LEASE_PLACEMENT) {
             task.extensions.set(tags::LEASE_PLACEMENT, &placement);
         }
+        task.begin_quoted(&accepted.currency, accepted.price_hour_micro, charging.as_ref());
         task.begin_charged(charging);
         task.begin_spot(extensions);
         task.release_servers(out);

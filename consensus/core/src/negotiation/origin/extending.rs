@@ -1,7 +1,7 @@
 //! The origin's part in raising the time limit of a run that has started.
 //!
 //! The node calls `check_task_extension`, then has the provider extend its lease, then calls `extend_task`. The new limit
-//! holds for this run only. The price stays that of the award.
+//! holds for this run only. The price stays that of the award, and the task's quote grows by that of the added time.
 
 use super::funding::Payer;
 use super::task::Phase;
@@ -55,6 +55,8 @@ impl Negotiator {
 
         let provider = bound.provider;
         let detail = format!("{user} raised the run's time limit to {}", DurationText { ms: limit_ms });
+        let raised = task.extensions.get(tags::RUN_LIMIT).filter(|(fence, _)| *fence == run.fence);
+        task.extend_quote(raised.map_or(task.time.limit_ms, |(_, ms)| ms), limit_ms);
         task.extensions.set(tags::RUN_LIMIT, &(run.fence, limit_ms));
         task.record_event(
             now,

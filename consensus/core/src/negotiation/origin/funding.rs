@@ -1,4 +1,4 @@
-//! Starts a run only if what is left of its task's and its project's budgets pays for it to stop.
+//! Starts a run only if what is left of its task's quote and budget, and of its project's budgets, pays for it to stop.
 
 use super::Origin;
 use super::projects::Project;
@@ -7,7 +7,7 @@ use super::spending::keep_payable;
 use super::task::{Phase, Task};
 use crate::negotiation::charging::ChargingTerms;
 use crate::negotiation::cost::{RunTime, amount_in_words, declared_result_bytes, price_of};
-use crate::negotiation::decision::Answer;
+use crate::negotiation::decision::{Answer, Ranked};
 use crate::negotiation::document::read_document;
 use crate::negotiation::event::{Actor, EventKind};
 use crate::negotiation::funds::HeldRuns;
@@ -85,8 +85,7 @@ impl Payer<'_> {
     /// Names the larger part of what is needed as the cause.
     fn too_little(&self, what: &str, left: u64, needed: u64, currency: &str) -> Reason {
         let cause = if self.egress_micro > needed / 2 {
-            "for the egress of outputs as large as its `storage`; lower that, or leave them at the provider with \
-            `to: data:NAME`"
+            "for the egress of outputs as large as its `storage`; lower that, or raise the budget"
         } else {
             "given its `grace_period`"
         };
@@ -109,7 +108,7 @@ impl Task {
     }
 
     /// What the task's declared outputs cost to leave a provider with these terms.
-    fn declared_egress_micro(&self, terms: &ChargingTerms) -> u64 {
+    pub(super) fn declared_egress_micro(&self, terms: &ChargingTerms) -> u64 {
         if terms.egress_gib_micro() == 0 {
             return 0;
         }
@@ -136,14 +135,34 @@ impl Origin {
     }
 
     /// Drops the targets that the money left now does not cover. If none remains, returns why the task must wait.
-    pub(super) fn keep_funded(&self, id: TaskId, ranking: &mut Ranking) -> Option<Reason> {
-        let task = self.tasks.get(&id).filter(|task| task.booking().is_none())?;
-        let payer = Some(task.payer(&self.projects.all[task.charge.project])).filter(Payer::is_limited)?;
-        let best = ranking.candidates.first().and_then(|best| payer.shortage(&best.currency, best.price_hour_micro));
+    pub(super) fn keep_funded(&mut self, id: TaskId, ranking: &mut Ranking) -> Option<Reason> {
+        let task = self.tasks.get_mut(&id).filter(|task| task.booking().is_none())?;
+
+        let payer = task.payer(&self.projects.all[task.charge.project]);
+        if payer.is_limited() {
+            let best =
+                ranking.candidates.first().and_then(|best| payer.shortage(&best.currency, best.price_hour_micro));
+            keep_payable((&self.directory, &task.need, task.features), ranking, |currency, price| {
+                payer.shortage(currency, price)
+            });
+            if ranking.candidates.is_empty() {
+                return Some(best.unwrap_or_else(|| ReasonCode::BudgetExceeded.into()));
+            }
+        }
+
+        let is_over_quote = |it: &&Ranked| !task.quote_allows(&it.currency, it.price_hour_micro, 0);
+        let cheapest = ranking.candidates.iter().filter(is_over_quote).min_by_key(|it| it.price_hour_micro)?.clone();
         keep_payable((&self.directory, &task.need, task.features), ranking, |currency, price| {
-            payer.shortage(currency, price)
+            let why = || Reason::new(ReasonCode::BudgetExceeded, "the task's quote leaves too little for this price");
+            (!task.quote_allows(currency, price, 0)).then(why)
         });
-        ranking.candidates.is_empty().then(|| best.unwrap_or_else(|| ReasonCode::BudgetExceeded.into()))
+        if !ranking.candidates.is_empty() {
+            return None;
+        }
+
+        let pool = &cheapest.targets.first()?.pool;
+        let egress = self.egress_terms(cheapest.member, pool, cheapest.quantity.storage_bytes);
+        self.tasks.get_mut(&id)?.quote_objection(&cheapest.currency, cheapest.price_hour_micro, Some(&egress))
     }
 
     /// Deducts an accepted run from its project's funds. If they no longer cover it, because other tasks were placed
@@ -162,7 +181,8 @@ impl Origin {
         let payer = Payer { egress_micro, ..task.payer(project) };
         let needed = payer.needed(price);
         let for_egress = || payer.refusal(&accepted.currency, price).filter(|_| egress_micro > 0);
-        let Some(reason) = payer.shortage(&accepted.currency, price).or_else(for_egress) else {
+        let over_budget = payer.shortage(&accepted.currency, price).or_else(for_egress);
+        let Some(reason) = over_budget.or_else(|| task.quote_objection(&accepted.currency, price, terms)) else {
             if let Some(left) = project.funds.get_mut(accepted.currency.as_str()) {
                 *left -= needed;
             }
@@ -181,7 +201,10 @@ impl Origin {
     pub(crate) fn held_runs(&self, now: Now) -> HeldRuns {
         let mut held = HeldRuns::default();
         for task in self.tasks.values() {
-            held.budgeted.extend((task.wishes.budget.is_some() && task.custody.runs > 0).then(|| task.id()));
+            let is_budgeted = task.wishes.budget.is_some() && task.custody.runs > 0;
+            held.budgeted.extend((is_budgeted || task.awaits_spending()).then(|| task.id()));
+            held.unpaid.extend(task.awaited_money().map(|(named, shortfall)| (task.id(), named, shortfall)));
+
             let Some(bound) = task.bound() else { continue };
             let is_reachable = bound.provider == self.me
                 || self.directory.get(bound.provider).is_some_and(|region| region.rtt_ms.is_some());
@@ -195,7 +218,7 @@ impl Origin {
     }
 
     pub(crate) fn holds_budgeted_task(&self) -> bool {
-        self.tasks.values().any(|task| task.wishes.budget.is_some())
+        self.tasks.values().any(|task| task.wishes.budget.is_some() || task.ceiling_watch.is_close)
     }
 
     /// Shows or withdraws the warning of a run's provider or, without `from`, of this node.

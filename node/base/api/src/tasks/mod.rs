@@ -7,6 +7,8 @@ mod explain;
 pub mod places;
 mod plan;
 pub mod purchase;
+#[doc(hidden)]
+pub mod quote;
 pub mod regions;
 pub mod report;
 #[doc(hidden)]

@@ -30,6 +30,7 @@ const LEADING: &[Column] = &[
     column("TIME", "time", Kind::Text),
     column("PRICE", "price", Kind::Text),
     column("COST", "cost.summary", Kind::Text),
+    column("QUOTE", "quote_text", Kind::Text),
 ];
 /// Rows about the protocol and methods, which `-o wide` shows.
 const PROTOCOL: [&str; 4] = ["FENCE", "DURABILITY", "DECIDED IN", "CO2E BY"];
@@ -88,7 +89,11 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
     if may_transfer(&task.state) {
         task.json["transfer_text"] = json!(transfer_text(client).await);
     }
-    let (view, purchase) = tokio::join!(part(client, "/document"), part(client, "/purchase"));
+    let (view, purchase, quote) =
+        tokio::join!(part(client, "/document"), part(client, "/purchase"), part(client, "/quote"));
+    let quote = serde_json::from_value(quote).unwrap_or_default();
+    task.json["quote_text"] = json!(super::raise::quote_text(&quote, task.array.is_some()));
+
     let document = &view["document"];
     let command: Vec<String> = serde_json::from_value(document["command"].clone()).unwrap_or_default();
     let command = match script_of(&command) {

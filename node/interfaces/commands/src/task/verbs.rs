@@ -2,6 +2,7 @@
 
 use super::TaskCommand;
 use super::checkpoint::{self, CheckpointArgs};
+use super::raise::{self, RaiseArgs};
 use super::retry::{self, RetryArgs};
 use super::table::{self, TableArgs};
 use super::top::{self, TopArgs};
@@ -22,6 +23,9 @@ pub enum TaskVerb {
     /// `task list`.
     #[doc(hidden)]
     List(TableArgs),
+    /// `task raise`.
+    #[doc(hidden)]
+    Raise(RaiseArgs),
     /// The other verbs.
     Other(TaskCommand),
 }
@@ -33,6 +37,7 @@ impl Subcommand for TaskVerb {
             .mut_subcommand("checkpoint", |_| CheckpointArgs::augment_args(Command::new("checkpoint")))
             .mut_subcommand("list", |_| TableArgs::augment_args(Command::new("list")))
             .subcommand(TopArgs::augment_args(Command::new("top")))
+            .subcommand(RaiseArgs::augment_args(Command::new("raise")))
     }
 
     fn augment_subcommands_for_update(command: Command) -> Command {
@@ -40,7 +45,7 @@ impl Subcommand for TaskVerb {
     }
 
     fn has_subcommand(name: &str) -> bool {
-        name == "top" || TaskCommand::has_subcommand(name)
+        matches!(name, "top" | "raise") || TaskCommand::has_subcommand(name)
     }
 }
 
@@ -51,6 +56,7 @@ impl FromArgMatches for TaskVerb {
             Some(("checkpoint", matches)) => CheckpointArgs::from_arg_matches(matches).map(Self::Checkpoint),
             Some(("list", matches)) => TableArgs::from_arg_matches(matches).map(Self::List),
             Some(("top", matches)) => TopArgs::from_arg_matches(matches).map(Self::Top),
+            Some(("raise", matches)) => RaiseArgs::from_arg_matches(matches).map(Self::Raise),
             _ => TaskCommand::from_arg_matches(matches).map(Self::Other),
         }
     }
@@ -67,6 +73,7 @@ impl TaskVerb {
             Self::Other(command) => super::run(command, context).await,
             Self::List(arguments) => table::run(context, arguments).await.map(|()| Exit::Ok),
             Self::Top(arguments) => top::run(context, arguments).await.map(|()| Exit::Ok),
+            Self::Raise(arguments) => raise::run(context, arguments).await.map(|()| Exit::Ok),
             Self::Retry(arguments) => retry::run(context, arguments).await,
             Self::Checkpoint(arguments) => checkpoint::run(context, arguments).await.map(|()| Exit::Ok),
         }

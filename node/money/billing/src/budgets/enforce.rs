@@ -127,6 +127,15 @@ fn exhausted(stored: &StoredBudgets, snapshot: &Snapshot) -> BTreeSet<(Holder, S
     budgets.chain(balances.map(|((holder, currency), _)| (holder.clone(), currency.to_string()))).collect()
 }
 
+/// The spending without what may yet turn out to be free. An alert cannot be taken back, so thresholds use this.
+fn certain_spending(snapshot: &Snapshot) -> Spending {
+    let mut spending = snapshot.spending.clone();
+    for run in &snapshot.runs {
+        spending.leave_out(&run.project, &run.currency, run.doubtful_micro);
+    }
+    spending
+}
+
 fn title_of(limits: &[Limit], budget: &Budget) -> String {
     limits.iter().find(|limit| limit.budget == *budget).map(|limit| limit.title.clone()).unwrap_or_default()
 }
@@ -239,12 +248,15 @@ impl Budgets {
         stop.run_until_cancelled(checks).await;
     }
 
-    /// Whether there is a budget or a balance to enforce, or a commitment to follow. In doubt there is.
+    /// Whether there is a budget, a balance or a nearly reached quote to enforce, or a commitment to follow. In doubt there is.
     async fn has_limits(&self) -> bool {
         let mut stored = self.stored.lock().await;
         let is_committed = stored.booked.is_stale() || stored.posted.as_ref().is_some_and(|all| !all.is_empty());
-        let has_stored =
-            is_committed || stored.has_funds || !stored.budgets.is_empty() || !stored.prepaid.keys().is_empty();
+        let has_stored = is_committed
+            || stored.ceilings.is_close
+            || stored.has_funds
+            || !stored.budgets.is_empty()
+            || !stored.prepaid.keys().is_empty();
         drop(stored);
         has_stored || self.negotiation.inspect(Negotiator::holds_budgeted_task).await.unwrap_or(true)
     }
@@ -322,6 +334,7 @@ impl Budgets {
         self.fund(stored, funds).await?;
         self.allow(stored, allowances).await?;
         self.cancel(stopped).await?;
+        self.cancel(self.check_ceilings(stored, snapshot).await?).await?;
         for (project, currency) in uncovered.difference(&stored.uncovered) {
             self.alerts.raise(currency_alert(project, currency));
         }
@@ -331,9 +344,10 @@ impl Budgets {
         let faults = limits.iter().filter_map(|limit| limit.uncovered_rent(snapshot)).collect();
         self.alerts.observe("rent_uncovered", (Duration::ZERO, Duration::ZERO), CHECK_EVERY, faults);
 
+        let certain = certain_spending(snapshot);
         for (key, budget) in &mut stored.budgets {
             let stops_runs = budget.is_hard && budget.reached(&committed) == 100;
-            let reached = budget.take_alerts(if stops_runs { &committed } else { spending });
+            let reached = budget.take_alerts(if stops_runs { &committed } else { &certain });
             reached.iter().for_each(|percent| self.alerts.raise(threshold_alert(budget, *percent, spending)));
             if !reached.is_empty() {
                 super::BUDGETS.store(&stored.records, key, budget).await.map_err(rows::unstored)?;

@@ -1,6 +1,7 @@
 //! The budget service: stores projects' budgets and reports their use. `enforce` acts on them and on the
-//! `prepaid` accounts, and `reserve` admits new commitments. All of them read the figure in `committed`.
+//! `prepaid` accounts, `ceilings` on tasks' quotes, and `reserve` admits new commitments. All of them read the figure in `committed`.
 
+mod ceilings;
 mod committed;
 mod enforce;
 pub(crate) mod prepaid;
@@ -65,6 +66,7 @@ pub struct StoredBudgets {
     stored_tallies: (Vec<(RunId, bool)>, Timestamp),
     /// The tasks of the last check.
     tasks: BTreeMap<TaskId, snapshot::TaskTerms>,
+    ceilings: ceilings::CeilingState,
     /// Whether the negotiator has any funds.
     has_funds: bool,
     booked: BookedCache,
@@ -92,6 +94,7 @@ impl StoredBudgets {
             estimates,
             stored_tallies,
             tasks,
+            ceilings: ceilings::CeilingState::default(),
             has_funds: true,
             booked: BookedCache::new(&records),
             holds: Vec::new(),
@@ -166,6 +169,7 @@ fn view(budget: &Budget, snapshot: &snapshot::Snapshot, claimed: &Spending) -> C
         committed_micro,
         available_micro: shown.limit_micro.saturating_sub(budget.spent(claimed)),
         later_micro: in_all(claimed).saturating_sub(in_all(spending)).saturating_sub(committed_micro),
+        time_zone: snapshot.committed.calendar.0.iana_name().filter(|_| budget.is_monthly).map(str::to_owned),
         budget: shown,
     }
 }

@@ -1,6 +1,7 @@
 //! Gathers what one check acts on: the checked spending, the commitments, the open runs, and the trade with buyers that have an account.
 
 use super::Budgets;
+use super::ceilings::QuotedTerms;
 use super::committed::Committed;
 use super::prepaid::Key;
 use crate::bookings::committed::Booked;
@@ -10,6 +11,7 @@ use consensus_billing::estimate::{Activity, Estimates, RunCost};
 use consensus_billing::prepaid::{Holder, Position};
 use consensus_billing::spending::Spending;
 use consensus_billing::store::ReadError;
+use consensus_core::negotiation::ceiling::Shortfall;
 use consensus_core::negotiation::{ChargingTerms, RunTime, declared_result_bytes, price_of, read_document};
 use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
@@ -29,8 +31,10 @@ pub(super) struct Snapshot {
     pub committed: Committed,
     pub runs: Vec<RunCost>,
     pub positions: BTreeMap<Key, Position>,
-    /// The held tasks that have a budget and have had a run.
+    /// The held tasks that have had a run, and have a budget or else wait under a quote.
     pub budgeted: Vec<TaskId>,
+    /// The held tasks that wait for money, each with the task that alerts name.
+    pub unpaid: Vec<(TaskId, TaskId, Shortfall)>,
 }
 
 /// What a task's document says about its cost.
@@ -41,7 +45,9 @@ pub(super) struct TaskTerms {
     /// The build of its environment, if that shares the budget.
     build: Option<TaskId>,
     /// When it was cancelled.
-    cancelled_at: Option<Timestamp>,
+    pub cancelled_at: Option<Timestamp>,
+    /// Present if it has a quote.
+    pub quoted: Option<QuotedTerms>,
     /// With a budget: the checked cost of its runs, and the cost of `build`.
     pub spent_micro: u64,
     /// The size of its declared outputs. It is read only if a run's egress has a price.
@@ -61,7 +67,7 @@ impl TaskTerms {
     }
 
     /// The most for the declared outputs of `run`.
-    fn egress_micro(&self, run: &RunCost) -> u64 {
+    pub fn egress_micro(&self, run: &RunCost) -> u64 {
         let terms = ChargingTerms::default().with_egress(run.egress_gib_micro, self.result_bytes.unwrap_or(u64::MAX));
         terms.egress_micro_max().min(run.egress_micro)
     }
@@ -89,7 +95,7 @@ impl Accounts {
         let Some(entry) = self.store.tasks.task(task).map_err(internal)? else { return Ok(TaskTerms::default()) };
         let is_new = known.is_none();
         let mut terms = known.unwrap_or_else(|| TaskTerms {
-            time: RunTime::read(&entry.record.need, &entry.record.document),
+            time: self.store.tasks.admission(&entry).needs.run_time(&entry.record.need),
             budget: entry.record.read().ok().and_then(|(spec, _)| spec.budget),
             ..TaskTerms::default()
         });
@@ -101,6 +107,9 @@ impl Accounts {
         terms.cancelled_at = entry.custody.cancel.as_ref().map(|cancel| cancel.at);
         if terms.result_bytes.is_none() && open.iter().any(|run| run.egress_micro > 0) {
             terms.result_bytes = read_document(&entry.record.document).ok().map(|task| declared_result_bytes(&task));
+        }
+        if is_new || terms.is_quote_stale(open, now()) {
+            terms.quoted = self.quoted_terms(&entry, open)?;
         }
         if let Some(budget) = &terms.budget {
             terms.spent_micro = open.iter().map(|run| run.checked_micro).fold(0, u64::saturating_add);
@@ -150,13 +159,14 @@ impl Budgets {
                 runs,
                 positions,
                 budgeted: held.budgeted,
+                unpaid: held.unpaid,
             })
         });
         read.await?.map_err(internal)
     }
 
     /// The terms of the tasks in `snapshot`. `known` saves reading their documents again, and is brought up to date only
-    /// for the tasks that have a budget or belong to one of `projects`.
+    /// for the tasks that have a budget, belong to one of `projects`, or may have reached their quote.
     pub(super) async fn task_terms(
         &self,
         snapshot: &Snapshot,
@@ -172,9 +182,11 @@ impl Budgets {
             runs.iter().for_each(|run| tasks.entry(run.run.task).or_default().push(run));
             // A task that cannot be read must not keep the other budgets from being enforced.
             let terms = |(id, open): (TaskId, Vec<&RunCost>)| {
-                let is_watched = open.first().is_none_or(|run| projects.contains(run.project.as_str()));
+                let is_watched = open.first().is_some_and(|run| projects.contains(run.project.as_str()));
                 match known.remove(&id) {
-                    Some(terms) if terms.budget.is_none() && !is_watched => Some((id, terms)),
+                    Some(terms) if terms.budget.is_none() && !is_watched && !terms.is_quote_stale(&open, now()) => {
+                        Some((id, terms))
+                    }
                     known => Some((id, accounts.task_terms(id, known, &open).ok()?)),
                 }
             };

@@ -9,6 +9,7 @@ mod logs;
 mod merged_logs;
 mod purchase;
 mod quotas;
+mod raise;
 mod reports;
 mod restrictions;
 mod retry;
@@ -47,6 +48,8 @@ pub fn router() -> OpenApiRouter<AppState> {
         restrictions::remove_policy => Region(Users),
         tasks::cancel => Task(Cancel),
         retry::retry => Task(Submit),
+        raise::quote => Task(View),
+        raise::raise => Task(Submit),
         tasks::ticket => Task(View),
         tasks::artifacts => Task(View),
         transfer::transfer => Task(View),

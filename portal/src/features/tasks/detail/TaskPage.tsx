@@ -21,6 +21,7 @@ import { hasEnded, isDeferred, isUnreachable, nameOf, taskPath, TaskStatus, type
 import { ArraySummary } from './ArraySummary';
 import './detail.css';
 import { RunFiles, RunTerminal } from './Inside';
+import { QuoteWarning } from './Quote';
 import { Residency } from './Residency';
 import { RunAgain } from './RunAgain';
 import { Summary } from './Summary';
@@ -105,6 +106,9 @@ function Details({ task }: { task: Task }): ReactNode {
             </Link>
           )}
         </ReasonAlert>
+      )}
+      {!hasEnded(task) && task.origin === access.region && (task.array || task.reason?.code === 'budget_exceeded') && (
+        <QuoteWarning task={task} />
       )}
       {isUnreachable(task) && (
         <Alert
