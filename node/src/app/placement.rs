@@ -204,6 +204,7 @@ impl Placement {
         plugins.require_chips_by_config(config.pool_names(|pool| pool.require_chips));
         plugins.set_software_by_config(config.pool_software());
         backends.set_mirrors(config.environments.variables());
+        backends.set_build_proxy(config.environments.proxy_variables(|name| std::env::var(name).ok()));
         plugins.allow_root(config.pool_names(|pool| pool.allow_root)).await;
         let orders = super::orders::open(config, &parts.records, &plugins)?;
         let manual = node_orders::backend::Manual::install(orders.clone(), &plugins);
@@ -329,6 +330,8 @@ impl Placement {
             held.upgrade().is_some_and(|datasets| datasets.holds(origin, digest))
         }));
         let datasets = (datasets, backends.clone());
+        let leases = negotiation.read_model().records().clone();
+        backends.read_kinds_with(move |run| leases.run_kind(run));
         let executor = ExecutorParts {
             backends,
             fetcher: fetcher.clone(),

@@ -7,6 +7,15 @@ use std::path::{Path, PathBuf};
 const INSTALLERS: [&str; 5] = ["python3", "uv", "micromamba", "mamba", "conda"];
 const SYSTEM_FOLDERS: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
 
+/// The features of a driver for this major version of CUDA.
+pub(super) fn cuda_features(major: Option<u8>) -> JobFeatures {
+    match major {
+        Some(13..) => JobFeatures::CUDA_12.with(JobFeatures::CUDA_13),
+        Some(12) => JobFeatures::CUDA_12,
+        _ => JobFeatures::NONE,
+    }
+}
+
 /// `is_offline` if no pool has a network. `readable` are the folders that the operator shows to runs.
 pub(super) fn features(is_offline: bool, readable: &[PathBuf]) -> JobFeatures {
     let mut features = if cfg!(target_arch = "aarch64") { JobFeatures::AARCH64 } else { JobFeatures::X86_64 };

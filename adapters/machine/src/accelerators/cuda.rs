@@ -59,6 +59,11 @@ impl CudaDriver {
         }
     }
 
+    /// The major version of the newest CUDA that it supports.
+    pub(super) fn cuda_major(&self) -> Option<u8> {
+        self.cuda.split('.').next()?.parse().ok()
+    }
+
     /// Returns why an image with the variables `image` cannot run on this driver. The `task`'s variables take precedence.
     pub fn admit(&self, image: &BTreeMap<String, String>, task: &BTreeMap<String, String>) -> Result<(), String> {
         let env: BTreeMap<&str, &str> = image.iter().chain(task).map(|(k, v)| (k.as_str(), v.as_str())).collect();

@@ -146,6 +146,12 @@ impl Accelerators {
         samples.collect()
     }
 
+    /// The major version of CUDA that NVIDIA's driver supports, if the machine has one.
+    #[doc(hidden)]
+    pub fn cuda_major(&self) -> Option<u8> {
+        lock(&self.checks.sources).values().flatten().find_map(|found| found.cuda.as_ref()?.cuda_major())
+    }
+
     /// Keeps new runs off these devices.
     pub fn exclude(&self, ids: BTreeSet<String>) {
         *lock(&self.excluded) = ids;

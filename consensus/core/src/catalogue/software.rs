@@ -2,7 +2,7 @@
 
 use cpi::task::job::{Architecture, JobFeatures};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A pool's default image and architecture. Peers receive it by position.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,6 +13,9 @@ pub struct PoolSoftware {
     pub arm_classes: BTreeSet<String>,
     /// Whether it builds no environments, because its runs reach no package index.
     pub declines_builds: bool,
+    /// The major version of CUDA that the drivers of a class support, if it is known. It has an extension of its own.
+    #[serde(skip)]
+    pub cuda: BTreeMap<String, u8>,
 }
 
 impl PoolSoftware {
@@ -28,6 +31,9 @@ impl PoolSoftware {
 
         if self.declines_builds {
             excluded = excluded.with(JobFeatures::BUILDS);
+        }
+        if self.cuda.get(class).is_some_and(|major| *major < 13) {
+            excluded = excluded.with(JobFeatures::CUDA_13);
         }
         // No run of the pool sees its machines' own programs.
         if self.default_image.is_some() {
@@ -49,5 +55,14 @@ mod tests {
 
         let closed = PoolSoftware { declines_builds: true, ..software };
         assert!(closed.excluded_features("arm").contains(JobFeatures::BUILDS));
+    }
+
+    #[test]
+    fn only_a_driver_that_is_known_to_be_older_excludes_cuda_13() {
+        let cuda = [("old".to_owned(), 12), ("new".to_owned(), 13)].into();
+        let software = PoolSoftware { cuda, ..PoolSoftware::default() };
+
+        let is_excluded = |class| software.excluded_features(class).contains(JobFeatures::CUDA_13);
+        assert_eq!(["old", "new", "unknown"].map(is_excluded), [true, false, false]);
     }
 }

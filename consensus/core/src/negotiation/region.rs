@@ -231,7 +231,8 @@ impl Region {
         }
         let entry = self.listed.as_ref().and_then(|it| it.catalogue.pools.get(*it.positions.get(&pool.name)?));
         entry.map_or(JobFeatures::NONE, |entry| {
-            features.without(entry.job_features.without(entry.details.software.excluded_features(&class.name)))
+            let offered = entry.job_features.with(JobFeatures::CUDA_13);
+            features.without(offered.without(entry.details.software.excluded_features(&class.name)))
         })
     }
 

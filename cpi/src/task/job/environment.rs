@@ -13,10 +13,16 @@ use std::collections::BTreeMap;
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Environment {
-    /// A `requirements.txt`, `pyproject.toml`, `uv.lock` or `environment.yml`. A client uploads it as an input, and
-    /// replaces this with that input's path.
+    /// A `requirements.txt`, `pyproject.toml`, `uv.lock`, `poetry.lock`, `setup.py` or `environment.yml`. A client
+    /// uploads it as an input, and replaces this with that input's path.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
+    /// The project's optional dependencies to install.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub extras: Vec<String>,
+    /// The project's dependency groups to install, besides its default ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
     /// Further requirements, as pip takes them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub packages: Vec<String>,
@@ -61,6 +67,9 @@ impl Environment {
     pub const FOLDER: &str = ".causeway-environment";
     /// The folder of the run's directory to which clients upload the files of the build.
     pub const SOURCES: &str = ".causeway-requirements";
+    /// The file in [`Self::SOURCES`] in which a client describes the project: where its code lies among those files,
+    /// and a digest of the parts of the code that decide the installation.
+    pub const LAYOUT: &str = ".causeway-layout.json";
 
     /// The path that an input has in the build, if it lies in [`Self::SOURCES`].
     pub fn source_path(path: &str) -> Option<&str> {
@@ -76,9 +85,9 @@ impl Environment {
         let extension = name.rsplit_once('.').map(|(_, extension)| extension);
 
         match (name, extension) {
-            ("pyproject.toml" | "uv.lock", _) => Some(EnvironmentFile::Project),
+            ("pyproject.toml" | "uv.lock" | "poetry.lock" | "setup.py", _) => Some(EnvironmentFile::Project),
             (_, Some("yml" | "yaml")) => Some(EnvironmentFile::Conda),
-            (_, Some("txt" | "in" | "pip" | "lock")) if !matches!(name, "poetry.lock" | "Pipfile.lock") => {
+            (_, Some("txt" | "in" | "pip" | "lock")) if !matches!(name, "Pipfile.lock" | "pdm.lock" | "pixi.lock") => {
                 Some(EnvironmentFile::Requirements)
             }
             _ => None,
@@ -94,6 +103,7 @@ impl Environment {
         JobFeatures::ENVIRONMENTS
             .with(resolved.architecture.feature())
             .with(if is_build { JobFeatures::BUILDS } else { JobFeatures::NONE })
+            .with(if resolved.cuda >= Some(13) { JobFeatures::CUDA_13 } else { JobFeatures::NONE })
             .with(if needs_python { JobFeatures::PYTHON } else { JobFeatures::NONE })
     }
 }
@@ -104,7 +114,7 @@ impl Environment {
 pub enum EnvironmentFile {
     /// In pip's format.
     Requirements,
-    /// `pyproject.toml`, with or without `uv.lock`.
+    /// `pyproject.toml`, with or without a lock, or `setup.py`.
     Project,
     /// In conda's format.
     Conda,
@@ -168,7 +178,10 @@ pub struct ResolvedEnvironment {
     /// The only region in which it works, because it uses the Python of that region's machines.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<RegionName>,
-    /// The variables that activate it, apart from `PATH`.
+    /// The major version of CUDA that its packages need from the driver, if the task has chips.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cuda: Option<u8>,
+    /// The variables that activate it. Its `bin` is added to `PATH` in any case.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, String>,
     /// While the task waits for the build: the key that it was submitted with.
@@ -191,6 +204,16 @@ pub struct WrittenFields {
     /// `placement.regions`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<RegionName>,
+    /// `environment.file`, if release 0.4.0 does not know its kind. Like the next two fields, it moves here because
+    /// only the build needs it, and that release would refuse the document.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// `environment.extras`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub extras: Vec<String>,
+    /// `environment.groups`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
 }
 
 #[cfg(test)]
@@ -229,7 +252,9 @@ mod tests {
             ("environment: { SEED: 7 }", "variables go in `env`"),
             ("environment: [SEED=7]", "variables go in `env`"),
             ("environment: Dockerfile", "requirements.txt"),
-            ("environment: poetry.lock", "requirements.txt"),
+            ("environment: Pipfile.lock", "requirements.txt"),
+            ("environment: { file: a.txt, extras: train }", "pyproject.toml"),
+            ("environment: { file: uv.lock, groups: ['a b'] }", "letters"),
             ("environment: { cpu: 2 }", "name a `file`"),
             ("environment: { python: latest }", "such as 3.12"),
             ("environment: { packages: ['--pre'] }", "options"),

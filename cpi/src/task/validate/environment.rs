@@ -2,11 +2,12 @@
 
 use super::{Check, DURATION_MS_MAX, MEMORY_BYTES_MIN, VARIABLE_NAME, is_variable_name};
 use crate::task::TaskSpec;
-use crate::task::job::Environment;
+use crate::task::job::{Environment, EnvironmentFile};
 
 /// Maximum size of what the build's command carries: `setup` and `packages`.
 const TEXT_BYTES_MAX: usize = 24 << 10;
 const INPUTS_MAX: usize = 100;
+const SELECTED_MAX: usize = 50;
 
 /// Whether `text` is like `3.12` or `3.12.4`.
 fn is_python_version(text: &str) -> bool {
@@ -22,7 +23,7 @@ impl Check<'_> {
         let has_content = file.is_some() || !packages.is_empty() || python.is_some() || setup.is_some();
         let is_build = environment.resolved.is_some();
         self.unless(has_content || is_build, "environment", "name a `file`, `packages`, `python` or `setup`");
-        let kinds = "a requirements.txt, a pyproject.toml, a uv.lock or an environment.yml";
+        let kinds = "a requirements.txt, a pyproject.toml, a uv.lock, a poetry.lock, a setup.py or an environment.yml";
         self.unless(file.is_none() || environment.file_kind().is_some(), "environment.file", kinds);
         self.unless(python.as_deref().is_none_or(is_python_version), "environment.python", "a version such as 3.12");
 
@@ -43,7 +44,20 @@ impl Check<'_> {
         let has_one_image = task.variants.iter().all(|variant| variant.image.is_none() || variant.image == task.image);
         self.unless(has_one_image, "environment", "it is built for one image, so `variants` cannot name others");
 
+        self.selection("environment.extras", &environment.extras, environment);
+        self.selection("environment.groups", &environment.groups, environment);
         self.build_settings(environment);
+    }
+
+    fn selection(&mut self, field: &str, names: &[String], environment: &Environment) {
+        let is_project = environment.file_kind() == Some(EnvironmentFile::Project);
+        let message = "needs a project as the `file`: a pyproject.toml, its lock, or a setup.py";
+        self.unless(names.is_empty() || is_project, field, message);
+
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+        let is_name = |name: &String| (1..=64).contains(&name.len()) && name.chars().all(is_allowed);
+        let are_names = names.len() <= SELECTED_MAX && names.iter().all(is_name);
+        self.unless(are_names, field, "at most 50 names of letters, digits, `-`, `_` and `.`");
     }
 
     fn build_settings(&mut self, environment: &Environment) {

@@ -17,6 +17,10 @@ section! {
         pub(crate) conda_mirror: String = String::new(),
         /// The URL of a mirror of the Python builds that uv downloads. "off" downloads none.
         pub(crate) python_mirror: String = String::new(),
+        /// The URL of the HTTP proxy of builds. If empty, the node's own `https_proxy` applies, unless it has credentials. "off" uses none.
+        pub(crate) proxy: String = String::new(),
+        /// The hosts that builds reach without that proxy, separated by commas. If empty, the node's own `no_proxy` applies.
+        pub(crate) no_proxy: String = String::new(),
     }
 }
 
@@ -42,6 +46,23 @@ impl EnvironmentsSection {
 
         variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
+
+    /// The variables that point builds to the proxy. `of_node` reads a variable of the node's process.
+    #[doc(hidden)]
+    pub fn proxy_variables(&self, of_node: impl Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
+        let inherited = |name: &str| of_node(name).or_else(|| of_node(&name.to_ascii_uppercase()));
+        let stated = |value: &String| Some(value.clone()).filter(|value| !value.is_empty());
+
+        // Builds run the users' code, so they never get credentials.
+        let proxy = stated(&self.proxy).or_else(|| inherited("https_proxy")).or_else(|| inherited("http_proxy"));
+        let Some(proxy) = proxy.filter(|url| is_plain_url(url)) else { return BTreeMap::new() };
+
+        let mut variables = BTreeMap::from(["http_proxy", "https_proxy"].map(|name| (name.to_owned(), proxy.clone())));
+        if let Some(hosts) = stated(&self.no_proxy).or_else(|| inherited("no_proxy")) {
+            variables.insert("no_proxy".to_owned(), hosts);
+        }
+        variables
+    }
 }
 
 impl Check {
@@ -54,6 +75,7 @@ impl Check {
         for (key, url) in [
             ("environments.conda_mirror", &section.conda_mirror),
             ("environments.python_mirror", &section.python_mirror),
+            ("environments.proxy", &section.proxy),
         ] {
             self.require(key, url == OFF || is_url(url), expected);
         }
@@ -72,5 +94,21 @@ mod tests {
 
         let error = load_file("[environments]\nconda_mirror = 'mirror.example'").unwrap_err().to_string();
         assert!(error.contains("environments.conda_mirror"), "{error}");
+    }
+
+    #[test]
+    fn builds_get_the_nodes_proxy_unless_it_has_credentials() {
+        for (setting, of_node, expected) in [
+            ("", "http://node:3128", Some("http://node:3128")),
+            ("", "http://user:word@node:3128", None),
+            ("http://own:3128", "http://node:3128", Some("http://own:3128")),
+            ("off", "http://node:3128", None),
+        ] {
+            let config = load_file(&format!("[environments]\nproxy = '{setting}'")).unwrap();
+            let variable = |name: &str| (name == "HTTPS_PROXY").then(|| of_node.to_owned());
+
+            let variables = config.added_keys().environments.proxy_variables(variable);
+            assert_eq!(variables.get("https_proxy").map(String::as_str), expected, "{setting} {of_node}");
+        }
     }
 }

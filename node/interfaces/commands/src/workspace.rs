@@ -402,9 +402,10 @@ async fn open(context: &Context, client: &Client, name: &str, port: u16, no_open
         crate::enter::capture(client, task, &["sh", "-c", node_api::streams::JUPYTERLAB_SCRIPT]).await?;
     let server: JupyterServer = serde_json::from_str(&printed).map_err(|_| {
         let message = match code {
-            127 => {
-                format!("the workspace has no jupyter-lab: run `causeway exec {name} -- pip install --user jupyterlab`")
-            }
+            127 => format!(
+                "the workspace has no jupyter-lab: stop it, and `causeway workspace update {name} --package jupyterlab` \
+                 adds it without chips; or run `causeway exec {name} -- pip install --user jupyterlab`"
+            ),
             _ => format!("JupyterLab did not start:\n{}", printed.trim_end()),
         };
         CliError::Failed { message, exit: Exit::Failed }

@@ -75,7 +75,7 @@ class Inputs:
 
         A plan fits only the exact document that was planned, so its submission sends the file index of that time.
         """
-        resolved = with_environment_inputs(expand_sources(document), self._locate)
+        resolved = with_environment_inputs(expand_sources(document), self._locate, self._written, self._follows_links)
         workdir = resolved.pop("workdir", None)
         try:
             root = self.code_folder = self._locate(workdir or ".").resolve()

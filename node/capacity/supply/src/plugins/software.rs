@@ -62,6 +62,7 @@ impl Plugins {
         for pool in self.backends.pools() {
             let settings = all_settings.remove(&pool.name).unwrap_or_default();
             let classes = self.current_classes(&pool);
+            let cuda = self.cuda_by_class(&pool, &classes);
             let arm_classes = match settings.architecture {
                 Some(Architecture::X86_64) => Vec::new(),
                 Some(Architecture::Aarch64) => classes.into_iter().map(|class| class.name).collect(),
@@ -76,6 +77,7 @@ impl Plugins {
                 default_image: settings.default_image,
                 arm_classes: arm_classes.into_iter().collect(),
                 declines_builds: settings.no_builds || is_offline || is_manual,
+                cuda,
             };
             all.insert(pool.name, software);
         }
@@ -86,6 +88,27 @@ impl Plugins {
         let seen = lock(&self.seen);
         let reported = seen.worker_slots.get(&pool.name).cloned().or_else(|| seen.reported_classes(pool));
         reported.unwrap_or_else(|| pool.classes.clone())
+    }
+
+    /// Only workers and the node's own machine report their drivers. A class counts with its oldest.
+    fn cuda_by_class(&self, pool: &PoolSpec, classes: &[ServerClass]) -> BTreeMap<String, u8> {
+        let servers_with = |feature: JobFeatures, class: &str| {
+            if pool.backend == node_api::workers::WORKERS_BACKEND {
+                return self.workers.classes_with(&pool.name, feature).iter().filter(|name| *name == class).count();
+            }
+            let local = self.backends.get(&pool.backend).filter(|_| pool.backend == "local");
+            usize::from(local.is_some_and(|adapter| adapter.job_features().contains(feature)))
+        };
+
+        let mut majors = BTreeMap::new();
+        for class in classes.iter().filter(|class| class.chip.is_some()) {
+            let known = servers_with(JobFeatures::CUDA_12, &class.name);
+            if known > 0 {
+                let are_all_new = servers_with(JobFeatures::CUDA_13, &class.name) == known;
+                majors.insert(class.name.clone(), if are_all_new { 13 } else { 12 });
+            }
+        }
+        majors
     }
 
     /// Workers and the node's own machine know their architecture. Of other servers, only the processor's model is known.

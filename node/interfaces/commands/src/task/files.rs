@@ -11,6 +11,7 @@ mod inputs;
 mod names;
 mod partial;
 mod planned;
+mod project;
 mod reuse;
 mod upload;
 

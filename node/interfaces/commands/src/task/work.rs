@@ -25,9 +25,18 @@ pub(crate) struct WorkArgs {
     /// Container image.
     #[arg(long)]
     pub image: Option<String>,
-    /// Install the packages of this requirements.txt, pyproject.toml, uv.lock or environment.yml, once for all runs.
+    /// Install the packages of this requirements.txt, pyproject.toml, lock, setup.py or environment.yml, once for all runs.
     #[arg(long, value_name = "FILE")]
     environment: Option<String>,
+    /// Also install this extra of that project. Repeatable.
+    #[arg(long, value_name = "NAME")]
+    extra: Vec<String>,
+    /// Also install this dependency group of that project. Repeatable.
+    #[arg(long, value_name = "NAME")]
+    dependency_group: Vec<String>,
+    /// Also install this package in that environment, as in jupyterlab. Repeatable.
+    #[arg(long, value_name = "REQUIREMENT")]
+    package: Vec<String>,
     /// The version of Python in that environment, as in 3.12.
     #[arg(long, value_name = "VERSION")]
     python: Option<String>,
@@ -90,7 +99,13 @@ impl WorkArgs {
     pub(crate) fn fields(&self) -> Result<Value, CliError> {
         let mut fields = json!({
             "image": self.image,
-            "environment": { "file": self.environment, "python": self.python },
+            "environment": {
+                "file": self.environment,
+                "extras": self.extra,
+                "groups": self.dependency_group,
+                "packages": self.package,
+                "python": self.python,
+            },
             "workdir": self.workdir,
             "resources": { "gpus": self.gpus, "cpu": self.cpu, "memory": self.memory, "storage": self.storage },
             "budget": self.budget,
@@ -236,7 +251,7 @@ fn replaces(new: &Value, old: &Value) -> bool {
 }
 
 /// Reads `200CNY`, `199.50 CNY` or `CNY 200`.
-fn parse_budget(text: &str) -> Result<Budget, &'static str> {
+pub(super) fn parse_budget(text: &str) -> Result<Budget, &'static str> {
     const EXPECTED: &str = "write an amount with at most two decimals and its currency, as in 200CNY";
 
     let amount = text.trim_matches(|c: char| c.is_ascii_alphabetic() || c == ' ');

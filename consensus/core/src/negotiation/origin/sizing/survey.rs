@@ -24,6 +24,8 @@ pub struct SuitableClass {
     pub default_image: Option<String>,
     /// Its architecture.
     pub architecture: Architecture,
+    /// The major version of CUDA that its driver supports, if that is known.
+    pub cuda: Option<u8>,
     /// Its accelerator.
     pub chip: Option<ChipModel>,
     /// One empty server.
@@ -65,6 +67,7 @@ impl Negotiator {
                     region: region.place.region.clone(),
                     default_image: software.and_then(|software| software.default_image.clone()),
                     architecture: software.map(|it| it.architecture(&wanted.class.name)).unwrap_or_default(),
+                    cuda: software.and_then(|it| it.cuda.get(wanted.class.name.as_str()).copied()),
                     chip: wanted.class.chip.clone(),
                     per_server: wanted.class.per_server,
                     rank,

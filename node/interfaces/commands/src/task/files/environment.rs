@@ -1,16 +1,16 @@
 //! Turns the local files of a document's `environment` into inputs, with the files that they refer to.
 
+use super::project::{ProjectFiles, normalised, text_of};
 use crate::exit::CliError;
+use adapter_files::folder::{EntryKind, Selection, list};
 use cpi::task::InputFile;
 use cpi::task::job::{Environment, EnvironmentFile, TaskDocument};
 use std::collections::BTreeSet;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 /// The files that `run` points out, the most specific first.
-const USUAL_FILES: [&str; 5] = ["uv.lock", "environment.yml", "environment.yaml", "requirements.txt", "pyproject.toml"];
-const PROJECT_FILES: [&str; 3] = ["pyproject.toml", "uv.lock", ".python-version"];
-const INCLUDING_OPTIONS: [&str; 4] = ["--requirement", "--constraint", "-r", "-c"];
-const PATH_OPTIONS: [&str; 4] = ["--editable", "--find-links", "-e", "-f"];
+const USUAL_FILES: [&str; 6] =
+    ["uv.lock", "poetry.lock", "environment.yml", "environment.yaml", "requirements.txt", "pyproject.toml"];
 
 /// The file in `folder` that describes an environment, if there is one.
 pub(crate) fn usual_file(folder: &Path) -> Option<&'static str> {
@@ -19,10 +19,17 @@ pub(crate) fn usual_file(folder: &Path) -> Option<&'static str> {
 }
 
 /// Adds an input below [`Environment::SOURCES`] for each local file, and makes the environment name those inputs.
-/// `locate` finds a path of the document on this machine.
-pub(super) fn add_inputs(spec: &mut TaskDocument, locate: impl Fn(&str) -> PathBuf) -> Result<(), CliError> {
+/// `locate` finds a path of the document on this machine. Returns the contents of [`Environment::LAYOUT`], if the
+/// environment installs a project.
+pub(super) fn add_inputs(
+    spec: &mut TaskDocument,
+    follows_links: bool,
+    locate: impl Fn(&str) -> PathBuf,
+) -> Result<Option<Vec<u8>>, CliError> {
     let TaskDocument { spec, job } = spec;
-    let Some(environment) = job.environment.as_deref_mut() else { return Ok(()) };
+    let others = spec.inputs.iter().map(|input| &input.path).chain(job.mounted_paths());
+    let replaced: Vec<PathBuf> = others.filter(|path| *path != ".").map(PathBuf::from).collect();
+    let Some(environment) = job.environment.as_deref_mut() else { return Ok(None) };
 
     let is_uploaded = |name: &str| {
         spec.inputs.iter().any(|input| input.path == name && input.from.is_none())
@@ -33,7 +40,8 @@ pub(super) fn add_inputs(spec: &mut TaskDocument, locate: impl Fn(&str) -> PathB
     // The paths to send, and the names in the document that stand for some of them.
     let mut paths = BTreeSet::new();
     let mut names: Vec<(&mut String, PathBuf)> = Vec::new();
-    let mut is_new_file = false;
+    let mut found = None;
+    let current = absolute("")?;
 
     let kind = environment.file_kind();
     if let Some(name) = environment.file.as_mut().filter(|name| !is_uploaded(name)) {
@@ -41,11 +49,13 @@ pub(super) fn add_inputs(spec: &mut TaskDocument, locate: impl Fn(&str) -> PathB
         if !path.is_file() {
             return Err(CliError::usage(format!("environment: there is no file {}", path.display())));
         }
-        match kind {
-            Some(EnvironmentFile::Project) => add_project(&path, &mut paths),
-            _ => add_requirements(&path, &absolute("")?, &mut paths),
-        }
-        is_new_file = true;
+
+        let workdir = job.workdir.as_deref().map(absolute).transpose()?;
+        let code = workdir.as_ref().map(|it| code_in(it, &current, &replaced, follows_links)).unwrap_or_default();
+        let files = ProjectFiles::find(&path, kind == Some(EnvironmentFile::Project), &current, workdir, code);
+
+        paths.extend(files.sent.iter().cloned());
+        found = Some(files);
         names.push((name, path));
     }
 
@@ -64,13 +74,16 @@ pub(super) fn add_inputs(spec: &mut TaskDocument, locate: impl Fn(&str) -> PathB
     }
 
     // A workspace's stored document may have the files of an earlier environment.
-    if is_new_file {
+    if found.is_some() {
         let is_stale = |path: &String| Environment::source_path(path).is_some() && !kept.contains(path);
         spec.inputs.retain(|input| !is_stale(&input.path));
         job.folders.retain(|folder| !is_stale(&folder.path));
     }
 
-    let root = common_folder(&absolute("")?, &paths);
+    let mut spanned = paths.clone();
+    spanned.extend(found.iter().flat_map(ProjectFiles::folders));
+    let root = common_folder(&current, &spanned);
+
     for (name, path) in names {
         *name = run_path(&root, &path);
     }
@@ -80,77 +93,16 @@ pub(super) fn add_inputs(spec: &mut TaskDocument, locate: impl Fn(&str) -> PathB
         spec.inputs.retain(|input| input.path != path);
         spec.inputs.push(InputFile { path, from, digest: None, size_bytes: None, executable: false });
     }
-    Ok(())
+    Ok(found.and_then(|files| files.layout(&root)))
 }
 
-/// Adds a file in pip's or conda's format, and what it refers to. pip's paths are relative to `current`, or to the file.
-fn add_requirements(file: &Path, current: &Path, paths: &mut BTreeSet<PathBuf>) {
-    if !file.is_file() || !paths.insert(file.to_owned()) {
-        return;
-    }
-    let folder = file.parent().unwrap_or(file);
+/// The files that the `workdir` sends. If it cannot be listed, reading it reports that.
+fn code_in(workdir: &Path, current: &Path, replaced: &[PathBuf], follows_links: bool) -> BTreeSet<PathBuf> {
+    let selection = Selection { folder: workdir, pattern: None, base: current, replaced, is_named: false };
+    let entries = list(&selection, follows_links).map(|listing| listing.scan.entries).unwrap_or_default();
 
-    for line in text_of(file).lines() {
-        let line = line.split(" #").next().unwrap_or_default().trim();
-        let line = line.strip_prefix("- ").unwrap_or(line).trim_start();
-
-        if let Some(included) = value_of(line, &INCLUDING_OPTIONS) {
-            add_requirements(&normalised(&folder.join(included)), current, paths);
-            continue;
-        }
-
-        let named = value_of(line, &PATH_OPTIONS).or(line.starts_with('.').then_some(line));
-        let Some(named) = named.and_then(|named| named.split(['[', ';']).next()).map(str::trim) else { continue };
-        let mut found = [current, folder].into_iter().map(|folder| normalised(&folder.join(named)));
-        match found.find(|path| path.exists()) {
-            // The project's code comes with each task, so the build needs only its dependencies.
-            Some(project) if project == current || matches!(named, "." | "./") => {
-                paths.extend(Some(project.join(PROJECT_FILES[0])).filter(|path| path.is_file()));
-            }
-            other => paths.extend(other),
-        }
-    }
-}
-
-/// Adds the files of a project, and the local packages in its lock.
-fn add_project(file: &Path, paths: &mut BTreeSet<PathBuf>) {
-    let folder = file.parent().unwrap_or(file);
-    paths.extend(PROJECT_FILES.into_iter().map(|name| folder.join(name)).filter(|path| path.is_file()));
-
-    for line in text_of(&folder.join("uv.lock")).lines() {
-        let Some((kind, rest)) = line.strip_prefix("source = { ").and_then(|source| source.split_once(" = \"")) else {
-            continue;
-        };
-        let path = normalised(&folder.join(rest.split('"').next().unwrap_or_default()));
-        if matches!(kind, "editable" | "directory" | "path") && path != folder && path.exists() {
-            paths.insert(path);
-        }
-    }
-}
-
-/// The value of a line that is one of `options`.
-fn value_of<'a>(line: &'a str, options: &[&str]) -> Option<&'a str> {
-    let value = options.iter().find_map(|option| line.strip_prefix(*option))?.trim_start_matches([' ', '=']);
-    Some(value.strip_prefix("file:").unwrap_or(value)).filter(|value| !value.is_empty())
-}
-
-/// Empty if the file cannot be read; sending it reports that.
-fn text_of(path: &Path) -> String {
-    let bytes = std::fs::read(path).unwrap_or_default();
-    cpi::text::decode(&bytes).unwrap_or_default()
-}
-
-/// Resolves `..` by the names alone, so that the files keep their relative paths.
-fn normalised(path: &Path) -> PathBuf {
-    let mut result = PathBuf::new();
-    for part in path.components() {
-        match part {
-            Component::ParentDir => drop(result.pop()),
-            Component::CurDir => {}
-            other => result.push(other),
-        }
-    }
-    result
+    let files = entries.into_iter().filter(|entry| !matches!(entry.kind, EntryKind::Folder));
+    files.map(|entry| workdir.join(entry.path)).collect()
 }
 
 /// `preferred` if it holds all `paths`, or else the deepest folder that does.
@@ -169,45 +121,66 @@ fn run_path(root: &Path, path: &Path) -> String {
 mod tests {
     use super::*;
     use cpi::task::{Format, parse_task};
+    use serde_json::Value;
 
-    /// The paths in the build, and the environment's `file`.
-    fn sent(files: &[(&str, &str)], environment: &str) -> (Vec<String>, String) {
+    /// The paths in the build, and the layout, for a document in the folder `job`.
+    fn sent(files: &[(&str, &str)], fields: &str) -> (Vec<String>, Value) {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {
             std::fs::create_dir_all(dir.path().join(name).parent().unwrap()).unwrap();
             std::fs::write(dir.path().join(name), text).unwrap();
         }
 
-        let text = format!("name: t\nrun: x\nenvironment: {environment}");
-        let mut task = parse_task(text.as_bytes(), Format::Yaml).unwrap();
-        add_inputs(&mut task, |name| dir.path().join("job").join(name)).unwrap();
+        let mut task = parse_task(format!("name: t\nrun: x\n{fields}").as_bytes(), Format::Yaml).unwrap();
+        let layout = add_inputs(&mut task, false, |name| dir.path().join("job").join(name)).unwrap();
 
-        let in_build = |path: &str| Environment::source_path(path).unwrap().to_owned();
-        let file = task.job.environment.as_ref().unwrap().file.as_deref().unwrap();
-        (task.inputs.iter().map(|input| in_build(&input.path)).collect(), in_build(file))
+        let paths = task.inputs.iter().map(|input| Environment::source_path(&input.path).unwrap().to_owned());
+        (paths.collect(), layout.map_or(Value::Null, |bytes| serde_json::from_slice(&bytes).unwrap()))
     }
 
     #[test]
-    fn requirements_bring_what_they_refer_to_but_not_the_projects_code() {
+    fn requirements_bring_what_they_name_but_not_the_projects_code() {
         let files = [
-            ("job/envs/dev.txt", "-r base.txt # all\n-e .[test]\n./wheels/a.whl\n-f https://example.org\nsix\n"),
+            ("job/envs/dev.txt", "-r base.txt # all\n-e .[test]\nwheels/a.whl\n-f https://example.org\nsix\n"),
             ("job/envs/base.txt", "--constraint=../pins.txt\n-r dev.txt\n"),
             ("job/pins.txt", ""),
             ("job/wheels/a.whl", ""),
-            ("job/pyproject.toml", ""),
+            ("job/pyproject.toml", "env_file = '.env'\nreadme = 'README.md'"),
+            ("job/.env", ""),
+            ("job/README.md", ""),
             ("job/train.py", ""),
         ];
-        let (paths, file) = sent(&files, "envs/dev.txt");
+        let (paths, layout) = sent(&files, "environment: envs/dev.txt\nworkdir: .");
         assert_eq!(paths, ["envs/base.txt", "envs/dev.txt", "pins.txt", "pyproject.toml", "wheels/a.whl"]);
-        assert_eq!(file, "envs/dev.txt");
+        assert_eq!(layout["workdir"], ".");
+
+        assert!(sent(&[("job/a.txt", "six")], "environment: a.txt\nworkdir: .").1.is_null());
+    }
+
+    #[test]
+    fn only_code_that_decides_the_installation_changes_the_layout() {
+        let layout = |requirement: &str, edited: &str| {
+            let mut files = vec![("job/a.txt", requirement), ("job/setup.py", "ext_modules")];
+            files.extend([("job/lab.py", ""), ("job/fast.c", ""), (edited, "ext_modules edited")]);
+            sent(&files, "environment: a.txt\nworkdir: .").1
+        };
+
+        let first = layout("-e .", "job/other.py");
+        assert_eq!(layout("-e .", "job/lab.py"), first);
+        assert_ne!(layout("-e .", "job/setup.py"), first);
+        assert_ne!(layout("-e .", "job/fast.c"), first);
+
+        // Without -e, the installation copies the code.
+        assert_ne!(layout(".", "job/lab.py"), layout(".", "job/fast.c"));
     }
 
     #[test]
     fn a_project_outside_the_documents_folder_brings_its_lock_and_local_packages() {
         let lock = "source = { editable = \".\" }\nsource = { editable = \"libs/a\" }\n";
         let files = [("job/x", ""), ("app/pyproject.toml", ""), ("app/uv.lock", lock), ("app/libs/a/setup.py", "")];
-        let (paths, file) = sent(&files, "../app/pyproject.toml");
+
+        let (paths, layout) = sent(&files, "environment: ../app/pyproject.toml\nworkdir: .");
         assert_eq!(paths, ["libs/a", "pyproject.toml", "uv.lock"]);
-        assert_eq!(file, "pyproject.toml");
+        assert!(layout["workdir"].is_null());
     }
 }

@@ -12,7 +12,7 @@ use adapter_files::folder::{
 use adapter_files::outputs::archive_folder;
 use adapter_files::portable::mode_of;
 use cpi::ids::ContentDigest;
-use cpi::task::job::{FolderInput, TaskDocument};
+use cpi::task::job::{Environment, FolderInput, TaskDocument};
 use cpi::task::{FILES_MAX, InputFile};
 use indicatif::ProgressBar;
 use std::collections::BTreeMap;
@@ -87,7 +87,7 @@ pub(crate) fn read_inputs(
     let mut reader = Reader { output, base, is_stdin_used, pipes, bar, inputs, index: FileIndex::default(), links };
     let source = reader.locate(spec.job.workdir.as_deref().unwrap_or_default());
     reader.index.set_source(&source);
-    super::environment::add_inputs(spec, |from| reader.locate(from))?;
+    let layout = super::environment::add_inputs(spec, links.follow_links, |from| reader.locate(from))?;
     let mut folders = Vec::new();
     if let Some(workdir) = spec.job.workdir.take() {
         let (label, path, source) = ("workdir".to_owned(), ".".to_owned(), reader.locate(&workdir));
@@ -102,6 +102,13 @@ pub(crate) fn read_inputs(
             reader.file(&mut input, &from)?;
         }
         spec.inputs.push(input);
+    }
+    if let Some(layout) = layout {
+        let part = Part::of(Content::Bytes(layout), &|_| ()).map_err(|error| refused("environment", &error))?;
+        let path = format!("{}/{}", Environment::SOURCES, Environment::LAYOUT);
+        let size_bytes = Some(part.size_bytes);
+        spec.inputs.push(InputFile { path, from: None, digest: Some(part.digest), size_bytes, executable: false });
+        reader.inputs.files.push(part);
     }
     let read = folders.iter().map(|folder| reader.folder(folder, &replaced(folder, &folders, spec)));
     let read: Vec<FolderInput> = read.collect::<Result<_, _>>()?;

@@ -1,6 +1,6 @@
 //! What a build changes in the document of a task that uses it. [`detach`] undoes all of it.
 
-use super::bases::Base;
+use super::bases::{Base, has_chips};
 use super::builds::{Build, BuildResult};
 use super::invalid;
 use crate::service::TaskError;
@@ -9,12 +9,18 @@ use cpi::task::job::{DatasetInput, Environment, EnvironmentStage, ResolvedEnviro
 
 /// Keeps the task on servers that have `base`.
 pub(super) fn narrow(spec: &mut TaskDocument, base: &Base) {
-    let written = WrittenFields {
+    let mut written = WrittenFields {
         image: spec.image.clone(),
         chips: spec.resources.chips.clone(),
         regions: spec.placement.regions.clone(),
+        ..WrittenFields::default()
     };
     if let Some(environment) = &mut spec.job.environment {
+        // Providers and custodians of release 0.4.0 must be able to read the document.
+        written.file = environment.file.take_if(|file| file.ends_with("poetry.lock") || file.ends_with("setup.py"));
+        written.extras = std::mem::take(&mut environment.extras);
+        written.groups = std::mem::take(&mut environment.groups);
+
         environment.resolved =
             Some(ResolvedEnvironment { architecture: base.architecture, written, ..ResolvedEnvironment::default() });
     }
@@ -38,11 +44,13 @@ pub(super) fn await_build(spec: &mut TaskDocument, base: &Base, build: &Build) {
 
 /// Gives a task that waits for a build its result.
 pub(super) fn attach(spec: &mut TaskDocument, result: &BuildResult, dataset: DatasetInput) -> Result<(), TaskError> {
+    let cuda = result.cuda.filter(|_| has_chips(spec));
     let TaskDocument { spec, job } = spec;
     let resolved = job.environment.as_mut().and_then(|environment| environment.resolved.as_mut());
     let resolved = resolved.ok_or_else(|| invalid("environment", "no build was chosen for it"))?;
 
     resolved.stage = EnvironmentStage::Ready;
+    resolved.cuda = cuda;
     resolved.region.clone_from(&result.region);
     resolved.variables.clone_from(&result.variables);
 
@@ -78,7 +86,13 @@ pub(crate) fn detach(spec: &mut TaskDocument) {
     }
     job.datasets.retain(|input| input.path != Environment::FOLDER);
 
-    let WrittenFields { image, chips, regions } = resolved.written;
+    let WrittenFields { image, chips, regions, file, extras, groups } = resolved.written;
+    if let Some(environment) = &mut job.environment {
+        environment.file = file.or(environment.file.take());
+        environment.extras = extras;
+        environment.groups = groups;
+    }
+
     for variant in spec.variants.iter_mut().filter(|variant| variant.image.is_some()) {
         variant.image.clone_from(&image);
     }

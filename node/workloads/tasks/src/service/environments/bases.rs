@@ -15,6 +15,8 @@ pub(super) struct Base {
     /// The task's image, or its pools' default.
     pub image: Option<String>,
     pub architecture: Architecture,
+    /// The major version of CUDA that all its NVIDIA chips can run, if the task may get such chips.
+    pub cuda: Option<u8>,
     /// The regions in which the task can run on it.
     pub regions: BTreeSet<RegionName>,
     /// Whether one of its classes can start the task now.
@@ -23,18 +25,34 @@ pub(super) struct Base {
     pub only_chip: Option<ChipModel>,
 }
 
+/// Packages for this version also run on later drivers.
+const ASSUMED_CUDA: u8 = 12;
+/// How the dictionary's codes of NVIDIA's chips begin.
+const NVIDIA_PREFIX: &str = "NV";
+
+fn cuda_of(class: &SuitableClass) -> Option<u8> {
+    let is_nvidia = class.chip.as_ref().is_some_and(|chip| chip.model.starts_with(NVIDIA_PREFIX));
+    class.cuda.or(is_nvidia.then_some(ASSUMED_CUDA))
+}
+
+pub(super) fn has_chips(task: &TaskDocument) -> bool {
+    task.all_resources().any(|resources| resources.chips.is_some() || resources.compute.is_some())
+}
+
 /// The bases of `classes`, in the same order.
 pub(super) fn of(task: &TaskDocument, classes: Vec<SuitableClass>) -> Result<Vec<Base>, TaskError> {
     let image_of = |class: &SuitableClass| task.image.clone().or_else(|| class.default_image.clone());
-    let has_chips = task.all_resources().any(|resources| resources.chips.is_some() || resources.compute.is_some());
+    let has_chips = has_chips(task);
     let mut bases: Vec<Base> = Vec::new();
 
     for class in &classes {
         let image = image_of(class);
+        let cuda = cuda_of(class).filter(|_| has_chips);
         let is_same = |base: &&mut Base| base.image == image && base.architecture == class.architecture;
         if let Some(base) = bases.iter_mut().find(is_same) {
             if base.only_chip.is_none() || base.only_chip == class.chip {
                 base.regions.insert(class.region.clone());
+                base.cuda = base.cuda.into_iter().chain(cuda).min();
             }
             continue;
         }
@@ -51,6 +69,7 @@ pub(super) fn of(task: &TaskDocument, classes: Vec<SuitableClass>) -> Result<Vec
         bases.push(Base {
             image,
             architecture: class.architecture,
+            cuda,
             regions: [class.region.clone()].into(),
             has_room: class.rank.is_some(),
             only_chip: class.chip.clone().filter(|_| is_limited),

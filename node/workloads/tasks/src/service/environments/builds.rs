@@ -38,6 +38,9 @@ pub(super) struct Build {
     /// The task or array whose submission started it, and whose budget it shares.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starter: Option<TaskId>,
+    /// Builds with the same lineage differ only in their lists of packages, so each can copy from the one before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<String>,
     /// For a build without an image, the regions in which it may run. Its result may work only there.
     pub regions: Vec<RegionName>,
     /// Set once the task has succeeded, so that the task may be forgotten.
@@ -53,6 +56,9 @@ pub(super) struct BuildResult {
     pub image: Option<String>,
     /// The only region in which it works.
     pub region: Option<RegionName>,
+    /// The major version of CUDA that its packages need.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cuda: Option<u8>,
     pub variables: BTreeMap<String, String>,
 }
 
@@ -68,6 +74,7 @@ pub(super) enum BuildState {
 struct Facts {
     /// Whether the environment depends on the Python of the machine that built it.
     uses_machine: bool,
+    cuda: Option<u8>,
     variables: BTreeMap<String, String>,
 }
 
@@ -123,6 +130,25 @@ impl TaskService {
         let mut builds: Vec<Build> = rows.collect::<Result<_, _>>().map_err(unreadable)?;
         builds.retain(|build| key_in(&build.dataset) == Some(key));
         Ok(builds)
+    }
+
+    /// The newest finished environment of this lineage that works where `base` is.
+    pub(super) async fn previous_environment(
+        &self,
+        project: &str,
+        lineage: &str,
+        base: &Base,
+    ) -> Result<Option<DatasetInput>, TaskError> {
+        let rows = BUILDS.rows(self.build_records()).within(project).values();
+        let mut builds: Vec<Build> = rows.collect::<Result<_, _>>().map_err(unreadable)?;
+        builds.retain(|build| build.lineage.as_deref() == Some(lineage));
+        builds.retain(|build| build.result.is_some() && build.suits(base, None));
+
+        let Some(newest) = builds.into_iter().max_by_key(|build| time_of_id(build.task)) else { return Ok(None) };
+        match self.state_of(project, newest).await? {
+            Some((_, BuildState::Ready(_, dataset))) => Ok(Some(*dataset)),
+            _ => Ok(None),
+        }
     }
 
     /// The tasks of the builds that have not ended.
@@ -244,6 +270,7 @@ impl TaskService {
         Ok(Some(BuildResult {
             image: self.pinned_images(task).into_values().next(),
             region: region.filter(|_| facts.uses_machine),
+            cuda: facts.cuda,
             variables: facts.variables,
         }))
     }

@@ -8,7 +8,7 @@
 //! | module | job |
 //! |---|---|
 //! | `bases` | chooses the base |
-//! | `recipe` | the key of a build, and its task; `build.sh` and `build.py` run in that task |
+//! | `recipe` | the key of a build, and its task; `build.sh` and the program in `build/` run in that task |
 //! | `builds` | the stored builds: their results and their expiry |
 //! | `spending` | the budget of a build, and its cancellation |
 //! | `attachment` | what a build changes in the document of a task that uses it |
@@ -21,12 +21,15 @@ pub(crate) mod spending;
 #[cfg(test)]
 mod tests;
 
+use super::admit::{Candidate, Purpose};
 use super::inputs::named_inputs;
-use super::{AcceptedTask, TaskError, TaskService, now_ms, time_of_id};
+use super::submit::AcceptedTask;
+use super::{NewTask, TaskError, TaskService, now_ms, time_of_id};
 use bases::Base;
 use builds::{Build, BuildState};
+use consensus_core::admission::TaskKind;
 use consensus_core::internal::SuitableClass;
-use consensus_core::negotiation::{Scores, TaskState};
+use consensus_core::negotiation::TaskState;
 use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -87,8 +90,7 @@ impl TaskService {
 
         // Start no build for a task that is refused anyway.
         let project = Owner::parse(principal).project;
-        self.read(spec, true, &[])?;
-        self.check_secrets(project, spec).map_err(TaskError::Refused)?;
+        self.admit(Candidate::of_project(project, spec, Purpose::Keep)).await?;
 
         let recipe = Recipe::of(spec)?;
         let bases = bases::of(spec, self.suitable_classes(project, spec, &[]).await?)?;
@@ -272,9 +274,9 @@ impl TaskService {
         spec: &TaskDocument,
         hidden: &[ContentDigest],
     ) -> Result<Vec<SuitableClass>, TaskError> {
-        let (_, mut need, mut wishes) = self.read(spec, false, hidden)?;
-        let inherited = self.inherited_by(project, spec, hidden).await?;
-        self.narrow(project, spec, &inherited, &mut need, &mut wishes)?;
+        let admitted = self.admit(Candidate::of_project(project, spec, Purpose::Preview { hidden })).await?;
+        let need = admitted.least_need;
+        let wishes = admitted.wishes;
 
         let project = project.to_owned();
         let spec = spec.clone();
@@ -355,14 +357,20 @@ impl TaskService {
         let (base, mut task) = self.choose_builder(project, recipe, bases).await?;
         self.share_budget(project, recipe.task(), &mut task).await?;
 
+        let lineage = recipe.lineage(base);
+        if let Some(lineage) = &lineage
+            && let Some(mut previous) = self.previous_environment(project, lineage, base).await?
+        {
+            recipe::PREVIOUS_FOLDER.clone_into(&mut previous.path);
+            task.job.datasets.push(previous);
+        }
+
         let dataset = resolved(&task).map(|resolved| resolved.dataset.clone()).unwrap_or_default();
         let regions = if base.image.is_none() { task.placement.regions.clone() } else { Vec::new() };
-        // A build may be as expensive as any task, so it needs the same approval.
-        let mut reservation = self.reserve_submission(principal, &task).await?;
         let accepted = self.submit_build(principal, task).await?;
-        reservation.confirm();
 
-        let build = Build { dataset, task: accepted.task, starter: None, regions, result: None, used_ms: now_ms() };
+        let build =
+            Build { dataset, task: accepted.task, starter: None, lineage, regions, result: None, used_ms: now_ms() };
         self.store_build(project, &build).await?;
         self.build_started.notify_one();
         tracing::info!(task_id = %build.task, project, environment = build.dataset, "building an environment");
@@ -375,6 +383,7 @@ impl TaskService {
         principal: &'a str,
         task: TaskDocument,
     ) -> BoxFuture<'a, Result<AcceptedTask, TaskError>> {
-        Box::pin(self.accept_submission(principal, None, task, None, Scores::NotAsked, None))
+        // A build may be as expensive as any task, so it needs the same approval.
+        Box::pin(self.accept(NewTask { needs_approval: true, ..NewTask::new(principal, TaskKind::Build, task) }))
     }
 }

@@ -7,7 +7,9 @@ use crate::service::datasets::restrictions_of;
 use consensus_core::internal::SuitableClass;
 use cpi::ids::ContentDigest;
 use cpi::resource::GIB;
-use cpi::task::job::{DATASET_SCHEME, Environment, EnvironmentStage, FolderInput, ResolvedEnvironment};
+use cpi::task::job::{
+    DATASET_SCHEME, Environment, EnvironmentFile, EnvironmentStage, FolderInput, ResolvedEnvironment,
+};
 use cpi::task::{InputFile, TaskDocument};
 use cpi::units::{ByteSize, CpuAmount, DurationText};
 use serde_json::json;
@@ -17,9 +19,28 @@ use std::collections::BTreeMap;
 pub(super) const FACTS_FILE: &str = ".causeway-environment.json";
 /// The environment is moved here once it is complete. A run that fails or is stopped would return a half-made output.
 const RESULT_FOLDER: &str = ".causeway-built";
+/// Where the build gets the task's code, and the environment that it may copy from.
+const CODE_FOLDER: &str = ".causeway-code";
+pub(super) const PREVIOUS_FOLDER: &str = ".causeway-previous";
+/// A larger input of a task without a `workdir` is taken for data.
+const CODE_BYTES_MAX: u64 = 16 << 20;
 
 const BOOTSTRAP: &str = include_str!("build.sh");
-const PROGRAM: &str = include_str!("build.py");
+const MODULES: [(&str, &str); 11] = [
+    ("__main__.py", include_str!("build/__main__.py")),
+    ("activation.py", include_str!("build/activation.py")),
+    ("common.py", include_str!("build/common.py")),
+    ("finish.py", include_str!("build/finish.py")),
+    ("hook.py", include_str!("build/hook.py")),
+    ("indexes.py", include_str!("build/indexes.py")),
+    ("install.py", include_str!("build/install.py")),
+    ("interpreter.py", include_str!("build/interpreter.py")),
+    ("project.py", include_str!("build/project.py")),
+    ("reuse.py", include_str!("build/reuse.py")),
+    ("scripts.py", include_str!("build/scripts.py")),
+];
+/// The program fills most of the command's size limit, so its settings are in a variable.
+pub(super) const SETTINGS_VARIABLE: &str = "ENVIRONMENT_BUILD_SETTINGS";
 /// Raise it if environments that earlier scripts have built must not be used any more.
 const FORMAT: u32 = 1;
 const NAME_PREFIX: &str = "env-";
@@ -36,10 +57,32 @@ pub(super) fn key_in(dataset: &str) -> Option<&str> {
     dataset.strip_prefix(NAME_PREFIX)?.get(..KEY_DIGITS)
 }
 
+fn short_digest(parts: &serde_json::Value) -> String {
+    ContentDigest::of(parts.to_string().as_bytes()).hex()[..KEY_DIGITS].to_owned()
+}
+
 /// Whether installers read this variable. The task's other variables must not cause a new build.
 fn is_for_installers(name: &str) -> bool {
-    ["PIP_", "UV_", "CONDA_", "MAMBA_"].iter().any(|prefix| name.starts_with(prefix))
+    ["PIP_", "UV_", "POETRY_", "CONDA_", "MAMBA_"].iter().any(|prefix| name.starts_with(prefix))
         || ["http_proxy", "https_proxy", "all_proxy", "no_proxy"].iter().any(|proxy| name.eq_ignore_ascii_case(proxy))
+}
+
+/// The folders that hold the task's code, at their places in the build. The file index also has the path `.`, but
+/// it is the last of several folders.
+fn code_of(task: &TaskDocument) -> Vec<FolderInput> {
+    let folders = &task.job.folders;
+    let without_index = folders.len().saturating_sub(1).max(1);
+    if let Some(workdir) = folders.iter().take(without_index).find(|folder| folder.path == ".") {
+        return vec![FolderInput { path: CODE_FOLDER.to_owned(), ..workdir.clone() }];
+    }
+
+    let mut code = folders.clone();
+    code.retain(|folder| !folder.path.starts_with('.') && folder.size_bytes <= CODE_BYTES_MAX);
+    for folder in &mut code {
+        folder.path = format!("{CODE_FOLDER}/{}", folder.path);
+    }
+    code.retain(|folder| cpi::task::is_run_path(&folder.path));
+    code
 }
 
 pub(super) struct Recipe {
@@ -97,12 +140,13 @@ impl Recipe {
         &self.task
     }
 
-    /// Builds with the same key have the same result, apart from versions that nothing fixes.
+    /// Builds with the same key have the same result, apart from versions that nothing fixes. The task's code is not
+    /// part of it: the client's layout file stands for the parts that decide the installation.
     pub fn key(&self, base: &Base) -> String {
         let Environment { file, packages, python, setup, env, secrets, gpus, .. } = &self.environment;
         let files: BTreeMap<_, _> = self.files.iter().map(|it| (&it.path, (it.digest, it.executable))).collect();
 
-        let parts = json!([
+        let mut parts = json!([
             FORMAT,
             [json!(base.image), json!(base.architecture), json!(self.task.job.user)],
             [json!(file), json!(packages), json!(python), json!(setup), json!(env), json!(secrets), json!(gpus)],
@@ -110,7 +154,26 @@ impl Recipe {
             // The result has the restrictions of its build, and passes them on to its readers.
             restrictions_of(&self.task),
         ]);
-        ContentDigest::of(parts.to_string().as_bytes()).hex()[..KEY_DIGITS].to_owned()
+
+        // An environment without these keeps the key, and so the versions, that it had in release 0.4.0.
+        let Environment { extras, groups, .. } = &self.environment;
+        let cuda = base.cuda.filter(|_| self.environment.file_kind() == Some(EnvironmentFile::Conda));
+        if !extras.is_empty() || !groups.is_empty() || cuda.is_some() {
+            parts = json!([parts, extras, groups, cuda]);
+        }
+        short_digest(&parts)
+    }
+
+    /// The key without the lists of packages. `None` if a build cannot copy from an earlier one: conda's packages have
+    /// their path in them, and `setup` may change any file.
+    pub fn lineage(&self, base: &Base) -> Option<String> {
+        let Environment { python, setup, env, secrets, .. } = &self.environment;
+        if setup.is_some() || self.environment.file_kind() == Some(EnvironmentFile::Conda) {
+            return None;
+        }
+
+        let place = json!([base.image, base.architecture, self.task.job.user]);
+        Some(short_digest(&json!([FORMAT, place, python, env, secrets, restrictions_of(&self.task)])))
     }
 
     /// The task of a new build, with the least amounts. Each build writes a dataset of its own.
@@ -120,18 +183,31 @@ impl Recipe {
         let dataset = format!("{name}-{:04x}", rand::random::<u16>());
         let (residency, classifications) = restrictions_of(&self.task).unwrap_or_default();
 
+        let is_set = |name: &str| environment.env.contains_key(name) || environment.secrets.iter().any(|it| it == name);
         let settings = json!({
             "file": environment.file,
             "kind": environment.file_kind(),
+            "extras": environment.extras,
+            "groups": environment.groups,
             "packages": environment.packages,
             "python": environment.python,
             "setup": environment.setup,
             "has_image": base.image.is_some(),
             "architecture": base.architecture,
+            "cuda": base.cuda,
+            "has_uv_index": is_set("UV_DEFAULT_INDEX") || is_set("UV_INDEX_URL"),
+            "layout": Environment::LAYOUT,
+            "code": CODE_FOLDER,
+            "previous": PREVIOUS_FOLDER,
             "folder": Environment::FOLDER,
             "result": RESULT_FOLDER,
             "facts": FACTS_FILE,
         });
+
+        let mut env = environment.env.clone();
+        env.insert(SETTINGS_VARIABLE.to_owned(), settings.to_string());
+        let mut command = vec!["/bin/sh", "-c", BOOTSTRAP, "build"];
+        command.extend(MODULES.into_iter().flat_map(<[&str; 2]>::from));
 
         let mut resources =
             json!({ "cpu": environment.cpu, "memory": environment.memory, "storage": environment.storage });
@@ -142,9 +218,9 @@ impl Recipe {
 
         let document = json!({
             "name": name,
-            "command": ["/bin/sh", "-c", BOOTSTRAP, "build", PROGRAM, settings.to_string()],
+            "command": command,
             "image": base.image,
-            "env": environment.env,
+            "env": env,
             "secrets": environment.secrets,
             "resources": resources,
             "max_runtime": environment.max_runtime.unwrap_or(DurationText::from_secs(MAX_RUNTIME_S)),
@@ -165,6 +241,9 @@ impl Recipe {
         let mut task: TaskDocument = serde_json::from_value(document).map_err(std::io::Error::other)?;
 
         task.job.folders.clone_from(&self.folders);
+        if environment.file.is_some() {
+            task.job.folders.extend(code_of(&self.task));
+        }
         if base.image.is_some() {
             task.job.image_pull_secret.clone_from(&self.task.job.image_pull_secret);
             task.job.user = self.task.job.user;

@@ -1,0 +1,208 @@
+"""Runs the project's own installer: `uv sync`, `poetry install`, or `pip install` through uv."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+
+import indexes
+import reuse
+from common import BIN, FILE, FOLDER, PREFIX, PYTHON, SCRATCH, SETTINGS, TOP, BuildError, is_within, read, run, say
+from interpreter import find_uv
+
+LOCKS = ["uv.lock", "poetry.lock", "pdm.lock", "Pipfile.lock", "pixi.lock", "conda-lock.yml", "pylock.toml"]
+# How pip and uv report a local path that is absent.
+MISSING_FILE = r"No such file|not found at|File not found|does not exist|not appear to be a Python|is not installable"
+# How uv reports a line that only pip understands, such as `-e git+https://…`.
+ONLY_FOR_PIP = r"Unsupported editable|Editable must refer|Couldn't parse requirement|Unexpected '"
+
+
+class InstallError(BuildError):
+    def __init__(self, output):
+        advice = "; if a local file is missing, add it to `environment.inputs`"
+        super().__init__("the packages could not be installed" + (advice if re.search(MISSING_FILE, output) else ""))
+        self.output = output
+
+
+def has_table(name):
+    pattern = r"^\s*\[+%s[].]" % re.escape(name)
+    return bool(re.search(pattern, read(FOLDER + "/pyproject.toml"), re.M))
+
+
+def choose_tool():
+    """Returns `conda`, `uv`, `poetry` or `pip`, and names the locks which that tool does not read."""
+    name = os.path.basename(FILE)
+    present = [lock for lock in LOCKS if SETTINGS["file"] and os.path.isfile(os.path.join(FOLDER, lock))]
+
+    if SETTINGS["kind"] != "project" or name == "setup.py":
+        tool = "conda" if SETTINGS["kind"] == "conda" else "pip"
+    elif not os.path.exists(FOLDER + "/pyproject.toml"):
+        raise BuildError("%s needs its pyproject.toml; add that to `environment.inputs`" % name)
+    elif name in LOCKS:
+        tool = name[: -len(".lock")]
+    elif "uv.lock" in present:
+        tool = "uv"
+    elif "poetry.lock" in present or (has_table("tool.poetry") and not has_table("tool.uv")):
+        tool = "poetry"
+    else:
+        tool = "uv" if has_table("project") or has_table("tool.uv.workspace") else "pip"
+
+    for lock in present:
+        if lock not in (name, tool + ".lock"):
+            say("warning: %s is not used, because %s installs %s" % (lock, tool, name))
+    return tool
+
+
+def call(command, folder):
+    """Runs an installer, and shows its output."""
+    lines = []
+    with subprocess.Popen(command, cwd=folder, stderr=subprocess.PIPE) as installer:
+        for line in installer.stderr:
+            sys.stderr.buffer.write(line)
+            sys.stderr.flush()
+            lines.append(line.decode(errors="replace"))
+
+    if installer.returncode != 0:
+        raise InstallError("".join(lines))
+
+
+def call_uv(command, folder):
+    if os.environ.get("PIP_NO_INDEX", "0").lower() in ("1", "true", "yes"):
+        command = command + ["--no-index"]
+    reuse.copy_packages(command, folder)
+    call(command, folder)
+
+
+def pip_install(uv, arguments, folder):
+    if uv:
+        try:
+            call_uv([uv, "pip", "install", "--python", PYTHON] + arguments, folder)
+            return
+        except InstallError as error:
+            if not re.search(ONLY_FOR_PIP, error.output):
+                raise
+
+    say("uv %s, so pip installs the packages" % ("cannot read these requirements" if uv else "is not available"))
+    call([PYTHON, "-m", "pip", "install", "--no-cache-dir", "--src", PREFIX + "/src"] + arguments, folder)
+
+
+def options(flag, values):
+    return [flag + "=" + value for value in values]
+
+
+def editable_project():
+    return ["-e", ".[%s]" % ",".join(SETTINGS["extras"]) if SETTINGS["extras"] else "."]
+
+
+def find_uv_lock():
+    """The lock of the project, or of the workspace that it is a member of."""
+    folder = FOLDER
+    while is_within(folder, TOP):
+        lock = folder + "/uv.lock"
+        if os.path.isfile(lock) and (folder == FOLDER or '"%s"' % os.path.relpath(FOLDER, folder) in read(lock)):
+            return lock
+        folder = os.path.dirname(folder)
+    return None
+
+
+def locked_versions(lock):
+    return set(re.findall(r'^\[\[package\]\]\r?\nname = "(.*)"\r?\nversion = "(.*)"', read(lock), re.M))
+
+
+def uv_sync(uv, with_project):
+    selection = options("--extra", SETTINGS["extras"]) + options("--group", SETTINGS["groups"])
+    lock = find_uv_lock()
+
+    # `uv sync` would choose the newest versions, and so replace the image's builds for its chips.
+    if not lock and SETTINGS["has_image"] and os.path.exists(PREFIX + "/pyvenv.cfg"):
+        text = read(FOLDER + "/pyproject.toml")
+        is_package = has_table("build-system") and not re.search(r"^package\s*=\s*false", text, re.M)
+        has_dev = re.search(r"^\[dependency-groups\]\s*\n(?:(?!\[).*\n)*?dev\s*=", text, re.M)
+        selection += ["--group=dev"] if has_dev and "UV_NO_DEV" not in os.environ else []
+        selection += ["-e", "."] if is_package and with_project else []
+        pip_install(uv, ["-r", "pyproject.toml"] + selection, FOLDER)
+        return
+
+    before = locked_versions(lock) if lock else set()
+    if lock:
+        indexes.mirror_lock(lock)
+
+    # With `--inexact` the packages of the base stay, and so does pip.
+    # Given the path of a copied interpreter, uv would replace the environment.
+    command = [uv, "sync", "--inexact", "--python", PREFIX] + selection
+    call_uv(command + ([] if with_project else ["--no-install-project"]), FOLDER)
+
+    after = locked_versions(lock) if lock else set()
+    if after != before:
+        changes = ["-%s==%s" % package for package in sorted(before - after)]
+        changes += ["+%s==%s" % package for package in sorted(after - before)]
+        say("warning: uv.lock is out of date, or the index lacks its versions, so uv changed it for this build (%s); "
+            "run `uv lock`" % " ".join(changes))
+
+
+def poetry_install(uv, with_project):
+    """Poetry gets an environment of its own, and installs into the active one."""
+    tools = os.path.join(SCRATCH, "poetry")
+    packages = ["poetry"]
+    if indexes.MIRROR:
+        packages.append("poetry-plugin-pypi-mirror")
+        os.environ.setdefault("POETRY_PYPI_MIRROR_URL", indexes.MIRROR)
+
+    if not os.path.exists(tools):
+        failure = "this project needs %s, which could not be installed" % " and ".join(packages)
+        run(failure, uv, "--directory", SCRATCH, "venv", "-q", "--python", PYTHON, tools)
+        run(failure, uv, "--directory", SCRATCH, "pip", "install", "-q", "--python", tools + "/bin/python", *packages)
+
+    os.environ.update(VIRTUAL_ENV=PREFIX, POETRY_VIRTUALENVS_CREATE="false", POETRY_KEYRING_ENABLED="false")
+    if "SSL_CERT_FILE" in os.environ:
+        os.environ.setdefault("REQUESTS_CA_BUNDLE", os.environ["SSL_CERT_FILE"])
+
+    selection = options("--extras", SETTINGS["extras"]) + options("--with", SETTINGS["groups"])
+    selection += [] if with_project else ["--no-root"]
+    call([tools + "/bin/poetry", "install", "--no-interaction"] + selection, FOLDER)
+
+
+def install_project(installer, uv, project):
+    if not uv:
+        raise BuildError("%s needs uv, which is not installed and not in the package index" % os.path.basename(FILE))
+
+    try:
+        installer(uv, True)
+    except InstallError:
+        if project.has_workdir:
+            raise
+        say("warning: the project's code may not have been sent, so only its dependencies are installed; "
+            "to install it too, make its folder the `workdir`")
+        installer(uv, False)
+        project.is_installed = False
+
+
+def install_packages(tool, project):
+    """Returns the variables that the installed packages need."""
+    packages = SETTINGS["packages"]
+    needs_uv = packages or (SETTINGS["file"] and tool != "conda")
+    uv = find_uv(PYTHON) if needs_uv else None
+    folder = project.current_folder()
+
+    if tool == "uv":
+        os.environ["UV_PROJECT_ENVIRONMENT"] = PREFIX
+        install_project(uv_sync, uv, project)
+    elif tool == "poetry":
+        install_project(poetry_install, uv, project)
+    elif SETTINGS["kind"] == "project":
+        packages = editable_project() + options("--group", SETTINGS["groups"]) + packages
+        folder = FOLDER
+    elif SETTINGS["kind"] == "requirements":
+        indexes.yield_to_requirements(map(read, [FILE] + [path for path in project.sent if path.endswith(".txt")]))
+        packages = ["-r", FILE] + packages
+
+    if packages:
+        pip_install(uv, packages, folder)
+
+    # `uv run` then uses the environment as it is.
+    if SETTINGS["kind"] != "project" or not uv:
+        return {}
+    if not os.path.exists(BIN + "/uv"):
+        shutil.copy(uv, BIN)
+    return {"UV_PROJECT_ENVIRONMENT": PREFIX, "UV_NO_SYNC": "1"}
