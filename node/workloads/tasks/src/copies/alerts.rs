@@ -5,6 +5,7 @@ use crate::negotiation::TaskEntry;
 use crate::records::copies::CopyState;
 use crate::service::TaskService;
 use consensus_core::negotiation::read_document;
+use cpi::task::job::JobFeatures;
 use node_alerts::{Alerts, Fault};
 use node_api::access::Owner;
 use node_api::alerts::AffectedTask;
@@ -99,8 +100,7 @@ fn not_saving(service: &TaskService) -> Result<Vec<Fault>, RepairError> {
 fn why_not_saving(service: &TaskService, task: &TaskEntry) -> Result<Option<String>, RepairError> {
     let id = task.record.task;
     let document = &task.record.document;
-    // This spares parsing the documents of all other tasks.
-    if !str::from_utf8(document).is_ok_and(|text| text.contains("\"checkpoint\"")) {
+    if !service.read_model().admission(task).needs.features.contains(JobFeatures::CHECKPOINTS) {
         return Ok(None);
     }
 

@@ -4,10 +4,12 @@
 //! A change and the write of its row happen under one lock. The record store syncs writes in order, so a row is durable
 //! before any task that is submitted because of it. Never take this lock while holding the read model's.
 
+mod admissions;
 mod indices;
 mod loaded;
 mod task;
 
+pub(crate) use admissions::{ADMISSIONS, DeferredAdmission};
 pub(crate) use task::{DeferredTask, Row};
 
 use crate::negotiation::TaskReadModel;
@@ -150,6 +152,7 @@ impl DeferredTasks {
         let mut batch = RecordBatch::default();
         if is_over {
             DEFERRED.delete(&mut batch, &id);
+            ADMISSIONS.delete(&mut batch, &id);
         } else if done.is_some() || task.last_seq() != seq {
             DEFERRED.put(&mut batch, &id, &task.stored());
         }
@@ -322,6 +325,7 @@ impl DeferredTasks {
         for id in &expired {
             inner.tasks.remove(*id);
             DEFERRED.delete(&mut batch, id);
+            ADMISSIONS.delete(&mut batch, id);
             crate::places::DEFERRED_RESTRICTIONS.delete(&mut batch, id);
             crate::places::forget_lifting(records.records(), &mut batch, *id);
         }

@@ -8,6 +8,7 @@ use super::labels::{Labels, provider_of};
 use crate::copies::Repairs;
 use crate::deferred::DeferredTasks;
 use crate::records::{Summary, TaskRecords, TaskRecordsError};
+use consensus_core::admission::Admission;
 use consensus_core::custody::{CustodyRecord, Durability};
 use consensus_core::internal::Shared;
 use consensus_core::negotiation::{
@@ -165,6 +166,16 @@ impl TaskReadModel {
     /// The underlying records.
     pub fn records(&self) -> &TaskRecords {
         &self.records
+    }
+
+    /// What the origin decided when it admitted `task`. Reads one row.
+    #[doc(hidden)]
+    pub fn admission(&self, task: &TaskEntry) -> Admission {
+        let extensions = self.records.task_extensions(task.record.task).unwrap_or_else(|error| {
+            tracing::warn!(task_id = %task.record.task, %error, "failed to read a task's admission record");
+            Default::default()
+        });
+        Admission::of_task(&task.record, &extensions)
     }
 
     /// Builds the index of stored tasks. Call once at startup. Blocking.

@@ -3,7 +3,8 @@
 
 use super::removal::delete_of_task;
 use super::{TaskRecords, TaskRecordsError};
-use consensus_core::extension::{Extended, Extensions};
+use consensus_core::admission::RunKind;
+use consensus_core::extension::{Extended, Extensions, tags};
 use consensus_core::negotiation::{Attempt, Record, Restored, Row, RowExtensions, TaskEvent};
 use consensus_core::time::Timestamp;
 use consensus_store::{RecordBatch, Records};
@@ -63,6 +64,15 @@ impl TaskRecords {
     /// The extensions of a lease.
     pub(super) fn lease_extensions(&self, run: Attempt) -> Result<Extensions, TaskRecordsError> {
         Ok(or_none(LEASES.get(&self.records, &(run.task, run.fence))?))
+    }
+
+    /// The kind of a run in this region. `None` if an earlier release granted its lease, or that cannot be read.
+    #[doc(hidden)]
+    pub fn run_kind(&self, run: Attempt) -> Option<RunKind> {
+        let extensions = self.lease_extensions(run).inspect_err(|error| {
+            tracing::warn!(task_id = %run.task, %error, "failed to read a lease's profile");
+        });
+        extensions.ok()?.get(tags::RUN_PROFILE).map(|profile| profile.kind)
     }
 
     /// The extensions of an event.

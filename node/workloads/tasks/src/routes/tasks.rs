@@ -3,7 +3,7 @@
 use super::documents::{DocumentBody, warnings_of};
 use crate::admission::Slot;
 use crate::service::inputs::{InputArtifact, named_inputs};
-use crate::service::{TaskError, TaskNotifier, TaskService};
+use crate::service::{NewTask, ShownTotals, TaskError, TaskNotifier, TaskService};
 use crate::tickets::Tickets;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -43,6 +43,9 @@ pub struct SubmitQuery {
     pub resume: Option<String>,
     /// With `resume`, the number or digest of the checkpoint. Default: the latest.
     pub checkpoint: Option<String>,
+    /// The totals that the user was shown, in millionths, as in `CNY:6400000,EUR:900000`: the estimate's `task_costs`. They
+    /// become the task's quote. Empty means free. Default: the estimate at the time of submission.
+    pub up_to: Option<String>,
     /// Validate only; nothing is submitted.
     #[serde(default)]
     pub dry_run: bool,
@@ -102,6 +105,8 @@ pub async fn submit(
             text.parse().map_err(|error: cpi::ids::ParseIdError| ApiError::parameter("plan", error.to_string()))
         })
         .transpose()?;
+    let shown = query.up_to.as_deref().map(str::parse::<ShownTotals>).transpose();
+    let shown = shown.map_err(|error| ApiError::parameter("up_to", error.to_string()))?;
     let owner = owner?;
     if !spec.job.task_inputs.is_empty() {
         creator.caller.require(Permission::Outputs, Some(owner.project))?;
@@ -129,7 +134,10 @@ pub async fn submit(
     check_inputs(&state, &creator.caller, &spec).await?;
     let began = std::time::Instant::now();
     let Submitted { mut task, created } = match service {
-        Ok(Service(service)) => service.submit_admitted(&owner, key, spec, plan, slot).await?,
+        Ok(Service(service)) => {
+            let new = NewTask { idempotency_key: key, plan, shown, ..NewTask::of_user(&owner, spec, slot) };
+            service.submit_task(new).await?
+        }
         Err(_) => state.services().tasks()?.submit_document(&owner, key, spec, plan).await?,
     };
     if created && let Some(observer) = state.extension::<Arc<dyn crate::observer::SubmitObserver>>() {

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::residency::{admits, common_areas, narrowed};
-use cpi::task::job::{DATASET_SCHEME, DatasetRef, PinnedDataset, TaskDocument};
+use cpi::task::job::{DATASET_SCHEME, DatasetRef, JobFeatures, PinnedDataset, TaskDocument};
 use cpi::task::{Durability, FieldError, Placement};
 use node_api::access::Owner;
 use node_api::places::Restrictions;
@@ -262,15 +262,17 @@ impl TaskService {
             }
         });
         for task in self.read_model().tasks_before(|state| !state.is_ended(), None, usize::MAX)? {
-            if task.custody.origin == self.parts.mesh.me() && Owner::parse(&task.record.principal).project == project {
+            let is_own = task.custody.origin == self.parts.mesh.me();
+            if is_own
+                && Owner::parse(&task.record.principal).project == project
+                && self.read_model().admission(&task).needs.features.contains(JobFeatures::DATASETS)
+            {
                 documents.push((task.record.task, task.record.document.clone()));
             }
         }
         let mut readers = Vec::new();
         for (id, document) in documents {
-            if str::from_utf8(&document).is_ok_and(|text| text.contains(DATASET_SCHEME)) {
-                readers.extend(stored_document(&document)?.job.datasets.into_iter().map(|input| (id, input.from)));
-            }
+            readers.extend(stored_document(&document)?.job.datasets.into_iter().map(|input| (id, input.from)));
         }
         Ok(readers)
     }

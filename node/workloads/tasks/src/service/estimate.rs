@@ -1,28 +1,26 @@
-//! What a task, an array, or the task of a service or a workspace costs before it is submitted.
+//! What a task, an array, or the task of a service or a workspace costs before it is submitted, and its approval.
 
+use super::admit::{AdmittedTask, Candidate, Purpose, costs_of, file_digests};
 use super::{TaskError, TaskService};
 use crate::negotiation::NegotiationHandle;
 use crate::spending::{Reservation, Spend};
-use consensus_core::negotiation::{ListPrice, PlanRequest, RunTime, price_of};
-use cpi::ids::ContentDigest;
+use consensus_core::admission::Quote;
+use consensus_core::negotiation::{ListPrice, TaskPrice};
 use cpi::task::TaskDocument;
 use node_api::access::Owner;
 use node_api::spending::{CostEstimate, EstimateView, SpendKind};
 use std::collections::BTreeMap;
 
-/// The most for one task at `price`. A task that asks to be run again counts with all its attempts.
-fn task_cost(spec: &TaskDocument, price: &ListPrice) -> CostEstimate {
-    let run_micro = price_of(price.hour_micro, RunTime::of(spec).total_ms()).saturating_add(price.egress_micro);
-    let runs = if spec.retry.on_exit.is_empty() { 1 } else { spec.retry.max_attempts.max(1) };
-    CostEstimate::total(&price.currency, run_micro.saturating_mul(runs.into()).min(budget_micro(spec)))
+/// Whether a document is a task or an array, and its number of tasks.
+pub(super) fn count_of(spec: &TaskDocument) -> (SpendKind, u64) {
+    match spec.job.array.as_ref().and_then(|array| array.indices().ok()) {
+        Some(indices) => (SpendKind::Array, indices.len() as u64),
+        None => (SpendKind::Task, 1),
+    }
 }
 
-fn budget_micro(spec: &TaskDocument) -> u64 {
-    spec.budget.as_ref().map_or(u64::MAX, |budget| budget.amount_minor.saturating_mul(10_000))
-}
-
-/// The highest of `costs` in each currency, `count` times.
-fn highest(costs: impl Iterator<Item = CostEstimate>, count: u64) -> Vec<CostEstimate> {
+/// The highest of `costs` in each currency.
+fn highest(costs: impl Iterator<Item = CostEstimate>) -> Vec<CostEstimate> {
     let mut by_currency = BTreeMap::<String, CostEstimate>::new();
     for cost in costs {
         let known = by_currency.entry(cost.currency.clone()).or_default();
@@ -30,16 +28,17 @@ fn highest(costs: impl Iterator<Item = CostEstimate>, count: u64) -> Vec<CostEst
             *known = cost;
         }
     }
-
-    CostEstimate::sum(by_currency.into_values().map(|cost| CostEstimate {
-        total_micro: cost.total_micro.saturating_mul(count),
-        day_micro: cost.day_micro.saturating_mul(count),
-        ..cost
-    }))
+    CostEstimate::sum(by_currency.into_values())
 }
 
-fn elements(spec: &TaskDocument) -> Option<u64> {
-    Some(spec.job.array.as_ref()?.indices().ok()?.len() as u64)
+/// What `count` tasks cost if each runs once for its `max_runtime`, at today's rate of the most expensive pool.
+fn expected(spec: &TaskDocument, prices: &[ListPrice], count: u64) -> Vec<CostEstimate> {
+    let prices = prices.iter().map(|price| TaskPrice::of(spec, price));
+    highest(prices.map(|price| CostEstimate::total(&price.currency, price.expected_micro.saturating_mul(count))))
+}
+
+fn spend_of(owner: &Owner<'_>, kind: SpendKind, spec: &TaskDocument, quote: &Quote, count: u64) -> Spend {
+    Spend { costs: costs_of(quote, count), is_priced: quote.is_priced, count, ..Spend::of(owner, kind, &spec.name) }
 }
 
 impl TaskService {
@@ -49,26 +48,26 @@ impl TaskService {
         &self.parts.negotiation
     }
 
-    /// The price of `spec` in each suitable server class.
-    pub(super) async fn list_prices(&self, project: &str, spec: &TaskDocument) -> Result<Vec<ListPrice>, TaskError> {
-        // Volumes, datasets and restrictions narrow the choice of pools. What is wrong with them, the submission reports.
+    /// Admits a document whose names may be unresolved, and whose files need not be uploaded.
+    pub(super) async fn admit_for_estimate(
+        &self,
+        project: &str,
+        spec: &TaskDocument,
+    ) -> Result<AdmittedTask, TaskError> {
+        // Volumes and datasets narrow the choice of pools. What is wrong with them, the submission reports.
         let mut spec = spec.clone();
         if spec.job.lasting_volumes.iter().any(|volume| volume.site.is_none()) {
             let _ = self.resolve_names(project, &mut spec).await;
         }
         let _ = self.pin_datasets(project, &mut spec).await;
 
-        let inputs: Vec<ContentDigest> = spec.inputs.iter().filter_map(|input| input.digest).collect();
-        let mut request = self.plan_request(&spec, &inputs)?;
-        let _ = self.confine_plan(project, &spec, &inputs, &mut request).await;
+        let hidden = file_digests(&spec);
+        self.admit(Candidate::of_project(project, &spec, Purpose::Estimate { hidden: &hidden })).await
+    }
 
-        let PlanRequest { need, wishes, .. } = request;
-        let need = self.with_shares(project, &spec, need, &wishes).await?;
-
-        let project = project.to_owned();
-        let prices =
-            self.parts.negotiation.inspect(move |machine| machine.list_prices(&project, &spec, (&need, &wishes)));
-        Ok(prices.await?)
+    /// The price of `spec` in each suitable server class.
+    pub(super) async fn list_prices(&self, project: &str, spec: &TaskDocument) -> Result<Vec<ListPrice>, TaskError> {
+        Ok(self.admit_for_estimate(project, spec).await?.prices)
     }
 
     /// What `count` tasks with the document `spec` cost: for a service each day, and otherwise in total.
@@ -80,28 +79,19 @@ impl TaskService {
         spec: &TaskDocument,
         count: u64,
     ) -> Result<Spend, TaskError> {
-        let mut spend = Spend::of(owner, kind, &spec.name);
-        spend.count = count;
-        if spec.job.booking.is_some() || count == 0 {
-            return Ok(spend);
+        if count == 0 {
+            return Ok(Spend { count, ..Spend::of(owner, kind, &spec.name) });
         }
 
-        let prices = self.list_prices(owner.project, spec).await?;
-        let costs = prices.iter().map(|price| match kind {
-            SpendKind::Service => CostEstimate::hourly(&price.currency, price.hour_micro),
-            _ => task_cost(spec, price),
-        });
-        spend.costs = highest(costs, count);
-        spend.is_priced = !prices.is_empty();
+        let admitted = self.admit_for_estimate(owner.project, spec).await?;
+        let mut spend = spend_of(owner, kind, spec, &admitted.record.quote.unwrap_or_default(), count);
+
+        if kind == SpendKind::Service {
+            let of_all =
+                |price: &ListPrice| CostEstimate::hourly(&price.currency, price.hour_micro.saturating_mul(count));
+            spend.costs = highest(admitted.prices.iter().map(of_all));
+        }
         Ok(spend)
-    }
-
-    /// What a task costs, or all elements of an array.
-    pub(crate) async fn price_submission(&self, owner: &Owner<'_>, spec: &TaskDocument) -> Result<Spend, TaskError> {
-        match elements(spec) {
-            Some(count) => self.price(owner, SpendKind::Array, spec, count).await,
-            None => self.price(owner, SpendKind::Task, spec, 1).await,
-        }
     }
 
     /// The estimate of a task or an array, with the build of its environment if it would start one.
@@ -110,24 +100,56 @@ impl TaskService {
         owner: &Owner<'_>,
         spec: &TaskDocument,
     ) -> Result<EstimateView, TaskError> {
-        let spend = self.price_submission(owner, spec).await?;
-        let mut estimate = self.spending().estimate(&spend).await;
+        let mut estimate = self.estimate_alone(owner, spec).await?;
 
         let Some(build) = self.planned_build(owner.project, spec).await else { return Ok(estimate) };
-        let Ok(of_build) = self.price_submission(owner, &build).await else { return Ok(estimate) };
+        let Ok(of_build) = self.estimate_alone(owner, &build).await else { return Ok(estimate) };
 
-        // A build is approved on its own.
-        estimate.needs_approval |= self.spending().estimate(&of_build).await.needs_approval;
+        // A build is approved on its own, and shares the task's budget.
+        estimate.needs_approval |= of_build.needs_approval;
+        estimate.costs = CostEstimate::sum(estimate.costs.into_iter().chain(of_build.costs));
 
-        let most_micro = budget_micro(spec).saturating_mul(spend.count);
-        estimate.costs = CostEstimate::sum(spend.costs.into_iter().chain(of_build.costs));
-        for cost in &mut estimate.costs {
-            cost.total_micro = cost.total_micro.min(most_micro);
+        if let Some(budget) = &spec.budget {
+            let most_micro = budget.amount_minor.saturating_mul(10_000).saturating_mul(estimate.count);
+            for cost in &mut estimate.costs {
+                cost.total_micro = cost.total_micro.min(most_micro);
+            }
         }
         Ok(estimate)
     }
 
-    /// Refuses `count` tasks with the document `spec` if they need an approval that they lack.
+    async fn estimate_alone(&self, owner: &Owner<'_>, spec: &TaskDocument) -> Result<EstimateView, TaskError> {
+        let admitted = self.admit_for_estimate(owner.project, spec).await?;
+        let (kind, count) = count_of(spec);
+        let spend = spend_of(owner, kind, spec, &admitted.record.quote.unwrap_or_default(), count);
+
+        let mut estimate = match spec.job.booking {
+            Some(_) => spend.view(),
+            None => self.spending().estimate(&spend).await,
+        };
+        estimate.task_costs = Some(spend.costs);
+        estimate.expected = expected(spec, &admitted.prices, count);
+        Ok(estimate)
+    }
+
+    /// Refuses `count` tasks with `quote` if they need an approval that they lack. A booking was approved when it was
+    /// bought, so its tasks need none.
+    pub(super) async fn approve(
+        &self,
+        owner: &Owner<'_>,
+        kind: SpendKind,
+        spec: &TaskDocument,
+        quote: &Quote,
+        count: u64,
+    ) -> Result<Reservation, TaskError> {
+        if spec.job.booking.is_some() || count == 0 || !self.spending().requires_approvals(owner.project) {
+            return Ok(Reservation::default());
+        }
+
+        self.spending().reserve(&spend_of(owner, kind, spec, quote, count)).await.map_err(TaskError::Refused)
+    }
+
+    /// Prices `count` tasks with the document `spec`, and refuses them if they need an approval that they lack.
     #[doc(hidden)]
     pub async fn reserve_runs(
         &self,
@@ -140,44 +162,20 @@ impl TaskService {
             return Ok(Reservation::default());
         }
 
-        let spend = self.price(owner, kind, spec, count).await?;
-        self.spending().reserve(&spend).await.map_err(TaskError::Refused)
-    }
-
-    /// Like [`Self::reserve_runs`], for a task or a whole array.
-    pub(super) async fn reserve_submission(
-        &self,
-        principal: &str,
-        spec: &TaskDocument,
-    ) -> Result<Reservation, TaskError> {
-        let count = elements(spec);
-        let kind = if count.is_some() { SpendKind::Array } else { SpendKind::Task };
-        self.reserve_runs(&Owner::parse(principal), kind, spec, count.unwrap_or(1)).await
+        let quote = self.admit_for_estimate(owner.project, spec).await?.record.quote.unwrap_or_default();
+        self.approve(owner, kind, spec, &quote, count).await
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{Value, json};
-
-    fn cost(mut fields: Value, count: u64) -> Vec<(String, u64)> {
-        fields["name"] = json!("t");
-        fields["command"] = json!(["true"]);
-        fields["max_runtime"] = json!("3592s");
-        let spec: TaskDocument = serde_json::from_value(fields).unwrap();
-
-        let prices = [("CNY", 10_000), ("CNY", 30_000), ("EUR", 20_000), ("", 0)];
-        let prices = prices.map(|(code, hour_micro)| ListPrice { currency: code.into(), hour_micro, egress_micro: 0 });
-        let costs = highest(prices.iter().map(|price| task_cost(&spec, price)), count);
-        costs.into_iter().map(|cost| (cost.currency, cost.total_micro / 10_000)).collect()
-    }
 
     #[test]
-    fn a_total_counts_the_most_expensive_pool_every_element_and_the_attempts_that_were_asked_for() {
-        let both = |cny: u64, eur: u64| vec![("CNY".to_owned(), cny), ("EUR".to_owned(), eur)];
-        assert_eq!(cost(json!({}), 10_000), both(30_000, 20_000));
-        assert_eq!(cost(json!({ "retry": { "max_attempts": 5, "on_exit": [75] } }), 1), both(15, 10));
-        assert_eq!(cost(json!({ "budget": { "amount_minor": 2, "currency": "CNY" } }), 10)[0].1, 20);
+    fn an_estimate_counts_the_most_expensive_pool_of_each_currency_and_leaves_out_free_ones() {
+        let costs = [("CNY", 10), ("CNY", 30), ("EUR", 20), ("", 0)];
+        let costs = highest(costs.into_iter().map(|(currency, micro)| CostEstimate::total(currency, micro)));
+
+        assert_eq!(costs, [CostEstimate::total("CNY", 30), CostEstimate::total("EUR", 20)]);
     }
 }

@@ -1,13 +1,14 @@
-//! The task service: submit, plan, read, explain and cancel. Lists, results and retention are in submodules.
+//! The task service, which reads, explains and cancels tasks. Its other operations are in submodules.
 //!
-//! A task belongs to the node that accepted it. Repeating a submission with the same principal and idempotency key
-//! returns the same task; the key's row is written atomically with the task. Keys are not replicated, so a key that
-//! names an origin is refused by all other nodes.
+//! A document becomes a task in two steps. `admit` decides whether it may, and returns the typed record with its quote.
+//! `submit` stores the result. Plans, estimates and templates stop after the first step.
 
+mod admit;
 pub mod arrivals;
 pub mod audit;
 mod carbon;
 mod classification;
+mod compat;
 pub mod data;
 pub mod datasets;
 pub(crate) mod deferred;
@@ -19,6 +20,7 @@ mod estimate;
 pub(crate) mod explain;
 #[doc(hidden)]
 pub mod holdings;
+mod ids;
 pub(crate) mod inputs;
 pub(crate) mod list;
 pub(crate) mod logs;
@@ -27,12 +29,12 @@ mod notify;
 mod outage;
 pub(crate) mod outputs;
 pub mod places;
-mod plan_owners;
 mod planning;
 pub mod plans;
 mod purchase;
+mod raise;
+mod recent_plans;
 pub(crate) mod render;
-mod repeats;
 mod reports;
 pub mod resolve;
 mod restored_inputs;
@@ -43,54 +45,50 @@ pub mod retention;
 mod retry;
 mod stall;
 pub mod storage;
+mod submit;
 mod templates;
 pub(crate) mod usage;
 #[doc(hidden)]
 pub mod volume_moves;
 
-use crate::admission::Slot;
-use crate::checkpoints::{ResumeSource, TaskCheckpoints};
-use crate::negotiation::{BatchSize, HandleError, NegotiationHandle, SubmitError, TaskEntry, TaskReadModel};
-use crate::records::idempotency_row;
+use crate::checkpoints::TaskCheckpoints;
+use crate::negotiation::{HandleError, NegotiationHandle, TaskEntry, TaskReadModel};
+pub(crate) use admit::ShownTotals;
 use arrivals::Arrivals;
 use bytes::Bytes;
 use consensus_core::envelope::Federation;
 use consensus_core::extension::tags;
 use consensus_core::internal::Shared;
-use consensus_core::negotiation::{
-    DOCUMENT_BYTES_MAX, Need, Pin, Preferences, Scores, Submission, TaskEvent, long_contents, read_document,
-};
-use consensus_core::time::Timestamp;
+use consensus_core::negotiation::{DOCUMENT_BYTES_MAX, TaskEvent, read_document};
 use cpi::dictionary::Dictionary;
 use cpi::filter::Filter;
-use cpi::ids::{ContentDigest, MemberId, PlanId, RegionName, TaskId};
+use cpi::ids::{RegionName, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::{PathVariables, TaskDocument};
-use cpi::task::{Objective, TaskSpec, validate_task};
-use deferred::expanded;
+use cpi::task::Objective;
+use cpi::task::job::TaskDocument;
 use ed25519_dalek::SigningKey;
-use error::KEY_BYTES_MAX;
 pub use error::TaskError;
 use explain::explain_view;
+pub use ids::origin_of_id;
+use ids::time_of_id;
 use node_api::access::{Owner, Permission, Rights};
-use node_api::tasks::{EventView, ExplainView, Submitted, TaskView};
+use node_api::tasks::{EventView, ExplainView, TaskView};
 pub(crate) use node_api::time::now_ms;
 use node_artifacts::ArtifactStore;
 use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
 use node_runs::logs::LogService;
-use node_telemetry::trace::TraceId;
 pub use notify::TaskNotifier;
-use plan_owners::PlanOwners;
 use plans::weights_view;
+use recent_plans::RecentPlans;
 use render::{event_view, history, task_view};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, broadcast};
+#[doc(hidden)]
+pub use submit::NewTask;
+use submit::SubmissionLocks;
+use tokio::sync::{Mutex, broadcast};
 
-/// Number of striped locks that serialize submissions with the same idempotency key or plan. Far more than are
-/// admitted at once, because a submission holds its lock until it is durable.
-const STRIPES: usize = 4_096;
 /// Attempts shown by `explain`.
 const ATTEMPTS_SHOWN: usize = 10;
 /// How long a cancellation waits for the custodian that decides for the task.
@@ -131,10 +129,8 @@ pub struct TaskService {
     pub(crate) parts: Shared<TaskParts>,
     log_copies: Shared<logs::LogCopies>,
     usage: Shared<usage::LiveUsage>,
-    key_locks: Vec<Arc<Mutex<()>>>,
-    plan_locks: Vec<Arc<Mutex<()>>>,
-    plan_owners: PlanOwners,
-    places: Arc<Semaphore>,
+    submissions: SubmissionLocks,
+    plans: RecentPlans,
     checkpoints: Option<Shared<TaskCheckpoints>>,
     datasets: std::sync::OnceLock<Arc<dyn datasets::DatasetCatalogue>>,
     retry_lock: Mutex<()>,
@@ -150,57 +146,16 @@ pub struct TaskService {
     subscribed: std::sync::Mutex<std::collections::BTreeSet<TaskId>>,
 }
 
-/// A task that is on disk.
-struct AcceptedTask {
-    task: TaskId,
-    /// False if an earlier submission created the task.
-    created: bool,
-    /// Key and plan locks, held until the caller has its response or has disconnected.
-    _guards: Vec<OwnedMutexGuard<()>>,
-}
-
-/// Generates a task id: 6 bytes of time, 4 bytes of the origin's member id, and 6 random bytes.
-fn new_id(me: MemberId) -> [u8; 16] {
-    let mut id: [u8; 16] = rand::random();
-    id[..6].copy_from_slice(&now_ms().to_be_bytes()[2..]);
-    id[6..10].copy_from_slice(&(me.0 as u32).to_be_bytes());
-    // The first bit stays 0, as in the id's text form.
-    id
-}
-
-/// When [`new_id`] generated an id.
-fn time_of_id(id: TaskId) -> Timestamp {
-    Timestamp((u128::from_be_bytes(id.0) >> 80) as u64)
-}
-
-/// Extracts the origin from a task id. Only a hint: ids from earlier releases have random bytes there.
-pub fn origin_of_id(id: TaskId) -> MemberId {
-    let [.., a, b, c, d, _, _, _, _, _, _] = id.0;
-    MemberId(u64::from(u32::from_be_bytes([a, b, c, d])))
-}
-
-/// Locks the stripe that two random bytes select.
-async fn lock_stripe(stripes: &[Arc<Mutex<()>>], bytes: [u8; 2]) -> OwnedMutexGuard<()> {
-    Arc::clone(&stripes[usize::from(u16::from_be_bytes(bytes)) % STRIPES]).lock_owned().await
-}
-
-fn origin_of_key(key: &str) -> Option<&str> {
-    Some(key.strip_prefix("origin:")?.split_once(':')?.0)
-}
-
 impl TaskService {
     /// Creates the service.
     pub fn new(parts: TaskParts) -> Self {
-        let striped_locks = || (0..STRIPES).map(|_| Arc::default()).collect();
-        let places = Arc::new(Semaphore::new(parts.submits_max));
+        let submissions = SubmissionLocks::new(parts.submits_max);
         Self {
             parts: Shared::new(parts),
             log_copies: Shared::default(),
             usage: Shared::default(),
-            key_locks: striped_locks(),
-            plan_locks: striped_locks(),
-            plan_owners: PlanOwners::default(),
-            places,
+            submissions,
+            plans: RecentPlans::default(),
             checkpoints: None,
             datasets: Default::default(),
             retry_lock: Mutex::default(),
@@ -215,267 +170,6 @@ impl TaskService {
 
     pub(crate) fn read_model(&self) -> &TaskReadModel {
         self.parts.negotiation.read_model()
-    }
-
-    /// Submits a task and returns once it is on disk. With a plan, the task is placed exactly as planned, or the call
-    /// fails with `plan_changed` and the difference.
-    pub async fn submit(
-        self: &Arc<Self>,
-        principal: &str,
-        idempotency_key: Option<String>,
-        spec: TaskSpec,
-        plan: Option<PlanId>,
-    ) -> Result<Submitted, TaskError> {
-        self.submit_document(principal, idempotency_key, spec.into(), plan).await
-    }
-
-    /// Like [`Self::submit`], for a document that may have job options.
-    pub async fn submit_document(
-        self: &Arc<Self>,
-        principal: &str,
-        idempotency_key: Option<String>,
-        spec: TaskDocument,
-        plan: Option<PlanId>,
-    ) -> Result<Submitted, TaskError> {
-        self.submit_admitted(principal, idempotency_key, spec, plan, None).await
-    }
-
-    /// Like [`Self::submit_document`]. The task holds `slot` until its first decision.
-    pub(crate) async fn submit_admitted(
-        self: &Arc<Self>,
-        principal: &str,
-        idempotency_key: Option<String>,
-        spec: TaskDocument,
-        plan: Option<PlanId>,
-        slot: Option<Slot>,
-    ) -> Result<Submitted, TaskError> {
-        if idempotency_key.as_ref().is_some_and(|key| key.is_empty() || key.len() > KEY_BYTES_MAX) {
-            return Err(TaskError::Key);
-        }
-        if let Some(origin) = idempotency_key.as_deref().and_then(origin_of_key) {
-            self.check_origin(origin)?;
-        }
-        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| HandleError::Busy)?;
-        let (service, principal) = (Arc::clone(self), principal.to_owned());
-        let taking = async move {
-            let _place = place;
-            service.accept_submission(&principal, idempotency_key, spec, plan, Scores::NotAsked, slot).await
-        };
-        // Spawn, so that a disconnecting caller cannot cancel the submission: the key's lock must be held until the
-        // task is on disk.
-        let taken = match tokio::spawn(TraceId::current().scope(taking)).await {
-            Ok(taken) => taken?,
-            Err(error) => match error.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                Err(_) => return Err(HandleError::Stopped.into()),
-            },
-        };
-        if taken.created && plan.is_some() {
-            self.await_plan(taken.task).await?;
-        }
-        Ok(Submitted { task: self.get(taken.task)?, created: taken.created })
-    }
-
-    /// Submits a task that may run only at `pin`, and returns once it is on disk. The pin is lost at a restart or an
-    /// adoption. Custodians see idempotency keys, so the task gets one like the CLI's.
-    pub async fn submit_pinned(&self, principal: &str, spec: TaskSpec, pin: Pin) -> Result<TaskId, TaskError> {
-        let key = format!("origin:{}:{}", self.parts.mesh.me(), TraceId::random());
-        let scores = Scores::Pinned(Box::new(pin));
-        Ok(self.accept_submission(principal, Some(key), spec.into(), None, scores, None).await?.task)
-    }
-
-    /// Refuses a key that names another origin, because only that origin knows whether the key was used.
-    fn check_origin(&self, origin: &str) -> Result<(), TaskError> {
-        let (me, members) = (self.parts.mesh.me(), &self.parts.members);
-        let is_here = origin.parse::<MemberId>().map_or_else(|_| origin == members.region(me), |member| member == me);
-        if is_here {
-            return Ok(());
-        }
-        let region = origin.parse().map_or_else(|_| origin.to_owned(), |member| members.region(member));
-        let why = format!("the idempotency key belongs to {region}, and submissions are not forwarded");
-        Err(TaskError::Refused(Reason::new(ReasonCode::OriginUnreachable, why)))
-    }
-
-    /// Returns the task of an earlier submission with the same key, or persists a new one.
-    async fn accept_submission(
-        &self,
-        principal: &str,
-        idempotency_key: Option<String>,
-        mut spec: TaskDocument,
-        plan: Option<PlanId>,
-        scores: Scores,
-        slot: Option<Slot>,
-    ) -> Result<AcceptedTask, TaskError> {
-        // Always lock the key before the plan, to avoid deadlock.
-        let mut guards = Vec::new();
-        if let Some(key) = &idempotency_key {
-            let row = idempotency_row(principal, key);
-            guards.push(lock_stripe(&self.key_locks, [row[0], row[1]]).await);
-            if let Some(before) = self.read_model().records().repeated(&row)?
-                && now_ms().saturating_sub(before.at.0) < self.parts.idempotency_ttl_ms
-            {
-                let mut stored = spec.clone();
-                stored.expand_paths(&PathVariables::of(&spec).with_task(before.task));
-                let is_repeat = |form: &TaskDocument| {
-                    is_same_document(form, before.document).map(|is_same| is_same || self.repeats(before.task, form))
-                };
-                if !is_repeat(&spec)? && !is_repeat(&stored)? {
-                    return Err(TaskError::KeyReused { task: before.task });
-                }
-                if !self.deferred().contains(before.task) && self.read_model().task(before.task)?.is_none() {
-                    return Err(TaskError::KeyOutlives { task: before.task });
-                }
-                return Ok(AcceptedTask { task: before.task, created: false, _guards: guards });
-            }
-        }
-        self.parts.negotiation.check_open().map_err(TaskError::Refused)?;
-        // Refuse the task if the disk may have no space for its records or results.
-        self.parts.store.check_space()?;
-        let project = Owner::parse(principal).project;
-        self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
-        let may_wait = deferred::is_deferred(&spec) || spec.job.environment.is_some();
-        let unpinned = if may_wait { document_of(&spec)? } else { Bytes::new() };
-        self.pin_datasets(project, &mut spec).await?;
-        let _waiter = if spec.job.environment.is_some() { Some(self.build_waiters_lock.read().await) } else { None };
-        let new_build =
-            self.provide_environment(principal, idempotency_key.as_deref(), &mut spec, plan.is_some()).await?;
-        let (document, mut need, mut wishes) = self.read(&spec, true, &[])?;
-        self.check_secrets(project, &spec).map_err(TaskError::Refused)?;
-        // Only users' own submissions have a slot. A controller's tasks are approved with their service or workspace.
-        let mut reservation = match slot {
-            Some(_) => self.reserve_submission(principal, &spec).await?,
-            None => Default::default(),
-        };
-        if deferred::is_deferred(&spec) {
-            let key = idempotency_key.as_deref().map(|key| (key, ContentDigest::of(&unpinned)));
-            let task = self.defer(principal, key, spec, need, wishes, plan.is_some()).await?;
-            reservation.confirm();
-            if let Some(name) = new_build
-                && let Err(error) = self.note_starter(project, name, task).await
-            {
-                tracing::warn!(task_id = %task, %error, "failed to count a build towards its task's budget");
-            }
-            return Ok(AcceptedTask { task, created: true, _guards: guards });
-        }
-        // A plan's id becomes the task's, so refuse it before anything reveals whether such a task exists.
-        if plan.is_some_and(|plan| !self.plan_owners.belongs_to(plan, project)) {
-            let why = "the plan is unknown in this project at this node, already used, or older than ten minutes";
-            return Err(TaskError::Refused(Reason::new(ReasonCode::OfferExpired, why)));
-        }
-        let task = TaskId(plan.map_or_else(|| new_id(self.parts.mesh.me()), |plan| plan.0));
-        if plan.is_some() {
-            // A second submission of a plan has the same task id. Refuse it here, so it cannot unpin the first one's
-            // inputs.
-            guards.push(lock_stripe(&self.plan_locks, [task.0[14], task.0[15]]).await);
-            if self.read_model().task(task)?.is_some() {
-                let reason =
-                    Reason::new(ReasonCode::OfferExpired, format!("the plan was already used for task {task}"));
-                return Err(TaskError::Refused(reason));
-            }
-        }
-        let inherited = self.inherited_by(project, &spec, &[]).await?;
-        let confinement = self.confine(project, &spec, &inherited, &mut need, &mut wishes).await?;
-        let need = self.with_shares(project, &spec, need, &wishes).await?;
-        let document = expanded(document, task)?;
-        self.subscribe(task, spec.job.notify.clone()).await?;
-        let inputs = self.keep_inputs(task, &spec).await?;
-        // Check again: an unpinned input may have been garbage-collected since the first check.
-        if let Err(error) = self.find_inputs(&spec) {
-            self.forget_inputs(task, &spec).await;
-            return Err(error);
-        }
-        let submission = Submission {
-            task,
-            principal: principal.chars().take(128).collect(),
-            idempotency_key,
-            document,
-            need,
-            wishes,
-            deadline_ms: spec.deadline.map(|d| d.ms),
-            retry: spec.retry.clone(),
-            plan,
-            scores,
-        };
-        match self.submit_confined(submission, slot, confinement, BatchSize::ONE).await {
-            Ok(()) => {
-                reservation.confirm();
-                inputs.into_iter().for_each(|digest| self.parts.store.count_for(project, digest));
-                Ok(AcceptedTask { task, created: true, _guards: guards })
-            }
-            // The task may already be on disk and resume after a restart, so keep its inputs pinned.
-            Err(SubmitError::Handle(HandleError::Stopped)) => Err(HandleError::Stopped.into()),
-            Err(error) => {
-                self.forget_inputs(task, &spec).await;
-                Err(match error {
-                    SubmitError::Handle(error) => error.into(),
-                    SubmitError::Refused(reason) => TaskError::Refused(reason),
-                })
-            }
-        }
-    }
-
-    /// Waits until a planned task is bound or has ended. Fails if it ended with `plan_changed`.
-    async fn await_plan(&self, id: TaskId) -> Result<(), TaskError> {
-        let mut watch = self.read_model().watch();
-        loop {
-            let Some(task) = self.read_model().task(id)? else { return Err(self.absent(id)) };
-            if let Some(reason) = task.custody.end.as_ref().and_then(|end| end.reason.clone()) {
-                return if reason.code == ReasonCode::PlanChanged { Err(TaskError::Refused(reason)) } else { Ok(()) };
-            }
-            if task.custody.binding.is_some() || task.summary.state.is_ended() {
-                return Ok(());
-            }
-            match watch.recv().await {
-                Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
-                Err(broadcast::error::RecvError::Closed) => return Err(HandleError::Stopped.into()),
-            }
-        }
-    }
-
-    /// Validates a document and derives the negotiator's input. If `to_run` is set, the inputs must be in the store; a
-    /// plan can use their declared sizes. Nothing that is known about the `hidden` inputs affects the result.
-    fn read(
-        &self,
-        spec: &TaskDocument,
-        to_run: bool,
-        hidden: &[ContentDigest],
-    ) -> Result<(Bytes, Need, Preferences), TaskError> {
-        let dictionary = (self.parts.dictionary)();
-        validate_task(&ResumeSource::removed_from(spec), &dictionary).map_err(TaskError::Invalid)?;
-        if to_run {
-            self.find_inputs(spec)?;
-        }
-        let mut need = Need::of(spec, &dictionary);
-        need.residency = self.task_residency(spec).map_err(|error| TaskError::Invalid(vec![error]))?;
-        let sized = |input: &cpi::task::InputFile| {
-            let digest = input.digest?;
-            let stored = if hidden.contains(&digest) { None } else { self.parts.store.size(&digest) };
-            Some((digest, stored.or(input.size_bytes)?))
-        };
-        let folders = spec.job.folders.iter().map(|folder| (folder.digest, folder.size_bytes));
-        let folders = folders.chain(spec.job.pinned_models());
-        let folders = folders.chain(spec.job.pinned_datasets().filter_map(|it| Some((it.digest?, it.size_bytes))));
-        let inputs: Vec<(ContentDigest, u64)> = spec.inputs.iter().filter_map(sized).chain(folders).collect();
-        need.input_bytes = inputs.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
-        if !need.is_bounded() {
-            // Peers would reject the whole frame that carries this need, including its other messages.
-            let why = "a task may have at most 256 areas in `placement.residency` and match at most 256 chip models";
-            return Err(TaskError::Refused(Reason::new(ReasonCode::InvalidTask, why)));
-        }
-        let inputs = inputs.into_iter().filter(|(digest, _)| !hidden.contains(digest));
-        let wishes = Preferences { inputs: long_contents(inputs), ..Preferences::of(spec)? };
-        Ok((document_of(spec)?, need, wishes))
-    }
-
-    /// Checks that `project` has the secrets that a task names.
-    pub(crate) fn check_secrets(&self, project: &str, spec: &TaskDocument) -> Result<(), Reason> {
-        node_secrets::check_available(self.read_model().records().records(), project, spec)
-    }
-
-    /// Makes the checks of a submission that depend neither on the project nor on the stored inputs.
-    pub(crate) fn check(&self, spec: &TaskDocument) -> Result<(), TaskError> {
-        let inputs: Vec<ContentDigest> = spec.inputs.iter().filter_map(|input| input.digest).collect();
-        self.read(spec, false, &inputs).map(drop)
     }
 
     async fn weights(&self, objective: Objective) -> Result<BTreeMap<String, u32>, TaskError> {
@@ -523,7 +217,7 @@ impl TaskService {
     }
 
     pub(crate) fn view(&self, task: &TaskEntry) -> TaskView {
-        let latest = self.read_model().records().checkpoints(task.record.task).ok().and_then(|record| record.latest);
+        let (latest, _) = self.newest_checkpoint(task.record.task);
         let latest = latest.filter(|_| !self.parts.store.is_deleted(task.record.task));
         let checkpoint = latest.map(|latest| Box::new(crate::checkpoints::view(&latest, &self.parts.members)));
         let element = self.element_view(task.record.task);
@@ -670,13 +364,6 @@ impl TaskService {
             }
         }
     }
-}
-
-/// Whether `spec` is the document with this digest. Earlier releases stored it with its default amounts filled in.
-fn is_same_document(spec: &TaskDocument, digest: ContentDigest) -> Result<bool, TaskError> {
-    let mut filled = spec.clone();
-    filled.fill_defaults();
-    Ok(ContentDigest::of(&document_of(spec)?) == digest || ContentDigest::of(&document_of(&filled)?) == digest)
 }
 
 /// Serializes a document canonically. These bytes are sent to peers and compared for idempotency keys and plans.

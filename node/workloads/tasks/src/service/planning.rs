@@ -1,29 +1,25 @@
-//! Makes plans, and obtains the default amounts of tasks with chips from the negotiator.
+//! Makes plans: asks the regions about an admitted task without submitting it.
 
-use super::deferred::expanded;
+use super::admit::{AdmittedTask, Candidate, Purpose, expanded};
+use super::ids::new_id;
 use super::plans::plan_view;
 use super::purchase::unplaced;
-use super::{TaskError, TaskService, new_id};
+use super::{TaskError, TaskService};
+use consensus_core::admission::Quote;
 use consensus_core::negotiation::{
-    MaxCost, Need, NegotiationConfig, PlanRequest, PlanResult, Preferences, Scores, StartOption, declared_result_bytes,
+    ListPrice, NegotiationConfig, PlanRequest, PlanResult, Scores, StartOption, TaskPrice, declared_result_bytes,
 };
 use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::reason::ReasonCode;
+use cpi::task::TaskDocument;
 use cpi::task::job::{CapacityKind, StartTime};
-use cpi::task::{TaskDocument, TaskSpec};
-use node_api::access::DEFAULT_PROJECT;
 use node_api::spot::{StartView, StartsView};
 use node_api::tasks::PlanView;
 use node_api::tasks::purchase::{PricedPlanView, PurchasePrice, PurchaseView};
 use std::collections::BTreeMap;
 
 impl TaskService {
-    /// Collects offers and refusals from all regions. Capacity for the best offer is held for a limited time.
-    pub async fn plan(&self, spec: TaskSpec) -> Result<PlanView, TaskError> {
-        Ok(self.plan_in(DEFAULT_PROJECT, spec.into(), &[]).await?.plan)
-    }
-
-    /// Like [`Self::plan`], for a plan that only `project` can submit. `hidden` are the inputs that the caller may not
+    /// Makes a plan that only `project` can submit, and holds its best offer. `hidden` are the inputs that the caller may not
     /// read; the plan reveals neither their sizes nor which regions have them. If the project's quota has no room for
     /// the task, the plan is not feasible and holds nothing.
     pub(crate) async fn plan_in(
@@ -50,29 +46,42 @@ impl TaskService {
     ) -> Result<PricedPlanView, TaskError> {
         self.pin_datasets(project, &mut spec).await?;
         self.plan_environment(project, &mut spec, hidden).await?;
-        let mut request = self.plan_request(&spec, hidden)?;
-        self.confine_plan(project, &spec, hidden, &mut request).await?;
-        let (name, document) = (project.to_owned(), request.document.clone());
+        let admitted = self.admit(Candidate::of_project(project, &spec, Purpose::Preview { hidden })).await?;
+
+        let name = project.to_owned();
+        let document = admitted.document.clone();
         let refusal = self.parts.negotiation.inspect(move |machine| machine.booking_refusal(&name, &document)).await?;
         if let Some(refusal) = refusal {
             return Err(TaskError::Refused(refusal));
         }
-        let (name, need, filter) = (project.to_owned(), request.need.clone(), request.wishes.filter.clone());
+
+        let name = project.to_owned();
+        let need = admitted.least_need.clone();
         let quota = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?;
         // A booking is paid for, and counts against the quota in place of its tasks.
         let quota = quota.filter(|_| spec.job.booking.is_none());
         let quota = quota.or_else(|| self.parts.store.project_bytes().check(project).err());
         let quota = quota.or_else(|| self.check_secrets(project, &spec).err());
-        request.hold = may_hold && quota.is_none() && spec.job.start.unwrap_or_default() == StartTime::Now;
-        let starts = self.compare_starts(project, &spec, request.clone()).await?;
-        let (result, purchase) = Box::pin(self.await_offers(project, &spec, request)).await?;
-        self.plan_owners.insert(result.plan, project);
-        let mut plan = plan_view(&result, &self.parts.members, filter.as_ref(), spec.max_runtime.ms);
+
+        let hold = may_hold && quota.is_none() && spec.job.start.unwrap_or_default() == StartTime::Now;
+        let starts = self.compare_starts(&spec, &admitted).await?;
+        let (result, purchase) = Box::pin(self.await_offers(&spec, &admitted, hold)).await?;
+
+        let mut plan = plan_view(&result, &self.parts.members, admitted.wishes.filter.as_ref(), spec.max_runtime.ms);
         let egress = self.egress_of(&spec, &result).await?;
+        let mut offered = None;
         for offer in &mut plan.offers {
             let egress_micro = egress.get(&offer.region).copied().unwrap_or(0);
-            offer.cost_max_micro = MaxCost::of(&spec, offer.price_hour_micro, egress_micro).run_micro;
+            let price =
+                TaskPrice::of(&spec, &ListPrice::offered(&offer.currency, offer.price_hour_micro, egress_micro));
+
+            offer.cost_max_micro = price.run_micro;
+            if offer.chosen {
+                offered = Some(Quote::of(&[price]));
+            }
         }
+        self.plans.insert(result.plan, project, offered);
+
         plan.weights = Some(self.weights(spec.objective).await?);
         if let Some(quota) = quota {
             (plan.feasible, plan.reason) = (false, Some((&quota).into()));
@@ -85,12 +94,12 @@ impl TaskService {
 
     async fn compare_starts(
         &self,
-        project: &str,
         spec: &TaskDocument,
-        request: PlanRequest,
+        admitted: &AdmittedTask,
     ) -> Result<Option<StartsView>, TaskError> {
-        let PlanRequest { document, need, wishes, deadline_ms, .. } = request;
-        let (ceiling, project) = (self.with_shares(project, spec, need, &wishes).await?, project.to_owned());
+        let project = admitted.record.owner.project.clone();
+        let PlanRequest { document, need: ceiling, wishes, deadline_ms, .. } = self.plan_request(spec, admitted);
+
         let compared = self.parts.negotiation.update(move |machine, now| {
             let need = machine.available_need(&project, &document, (&ceiling, &wishes));
             machine.compare_starts(now, &document, (&need, &wishes), deadline_ms)
@@ -109,26 +118,32 @@ impl TaskService {
         }))
     }
 
-    /// The request for a plan that holds nothing.
-    pub(super) fn plan_request(&self, spec: &TaskDocument, hidden: &[ContentDigest]) -> Result<PlanRequest, TaskError> {
-        let (document, need, wishes) = self.read(spec, false, hidden)?;
-        let (plan, deadline_ms) = (PlanId(new_id(self.parts.mesh.me())), spec.deadline.map(|deadline| deadline.ms));
-        Ok(PlanRequest { plan, document, need, wishes, deadline_ms, hold: false, scores: Scores::NotAsked })
+    /// The request for a new plan that holds nothing.
+    fn plan_request(&self, spec: &TaskDocument, admitted: &AdmittedTask) -> PlanRequest {
+        PlanRequest {
+            plan: PlanId(new_id(self.parts.mesh.me())),
+            document: admitted.document.clone(),
+            need: admitted.need.clone(),
+            wishes: admitted.wishes.clone(),
+            deadline_ms: spec.deadline.map(|deadline| deadline.ms),
+            hold: false,
+            scores: Scores::NotAsked,
+        }
     }
 
     /// Like [`Self::collect_offers`], but asks again if no region made an offer and one responded too late. One round waits
     /// only for the usual response time, so a brief stall would otherwise show the task as impossible to place.
     async fn await_offers(
         &self,
-        project: &str,
         spec: &TaskDocument,
-        mut request: PlanRequest,
+        admitted: &AdmittedTask,
+        hold: bool,
     ) -> Result<(PlanResult, PurchaseView), TaskError> {
         let NegotiationConfig { ask_deadline_ms_min, ask_deadline_ms_max, .. } = NegotiationConfig::default();
         let mut waited_ms = 0;
 
         loop {
-            let (mut result, purchase) = self.collect_offers(project, spec, request.clone()).await?;
+            let (mut result, purchase) = self.collect_offers(spec, admitted, hold).await?;
             waited_ms += result.took_ms;
 
             // A region whose circuit breaker is open has the same reason, but no round waits for it.
@@ -138,28 +153,29 @@ impl TaskService {
                 result.took_ms = waited_ms;
                 return Ok((result, purchase));
             }
-            request.plan = PlanId(new_id(self.parts.mesh.me()));
         }
     }
 
     /// Asks the regions, and again with smaller default amounts for as long as that may get an offer.
     pub(super) async fn collect_offers(
         &self,
-        project: &str,
         spec: &TaskDocument,
-        mut request: PlanRequest,
+        admitted: &AdmittedTask,
+        hold: bool,
     ) -> Result<(PlanResult, PurchaseView), TaskError> {
         let negotiation = &self.parts.negotiation;
-        let ceiling = self.with_shares(project, spec, request.need.clone(), &request.wishes).await?;
-        if ceiling != request.need {
+        let project = admitted.record.owner.project.as_str();
+        let ceiling = admitted.need.clone();
+
+        let mut request = PlanRequest { hold, ..self.plan_request(spec, admitted) };
+        if ceiling != admitted.least_need {
             let (name, need, PlanRequest { document, wishes, .. }) =
                 (project.to_owned(), ceiling.clone(), request.clone());
             request.need = negotiation.inspect(move |it| it.available_need(&name, &document, (&need, &wishes))).await?;
         }
         // A plan's id becomes the task's.
         let with_paths = |request: &PlanRequest| {
-            expanded(request.document.clone(), TaskId(request.plan.0))
-                .map(|document| PlanRequest { document, ..request.clone() })
+            expanded(spec, TaskId(request.plan.0)).map(|document| PlanRequest { document, ..request.clone() })
         };
         let mut result = negotiation.plan_in(project, with_paths(&request)?).await?;
         while let Some(need) =
@@ -220,22 +236,5 @@ impl TaskService {
                 .collect()
         });
         Ok(priced.await?)
-    }
-
-    /// Raises the amounts that `spec` omits to its chips' share of a server.
-    pub(super) async fn with_shares(
-        &self,
-        project: &str,
-        spec: &TaskDocument,
-        need: Need,
-        wishes: &Preferences,
-    ) -> Result<Need, TaskError> {
-        if spec.omitted_amounts().next().is_none() {
-            return Ok(need);
-        }
-        let negotiation = &self.parts.negotiation;
-        let (funds, project, spec, wishes) =
-            (negotiation.funds_of(project), project.to_owned(), spec.clone(), wishes.clone());
-        Ok(negotiation.inspect(move |machine| machine.with_shares(&project, &spec, (&need, &wishes), &funds)).await?)
     }
 }

@@ -1,10 +1,9 @@
 //! Reports what a task buys: from its latest run or, before that, as an estimate.
 
+use super::admit::{Candidate, Purpose};
 use super::{TaskError, TaskService};
 use crate::negotiation::TaskEntry;
-use consensus_core::negotiation::{
-    Attempt, ChipNeed, Need, SpotHistory, TaskState, declared_result_bytes, read_document,
-};
+use consensus_core::negotiation::{Attempt, ChipNeed, Need, SpotHistory, TaskPrice, TaskState, read_document};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
@@ -50,12 +49,15 @@ impl TaskService {
         if let Some(task) = self.read_model().task(id)?.filter(|task| !may_quote(task)) {
             return self.recorded_purchase(&spec, &task);
         }
-        let (project, mut request) = (self.get(id)?.project, self.plan_request(&spec, &[])?);
+
+        let project = self.get(id)?.project;
+        let purpose = if quote { Purpose::Preview { hidden: &[] } } else { Purpose::Estimate { hidden: &[] } };
+        let admitted = self.admit(Candidate::of_project(&project, &spec, purpose)).await?;
         if !quote {
-            return Ok(unplaced(&spec, &self.with_shares(&project, &spec, request.need, &request.wishes).await?, 0));
+            return Ok(unplaced(&spec, &admitted.need, 0));
         }
-        self.confine_plan(&project, &spec, &[], &mut request).await?;
-        let (_, quoted) = self.collect_offers(&project, &spec, request).await?;
+
+        let (_, quoted) = self.collect_offers(&spec, &admitted, false).await?;
         // The task may have been placed meanwhile.
         let decided = self.read_model().task(id)?.filter(is_decided);
         decided.map_or(Ok(quoted), |task| self.recorded_purchase(&spec, &task))
@@ -83,8 +85,7 @@ impl TaskService {
         let charged =
             self.read_model().records().charged_run(Attempt { task: task.record.task, fence: binding.fence })?;
         view.declared_chips = charged.as_ref().is_some_and(|run| run.terms.has_declared_chips());
-        let egress_micro =
-            charged.filter(|_| declared_result_bytes(spec) > 0).map_or(0, |run| run.terms.egress_micro_max());
+        let egress_micro = charged.map_or(0, |run| TaskPrice::egress_micro(spec, &run.terms));
         view.price = Some(PurchasePrice::new(binding.price_hour_micro, egress_micro, &binding.currency, spec));
         // Only the node that bound the run knows its amounts.
         let stay = self.read_model().records().stay(&Attempt { task: task.record.task, fence: binding.fence })?;

@@ -1,8 +1,9 @@
 //! Runs an ended task again as a new task, which starts from its checkpoint. Arrays retry their elements themselves.
 
 use super::deferred::driver::stored_document;
-use super::{TaskError, TaskService};
+use super::{NewTask, TaskError, TaskService};
 use crate::checkpoints::{ResumeSource, internal};
+use crate::spending::Reservation;
 use cpi::ids::TaskId;
 use cpi::task::TaskDocument;
 use node_api::access::Owner;
@@ -50,7 +51,14 @@ impl TaskService {
         if task.element.is_some() || (self.deferred().contains(id) && is_plain && !has_new_dependencies) {
             let owner = Owner { user: &user, project: &task.project };
             let (kind, count) = repeated(&task);
-            let mut reservation = self.reserve_runs(&owner, kind, &spec, count).await?;
+            let mut reservation = Reservation::default();
+
+            // The elements that run again get a new quote.
+            if count > 0 {
+                let quote = self.admit_for_estimate(owner.project, &spec).await?.record.quote.unwrap_or_default();
+                reservation = self.approve(&owner, kind, &spec, &quote, count).await?;
+                self.requote_deferred(id, quote).await?;
+            }
 
             let retried = self.retry(&user, id).await?;
             reservation.confirm();
@@ -89,7 +97,7 @@ impl TaskService {
         self.resolve_names(&task.project, &mut spec).await?;
         let owner = Owner { user: &user, project: &task.project }.to_string();
         let slot = self.parts.negotiation.admission().admit(&task.project).await?;
-        let new = match self.submit_admitted(&owner, None, spec, None, Some(slot)).await {
+        let new = match self.submit_task(NewTask::of_user(&owner, spec, Some(slot))).await {
             Err(TaskError::InputMissing { path, .. }) => {
                 return conflict(format!(
                     "the input {path:?} of task {id} has expired or was deleted: submit the task again"
@@ -126,9 +134,11 @@ impl TaskService {
     }
 }
 
-/// What the retry of an array or a waiting task runs again. That of an element is refused.
+/// What the retry of an array or a waiting task runs again. That of an element or an open task is refused.
 fn repeated(task: &TaskView) -> (SpendKind, u64) {
-    let Some(array) = &task.array else { return (SpendKind::Task, task.element.is_none().into()) };
+    let Some(array) = &task.array else {
+        return (SpendKind::Task, (task.element.is_none() && task.ended_at.is_some()).into());
+    };
     let ended = ["failed", "cancelled"].into_iter().filter_map(|state| array.states.get(state));
     (SpendKind::Array, ended.copied().map(u64::from).sum())
 }

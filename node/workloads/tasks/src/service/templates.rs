@@ -1,5 +1,6 @@
 //! For features that keep a document, a *template*, and make tasks from it later.
 
+use super::admit::{Candidate, Purpose};
 use super::plans::plan_view;
 use super::restrictions::invalid;
 use super::{TaskError, TaskService};
@@ -19,9 +20,7 @@ impl TaskService {
         self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
         self.promote_task_inputs(project, spec).await?;
         self.pin_datasets(project, spec).await?;
-        let (_, mut need, mut wishes) = self.read(spec, true, &[])?;
-        let inherited = self.inherited_by(project, spec, &[]).await?;
-        self.narrow(project, spec, &inherited, &mut need, &mut wishes)?;
+        let need = self.admit(Candidate::of_project(project, spec, Purpose::Keep)).await?.need;
 
         let restrictions = self.template_restrictions(spec)?;
         if let Some(regions) = self.excluded_choice(spec, &need.residency).filter(|_| !restrictions.is_empty()) {
@@ -29,8 +28,7 @@ impl TaskService {
             return Err(invalid("placement.regions", why));
         }
 
-        self.check_environment(spec)?;
-        self.check_secrets(project, spec).map_err(TaskError::Refused)
+        self.check_environment(spec)
     }
 
     /// Whether two checked templates differ at most in the modification times of their files.
@@ -57,16 +55,15 @@ impl TaskService {
     #[doc(hidden)]
     pub async fn obstacle_to(&self, project: &str, spec: &TaskDocument) -> Result<Option<String>, TaskError> {
         let cause = |reason: ReasonView| if reason.detail.is_empty() { reason.sentence } else { reason.detail };
-        let mut request = self.plan_request(spec, &[])?;
-        self.confine_plan(project, spec, &[], &mut request).await?;
+        let admitted = self.admit(Candidate::of_project(project, spec, Purpose::Preview { hidden: &[] })).await?;
         let name = project.to_owned();
-        let need = request.need.clone();
+        let need = admitted.least_need.clone();
         if let Some(quota) = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?
         {
             return Ok(Some(cause((&quota).into())));
         }
 
-        let (result, _) = self.collect_offers(project, spec, request).await?;
+        let (result, _) = self.collect_offers(spec, &admitted, false).await?;
         let plan = plan_view(&result, &self.parts.members, None, spec.max_runtime.ms);
         Ok((!plan.feasible).then(|| plan.reason.map_or_else(|| "no region has room".to_owned(), cause)))
     }

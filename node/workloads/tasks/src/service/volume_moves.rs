@@ -2,9 +2,7 @@
 //! task is cancelled, and its retry continues from its checkpoint in the new place.
 
 use super::{TaskError, TaskService};
-use crate::negotiation::TaskReadModel;
-use crate::table::{SERVICE_KEY_PREFIX, WORKSPACE_KEY_PREFIX};
-use consensus_core::negotiation::TaskRecord;
+use consensus_core::admission::TaskKind;
 use cpi::ids::TaskId;
 use node_api::access::Owner;
 use node_api::problem::ApiError;
@@ -28,18 +26,15 @@ pub enum OnMove {
 }
 
 impl OnMove {
-    pub(super) fn of(task: &TaskRecord, tasks: &TaskReadModel) -> Self {
-        let key = task.idempotency_key.as_deref().unwrap_or_default();
-        if key.starts_with(SERVICE_KEY_PREFIX) {
-            return Self::IsReplaced;
+    pub(super) fn of(kind: &TaskKind) -> Self {
+        match kind {
+            TaskKind::Replica { .. } => Self::IsReplaced,
+            // An array retries its elements with the document that it has, and the others have a controller.
+            TaskKind::Element { .. } | TaskKind::Workspace { .. } | TaskKind::Snapshot | TaskKind::Restore => {
+                Self::Ends
+            }
+            TaskKind::Batch | TaskKind::Build | TaskKind::Probe => Self::Follows,
         }
-
-        let controllers = [WORKSPACE_KEY_PREFIX, SNAPSHOT_KEY_PREFIX, RESTORE_KEY_PREFIX];
-        let has_controller = controllers.iter().any(|prefix| key.starts_with(prefix));
-
-        // An array retries its elements with the document that it has.
-        let is_element = tasks.deferred().read_parent(task.task, |parent, _| parent.array.is_some()) == Some(true);
-        if has_controller || is_element { Self::Ends } else { Self::Follows }
     }
 }
 
@@ -48,7 +43,7 @@ impl TaskService {
     #[doc(hidden)]
     pub fn follows_its_volumes(&self, id: TaskId) -> Result<bool, TaskError> {
         let Some(task) = self.read_model().task(id)? else { return Ok(false) };
-        Ok(task.custody.cancel.is_none() && OnMove::of(&task.record, self.read_model()) == OnMove::Follows)
+        Ok(task.custody.cancel.is_none() && OnMove::of(&self.read_model().admission(&task).kind) == OnMove::Follows)
     }
 
     /// Retries such a task for its owner, unless it has been retried or has ended by itself.

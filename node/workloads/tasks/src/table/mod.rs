@@ -12,6 +12,7 @@ pub use crate::routes::list::TableQuery;
 use crate::negotiation::TaskEntry;
 use crate::service::list::Search;
 use crate::service::{TaskError, TaskService};
+use consensus_core::admission::TaskKind;
 use consensus_core::negotiation::{ChipNeed, Need, read_document};
 use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
@@ -81,13 +82,12 @@ impl Selection {
     }
 }
 
-fn group_of(task: &TaskEntry, name: &str) -> Option<TaskGroup> {
-    let key = task.record.idempotency_key.as_deref()?;
-    if key.starts_with(SERVICE_KEY_PREFIX) {
-        // A replica is named after its service and its number.
-        return name.rsplit_once('-').map(|(service, _)| TaskGroup::Service(service.to_owned()));
+fn group_of(kind: TaskKind) -> Option<TaskGroup> {
+    match kind {
+        TaskKind::Replica { service, .. } => Some(TaskGroup::Service(service)),
+        TaskKind::Workspace { name } => Some(TaskGroup::Workspace(name)),
+        _ => None,
     }
-    key.starts_with(WORKSPACE_KEY_PREFIX).then(|| TaskGroup::Workspace(name.to_owned()))
 }
 
 /// The time from the first start, for a task that billing does not meter.
@@ -184,7 +184,7 @@ impl TaskService {
         // An element has the commit of its array.
         let submitted = view.element.as_ref().and_then(|element| element.array.parse().ok()).unwrap_or(id);
         let readable = entry.as_ref().filter(|_| caller.may(Permission::Outputs, &view.project));
-        let group = entry.as_ref().and_then(|entry| group_of(entry, &view.name));
+        let group = entry.as_ref().and_then(|entry| group_of(self.read_model().admission(entry).kind));
         let parameters = document.as_ref().map(|document| parameters::of_document(document, group.as_ref()));
         let service = match group {
             Some(TaskGroup::Service(name)) => Some(name),
@@ -224,12 +224,18 @@ impl TaskService {
         Ok(sum)
     }
 
-    /// The array, service or workspace of the task with this id and name, while the task is stored. Blocking.
-    pub fn task_group(&self, id: TaskId, name: &str) -> Option<TaskGroup> {
+    /// The array, service or workspace of the task with this id, while the task is stored. Blocking.
+    pub fn task_group(&self, id: TaskId) -> Option<TaskGroup> {
         match self.element_view(id) {
             Some(element) => element.array.parse().ok().map(TaskGroup::Array),
-            None => group_of(&self.read_model().task(id).ok()??, name),
+            None => group_of(self.read_model().admission(&self.read_model().task(id).ok()??).kind),
         }
+    }
+
+    /// The kind of a task, while it is stored. Blocking.
+    pub fn task_kind(&self, id: TaskId) -> Option<TaskKind> {
+        let task = self.read_model().task(id).ok()??;
+        Some(self.read_model().admission(&task).kind)
     }
 
     /// Thousandths of chips over all ranks, and the model that the document names.

@@ -1,10 +1,13 @@
 //! Drives the schedules of deferred tasks: reports the states of elements and dependencies to them, and performs their
 //! actions. It follows the events of all tasks while any schedule is open, and polls for what it may have missed.
 
-use crate::negotiation::{BatchSize, SubmitError, TaskEntry};
-use crate::service::{TaskError, TaskService, document_of};
+use crate::negotiation::{BatchSize, TaskEntry};
+use crate::service::admit::{Candidate, Purpose};
+use crate::service::submit::Placement;
+use crate::service::{NewTask, TaskError, TaskService};
 use adapter_files::outputs::report::KEEP_UPLOADS_VARIABLE;
-use consensus_core::negotiation::{EventKind, Scores, Submission, TaskEvent, TaskState, read_document};
+use consensus_core::admission::TaskKind;
+use consensus_core::negotiation::{EventKind, TaskEvent, TaskState, read_document};
 use consensus_core::schedule::{Action, Failure};
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
@@ -194,14 +197,13 @@ impl TaskService {
         if self.read_model().state(task)?.is_some() {
             return Ok(());
         }
-        let project = Owner::parse(&principal).project;
-        let slot = self.parts.negotiation.admission().admit_element(project).await;
-        self.parts.store.check_space()?;
-        self.parts.store.project_bytes().check(project).map_err(TaskError::Refused)?;
+
+        let owner = Owner::parse(&principal);
+        let slot = self.parts.negotiation.admission().admit_element(owner.project).await;
+        self.check_storage(owner.project)?;
+
         let mut spec = self.element_document(task, document, place).await?;
         let idempotency_key = crate::service::environments::replace_key(&mut spec, None);
-        // Validate first: a document may not set the variables itself.
-        let (_, mut need, mut wishes) = self.read(&spec, true, &[])?;
         if let Some((array, index)) = place {
             spec.env.insert(ARRAY_INDEX_VARIABLE.to_owned(), index.to_string());
             spec.env.insert(ARRAY_ID_VARIABLE.to_owned(), array.to_string());
@@ -210,28 +212,21 @@ impl TaskService {
             }
             self.resume_element(task, (array, index), &mut spec).await?;
         }
-        let document = document_of(&spec)?;
-        let inherited = self.inherited_by_element(place.map_or(task, |(array, _)| array), &spec)?;
-        let confinement = self.confine(project, &spec, &inherited, &mut need, &mut wishes).await?;
-        let need = self.with_shares(project, &spec, need, &wishes).await?;
+
+        let parent = place.map_or(task, |(array, _)| array);
+        let recorded = self.deferred_admission(parent)?;
+        let kind = match place {
+            Some((array, index)) => TaskKind::Element { array, index },
+            None => recorded.as_ref().map(|it| it.kind.clone()).unwrap_or_default(),
+        };
+        let purpose = Purpose::Release { parent, quote: recorded.as_ref().and_then(|it| it.quote.as_ref()) };
+        let admitted = self.admit(Candidate { owner, kind: kind.clone(), spec: &spec, purpose }).await?;
+
         // If the submission fails, the pin stays for the next attempt, and retention removes it in the end.
         self.keep_inputs(task, &spec).await?;
-        let submission = Submission {
-            task,
-            principal,
-            idempotency_key,
-            document,
-            need,
-            wishes,
-            deadline_ms: spec.deadline.map(|deadline| deadline.ms),
-            retry: spec.retry.clone(),
-            plan: None,
-            scores: Scores::NotAsked,
-        };
-        self.submit_confined(submission, Some(slot), confinement, batch).await.map_err(|error| match error {
-            SubmitError::Handle(error) => error.into(),
-            SubmitError::Refused(reason) => TaskError::Refused(reason),
-        })
+
+        let new = NewTask { idempotency_key, slot: Some(slot), ..NewTask::new(&principal, kind, spec) };
+        self.place(Placement { task, new, admitted, is_recorded: recorded.is_some(), batch }).await
     }
 
     /// The document of the ordinary task `task`: with its own inputs and paths, and without the fields that only its

@@ -7,11 +7,13 @@ pub(crate) mod inputs;
 mod promotion;
 mod view;
 
-use super::{TaskError, TaskService, document_of, new_id, time_of_id};
-use crate::deferred::{DeferredTask, DeferredTasks, Row};
+use super::admit::{AdmittedTask, Purpose};
+use super::ids::{new_id, time_of_id};
+use super::{NewTask, TaskError, TaskService};
+use crate::deferred::{ADMISSIONS, DeferredAdmission, DeferredTask, DeferredTasks, Row};
 use crate::records::TaskRecords;
-use bytes::Bytes;
-use consensus_core::negotiation::{Need, Preferences};
+use consensus_core::admission::Quote;
+use consensus_core::negotiation::Need;
 use consensus_store::RecordBatch;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -34,16 +36,6 @@ pub(super) fn is_deferred(spec: &TaskDocument) -> bool {
         || !spec.job.task_inputs.is_empty()
 }
 
-/// Replaces the variables in the paths and URLs of a single task's document.
-pub(super) fn expanded(document: Bytes, task: TaskId) -> Result<Bytes, TaskError> {
-    if !document.contains(&b'$') {
-        return Ok(document);
-    }
-    let mut spec = driver::stored_document(&document)?;
-    spec.expand_paths(&PathVariables::of(&spec).with_task(task));
-    document_of(&spec)
-}
-
 fn invalid(field: &str, message: impl Into<String>) -> TaskError {
     TaskError::Invalid(vec![FieldError { field: field.to_owned(), message: message.into(), nearest: None }])
 }
@@ -53,31 +45,29 @@ impl TaskService {
         self.read_model().deferred()
     }
 
-    /// Stores a validated array or dependent task, and returns once it is on disk.
-    pub(super) async fn defer(
-        &self,
-        principal: &str,
-        idempotency: Option<(&str, ContentDigest)>,
-        mut spec: TaskDocument,
-        mut need: Need,
-        mut wishes: Preferences,
-        has_plan: bool,
-    ) -> Result<TaskId, TaskError> {
-        if has_plan {
-            let field = if spec.job.array.is_some() { "array" } else { "after" };
+    /// Admits and stores an array or a dependent task, and returns once it is on disk. `as_submitted` is the digest of
+    /// its document before its datasets and its environment were resolved.
+    pub(super) async fn defer(&self, mut new: NewTask, as_submitted: ContentDigest) -> Result<TaskId, TaskError> {
+        // Names are resolved only in a valid document.
+        self.check(&new.spec)?;
+        if new.plan.is_some() {
+            let field = if new.spec.job.array.is_some() { "array" } else { "after" };
             return Err(invalid(
                 field,
                 "a plan holds capacity for one task that starts now; submit this one without it",
             ));
         }
-        let project = Owner::parse(principal).project;
-        let after = self.resolve_dependencies(project, &mut spec).await?;
-        let document = document_of(&spec)?;
 
-        // Each element is confined when it is created. This refuses at once what could never run.
-        let inherited = self.inherited_by(project, &spec, &[]).await?;
-        self.narrow(project, &spec, &inherited, &mut need, &mut wishes)?;
-        self.check_room(project, need, spec.job.booking.is_some()).await?;
+        let project = Owner::parse(&new.principal).project;
+        let after = self.resolve_dependencies(project, &mut new.spec).await?;
+
+        // Each element is admitted again when it is released. This refuses at once what could never run.
+        let (admitted, mut reservation) = self.admit_and_approve(&new, Purpose::Keep).await?;
+        let AdmittedTask { record, document, least_need, inherited, .. } = admitted;
+        self.check_room(project, least_need, new.spec.job.booking.is_some()).await?;
+
+        let principal = new.principal.as_str();
+        let spec = new.spec;
         let origin = self.parts.mesh.me();
         let mut id = TaskId(new_id(origin));
         // Leave room for the elements' ids in the random part.
@@ -93,7 +83,8 @@ impl TaskService {
         self.parts.store.count_task(id, project);
         let mut batch = RecordBatch::default();
         Self::note_deferred(&mut batch, id, &inherited);
-        if let Some((key, as_submitted)) = idempotency {
+        ADMISSIONS.put(&mut batch, &id, &DeferredAdmission { kind: record.kind, quote: record.quote });
+        if let Some(key) = new.idempotency_key.as_deref() {
             TaskRecords::put_expiring_key(&mut batch, (principal, key), id, as_submitted, submitted);
         }
         let row = Row {
@@ -114,7 +105,24 @@ impl TaskService {
         let written = self.deferred().insert(self.read_model().records(), DeferredTask::new(row, spec.job), batch);
         after.into_iter().for_each(|dependency| self.check_dependency(dependency));
         written.wait().await?;
+        reservation.confirm();
         Ok(id)
+    }
+
+    /// What admission decided for the deferred task `id`; `None` if an earlier release admitted it.
+    pub(crate) fn deferred_admission(&self, id: TaskId) -> Result<Option<DeferredAdmission>, TaskError> {
+        ADMISSIONS.get(self.store_of_records(), &id).map_err(|error| TaskError::Records(error.into()))
+    }
+
+    /// Replaces the quote of the elements of `id` that are yet to be released. Durable on return.
+    pub(crate) async fn requote_deferred(&self, id: TaskId, quote: Quote) -> Result<(), TaskError> {
+        let Some(admission) = self.deferred_admission(id)?.filter(|it| it.quote.is_some()) else { return Ok(()) };
+
+        let admission = DeferredAdmission { quote: Some(quote), ..admission };
+        ADMISSIONS
+            .store(self.store_of_records(), &id, &admission)
+            .await
+            .map_err(|error| TaskError::Records(error.into()))
     }
 
     /// Refuses a task that exceeds its project's quota or budget. Each deferred task counts as one open task.

@@ -11,6 +11,19 @@ use cpi::task::TaskDocument;
 use cpi::task::job::{DATASET_SCHEME, DatasetRef, TaskInput};
 use node_api::access::Owner;
 use node_api::places::Restrictions;
+use tokio::sync::{Mutex, MutexGuard};
+
+/// Held by a request that may undo its promotions, so that it deletes no dataset which another has just begun to use.
+static PROMOTING: Mutex<()> = Mutex::const_new(());
+
+/// The datasets that checking a template is about to create. Dropping this keeps them.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct Promotions {
+    project: String,
+    datasets: Vec<DatasetRef>,
+    _turn: Option<MutexGuard<'static, ()>>,
+}
 
 impl TaskService {
     async fn resolve_in(&self, project: &str, task: &str) -> Result<TaskId, TaskError> {
@@ -60,17 +73,54 @@ impl TaskService {
         })
     }
 
+    /// The task that an input names, and the dataset that the input becomes.
+    async fn promoted_name(&self, project: &str, input: &TaskInput) -> Result<(TaskId, DatasetRef), TaskError> {
+        // A full id still names the dataset once the task is forgotten.
+        let id = match input.task.parse() {
+            Ok(id) => id,
+            Err(_) => self.resolve_in(project, &input.task).await?,
+        };
+
+        let output = ContentDigest::of(input.output.trim_end_matches('/').as_bytes()).hex();
+        let name = format!("result-{id}-{}", &output[..6]).to_lowercase();
+        Ok((id, name.parse().map_err(|why: String| invalid("inputs", why))?))
+    }
+
+    /// Call this before [`Self::check_template`], and [`Self::undo_promotions`] if the request is refused at any step.
+    #[doc(hidden)]
+    pub async fn begin_promotions(&self, project: &str, spec: &TaskDocument) -> Promotions {
+        if spec.job.task_inputs.is_empty() {
+            return Promotions::default();
+        }
+        let turn = PROMOTING.lock().await;
+
+        // The check reports an input that names nothing.
+        let mut datasets = Vec::new();
+        for input in &spec.job.task_inputs {
+            let Ok((_, dataset)) = self.promoted_name(project, input).await else { continue };
+            let Ok(catalogue) = self.catalogue() else { continue };
+            if matches!(catalogue.resolve(project, &dataset).await, Ok(None)) {
+                datasets.push(dataset);
+            }
+        }
+        Promotions { project: project.to_owned(), datasets, _turn: Some(turn) }
+    }
+
+    /// Deletes the datasets that were made for a refused request. The tasks keep their results.
+    #[doc(hidden)]
+    pub async fn undo_promotions(&self, promotions: Promotions) {
+        let Ok(catalogue) = self.catalogue() else { return };
+        for dataset in &promotions.datasets {
+            if let Err(reason) = catalogue.remove(&promotions.project, dataset).await {
+                tracing::warn!(%dataset, %reason, "failed to delete the dataset of a refused request");
+            }
+        }
+    }
+
     /// Replaces the inputs that a template takes from other tasks by datasets, which do not expire.
     pub(crate) async fn promote_task_inputs(&self, project: &str, spec: &mut TaskDocument) -> Result<(), TaskError> {
         for input in std::mem::take(&mut spec.job.task_inputs) {
-            // A full id still names the dataset once the task is forgotten.
-            let id = match input.task.parse() {
-                Ok(id) => id,
-                Err(_) => self.resolve_in(project, &input.task).await?,
-            };
-            let output = ContentDigest::of(input.output.trim_end_matches('/').as_bytes()).hex();
-            let name = format!("result-{id}-{}", &output[..6]).to_lowercase();
-            let dataset: DatasetRef = name.parse().map_err(|why: String| invalid("inputs", why))?;
+            let (id, dataset) = self.promoted_name(project, &input).await?;
 
             let catalogue = self.catalogue()?;
             if catalogue.resolve(project, &dataset).await.map_err(TaskError::Refused)?.is_none() {
@@ -78,7 +128,7 @@ impl TaskService {
                 catalogue.add_result(project, &dataset, folder).await.map_err(TaskError::Refused)?;
             }
 
-            let entry = serde_json::json!({ "path": input.path, "from": format!("{DATASET_SCHEME}{name}") });
+            let entry = serde_json::json!({ "path": input.path, "from": format!("{DATASET_SCHEME}{}", dataset.name) });
             spec.job.datasets.push(serde_json::from_value(entry).map_err(std::io::Error::other)?);
         }
         Ok(())

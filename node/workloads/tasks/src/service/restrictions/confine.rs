@@ -3,17 +3,17 @@
 
 use super::inherit::stated;
 use super::{invalid, no_place};
-use crate::admission::Slot;
-use crate::negotiation::{BatchSize, SubmitError};
 use crate::places::{Policy, set_volume_restrictions, volume_restrictions};
+use crate::service::admit::Candidate;
 use crate::service::deferred::driver::stored_document;
 use crate::service::{TaskError, TaskService};
-use consensus_core::extension::{Extensions, tags};
-use consensus_core::negotiation::{Need, PlanRequest, Preferences, Submission};
-use cpi::ids::{ContentDigest, MemberId, TaskId};
+use consensus_core::admission::{TaskKind, TaskRestrictions};
+use consensus_core::negotiation::{Need, Preferences};
+use consensus_store::Records;
+use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::residency::{admits, narrowed};
-use cpi::task::job::DATASET_SCHEME;
+use cpi::task::job::JobFeatures;
 use cpi::task::{Durability, TaskDocument};
 use node_api::places::Restrictions;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const OTHER_CUSTODIANS: usize = 2;
 /// What a submission stores beyond its need.
 #[derive(Default)]
 pub(crate) struct Confinement {
-    tags: Extensions,
+    pub restrictions: TaskRestrictions,
     /// The volumes that the task makes more restricted.
     volumes: Vec<NarrowedVolume>,
     /// Held until the task is stored, so that no other task changes the restrictions of its volumes meanwhile.
@@ -40,13 +40,22 @@ struct NarrowedVolume {
     after: Restrictions,
 }
 
-/// Whether a task only copies its volume into that volume's snapshots, whose restrictions then say nothing about it.
-fn is_snapshot(spec: &TaskDocument) -> bool {
-    let job = &spec.job;
-    let ([volume], [output]) = (&job.lasting_volumes[..], &job.dataset_outputs[..]) else { return false };
+impl Confinement {
+    /// Passes the task's restrictions on to its volumes. Call it before the task is stored.
+    pub async fn restrict_volumes(&self, records: &Records) -> Result<(), Reason> {
+        for volume in &self.volumes {
+            set_volume_restrictions(records, volume.id, &volume.after).await?;
+        }
+        Ok(())
+    }
 
-    let has_inputs = !spec.inputs.is_empty() || !job.folders.is_empty() || !job.downloads.is_empty();
-    !has_inputs && job.datasets.is_empty() && output.to == format!("{DATASET_SCHEME}volume.{}", volume.name)
+    /// Undoes that for a task that was refused.
+    pub async fn restore_volumes(&self, records: &Records) -> Result<(), Reason> {
+        for volume in &self.volumes {
+            set_volume_restrictions(records, volume.id, &volume.before).await?;
+        }
+        Ok(())
+    }
 }
 
 impl TaskService {
@@ -62,30 +71,34 @@ impl TaskService {
     /// Narrows `need` and `wishes` by what the task inherits and by its project's policy. It stores and locks nothing.
     pub(crate) fn narrow(
         &self,
-        project: &str,
-        spec: &TaskDocument,
+        candidate: &Candidate<'_>,
         inherited: &Restrictions,
         need: &mut Need,
         wishes: &mut Preferences,
     ) -> Result<Confinement, TaskError> {
+        let spec = candidate.spec;
         let inherited = self.and_volumes(inherited.clone(), spec)?;
         let all = stated(spec)?.and(&inherited).map_err(no_place)?;
         let mut confinement = Confinement::default();
 
         if !inherited.is_empty() {
             need.residency = self.residency_under(spec, &all).map_err(|error| TaskError::Invalid(vec![error]))?;
-            let tag = (inherited.residency.clone(), inherited.classifications.clone());
-            confinement.tags.set(tags::INHERITED_RESTRICTIONS, &tag);
+            confinement.restrictions.residency.clone_from(&inherited.residency);
+            confinement.restrictions.classifications.clone_from(&inherited.classifications);
 
             if let Some(regions) = self.excluded_choice(spec, &need.residency) {
                 let why = format!("what the task reads {inherited}, so it cannot run in {regions}");
                 return Err(invalid("placement.regions", why));
             }
         }
-        confinement.volumes = self.narrowed_volumes(spec, if is_snapshot(spec) { &inherited } else { &all }, need)?;
 
+        // A snapshot only copies its volume, so the restrictions of earlier snapshots say nothing about that volume.
+        let written = if candidate.kind == TaskKind::Snapshot { &inherited } else { &all };
+        confinement.volumes = self.narrowed_volumes(spec, written, need)?;
+
+        let project = candidate.owner.project;
         let policy = Policy::of(self.store_of_records(), &self.parts.members, project).map_err(TaskError::Refused)?;
-        self.apply_policy(&policy, spec, &all, need, wishes, &mut confinement.tags)?;
+        self.apply_policy(&policy, spec, &all, need, wishes, &mut confinement.restrictions)?;
         Ok(confinement)
     }
 
@@ -147,7 +160,7 @@ impl TaskService {
         restrictions: &Restrictions,
         need: &mut Need,
         wishes: &mut Preferences,
-        extensions: &mut Extensions,
+        recorded: &mut TaskRestrictions,
     ) -> Result<(), TaskError> {
         let Some(rules) = &policy.rules else { return Ok(()) };
         let refused = |what: String| TaskError::Refused(policy.refusal(&what));
@@ -187,45 +200,32 @@ impl TaskService {
             }
         }
         if custody != need.residency && wishes.durability != Some(Durability::Local) {
-            extensions.set(tags::CUSTODY_RESIDENCY, &custody);
+            recorded.custody_residency = Some(custody);
         }
         Ok(())
     }
 
-    /// Narrows a plan as its task would be, since the regions that it asks get the document.
-    pub(crate) async fn confine_plan(
-        &self,
-        project: &str,
-        spec: &TaskDocument,
-        hidden: &[ContentDigest],
-        request: &mut PlanRequest,
-    ) -> Result<(), TaskError> {
-        let inherited = self.inherited_by(project, spec, hidden).await?;
-        self.narrow(project, spec, &inherited, &mut request.need, &mut request.wishes).map(drop)
-    }
-
-    /// Like [`Self::narrow`], for a task that [`Self::submit_confined`] is about to store.
+    /// Like [`Self::narrow`], for a task that is about to be stored.
     pub(crate) async fn confine(
         &self,
-        project: &str,
-        spec: &TaskDocument,
+        candidate: &Candidate<'_>,
         inherited: &Restrictions,
         need: &mut Need,
         wishes: &mut Preferences,
     ) -> Result<Confinement, TaskError> {
-        if spec.job.lasting_volumes.is_empty() {
-            return self.narrow(project, spec, inherited, need, wishes);
+        if candidate.spec.job.lasting_volumes.is_empty() {
+            return self.narrow(candidate, inherited, need, wishes);
         }
 
         let reading = Arc::clone(&self.volume_lock).read_owned().await;
-        let confinement = self.narrow(project, spec, inherited, need, wishes)?;
+        let confinement = self.narrow(candidate, inherited, need, wishes)?;
         if confinement.volumes.is_empty() {
             return Ok(Confinement { _reading: Some(reading), ..confinement });
         }
         drop(reading);
 
         let narrowing = Arc::clone(&self.volume_lock).write_owned().await;
-        let confinement = self.narrow(project, spec, inherited, need, wishes)?;
+        let confinement = self.narrow(candidate, inherited, need, wishes)?;
         confinement.volumes.iter().try_for_each(|volume| self.check_volume_users(volume))?;
         Ok(Confinement { _narrowing: Some(narrowing), ..confinement })
     }
@@ -235,8 +235,8 @@ impl TaskService {
     pub fn users_of_volume(&self, volume: TaskId) -> Result<Vec<TaskId>, TaskError> {
         let mut users = Vec::new();
         for task in self.read_model().tasks_before(|state| !state.is_ended(), None, usize::MAX)? {
-            let may_use = str::from_utf8(&task.record.document).is_ok_and(|text| text.contains("\"volumes\""));
-            if task.custody.origin == self.parts.mesh.me() && may_use {
+            let is_own = task.custody.origin == self.parts.mesh.me();
+            if is_own && self.read_model().admission(&task).needs.features.contains(JobFeatures::LASTING_VOLUMES) {
                 let volumes = stored_document(&task.record.document)?.job.lasting_volumes;
                 let has_it = volumes.iter().any(|it| it.site.as_ref().is_some_and(|site| site.id == volume));
                 users.extend(has_it.then_some(task.record.task));
@@ -258,28 +258,6 @@ impl TaskService {
             }
         }
         Ok(())
-    }
-
-    /// Restricts the task's volumes, and then submits it.
-    pub(crate) async fn submit_confined(
-        &self,
-        submission: Submission,
-        slot: Option<Slot>,
-        confinement: Confinement,
-        batch: BatchSize,
-    ) -> Result<(), SubmitError> {
-        let records = self.store_of_records();
-        for volume in &confinement.volumes {
-            set_volume_restrictions(records, volume.id, &volume.after).await.map_err(SubmitError::Refused)?;
-        }
-
-        let submitted = self.parts.negotiation.submit_admitted(submission, slot, confinement.tags.clone(), batch).await;
-        if matches!(submitted, Err(SubmitError::Refused(_))) {
-            for volume in &confinement.volumes {
-                set_volume_restrictions(records, volume.id, &volume.before).await.map_err(SubmitError::Refused)?;
-            }
-        }
-        submitted.map(drop)
     }
 
     /// Waits until no task with a volume is being submitted, and keeps it so. Hold it to lift a volume's restrictions.

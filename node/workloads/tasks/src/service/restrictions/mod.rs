@@ -9,6 +9,7 @@ mod reads;
 mod tightening;
 
 use super::TaskError;
+pub(crate) use confine::Confinement;
 use cpi::task::FieldError;
 use node_api::places::NoCommonArea;
 

@@ -79,7 +79,7 @@ impl TaskService {
 
         for (origin, task) in origins {
             let AuditEntry { time, principal, route, path, .. } = entry.clone();
-            let key = (origin, TaskId(crate::service::new_id(self.parts.mesh.me())));
+            let key = (origin, TaskId(crate::service::ids::new_id(self.parts.mesh.me())));
             let read = Read { time, principal, route, path, task };
             UNREPORTED.store(self.store_of_records(), &key, &read).await.map_err(failed)?;
         }

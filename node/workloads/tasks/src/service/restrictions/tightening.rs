@@ -9,7 +9,7 @@ use crate::places::{Policy, failed};
 use crate::records::holdings::CASCADES;
 use crate::service::TaskService;
 use crate::service::deferred::driver::stored_document;
-use crate::table::SERVICE_KEY_PREFIX;
+use consensus_core::admission::TaskKind;
 use consensus_core::extension::tags;
 use consensus_core::negotiation::TaskState;
 use cpi::ids::{MemberId, TaskId};
@@ -42,8 +42,8 @@ fn describe(tasks: &[OutsideTask]) -> String {
 }
 
 /// Whether a cancellation would lose work. A service replaces its replicas.
-fn has_unsaved_work(task: &TaskEntry, spec: &TaskDocument) -> bool {
-    let is_replica = task.record.idempotency_key.as_ref().is_some_and(|key| key.starts_with(SERVICE_KEY_PREFIX));
+fn has_unsaved_work(task: &TaskEntry, kind: &TaskKind, spec: &TaskDocument) -> bool {
+    let is_replica = matches!(kind, TaskKind::Replica { .. });
     match task.summary.state {
         TaskState::Running => !is_replica && spec.job.checkpoint.is_none(),
         TaskState::Finishing => !is_replica,
@@ -64,7 +64,7 @@ impl TaskService {
                 outside.push(OutsideTask {
                     id: task.record.task,
                     is_cancelled: task.custody.cancel.is_some(),
-                    has_unsaved_work: has_unsaved_work(&task, &spec),
+                    has_unsaved_work: has_unsaved_work(&task, &self.read_model().admission(&task).kind, &spec),
                 });
             }
         }

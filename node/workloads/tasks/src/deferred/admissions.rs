@@ -1,0 +1,18 @@
+//! What admission decided for an array or a waiting task. Its elements are admitted with it when they are released.
+
+use consensus_core::admission::{Quote, TaskKind};
+use cpi::ids::TaskId;
+use node_storage::{Table, tables};
+use serde::{Deserialize, Serialize};
+
+/// A deferred task that an earlier release admitted has no row.
+pub(crate) const ADMISSIONS: Table<TaskId, DeferredAdmission> = Table::versioned::<1>(tables::DEFERRED_ADMISSIONS);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DeferredAdmission {
+    pub kind: TaskKind,
+    /// The quote of each element that is yet to be released.
+    pub quote: Option<Quote>,
+}
+
+node_storage::stored_tables!(json: ADMISSIONS);
