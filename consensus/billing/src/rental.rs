@@ -78,6 +78,12 @@ pub struct RentalPeriod {
     /// If it is not 0, the period is one transfer of `size_bytes` out of the region, at this price for a GiB.
     #[serde(default)]
     pub egress_gib_micro: u64,
+    /// For a transfer: how much of `size_bytes` is known to have been sent. `None` stands for all of it.
+    ///
+    /// The provider charges this much. The buyer accepts up to `size_bytes`, and estimates nothing if this is set.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sent_bytes: Option<u64>,
     /// At the buyer, when it asked for the deletion. It is cleared if the provider refuses that.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -128,7 +134,8 @@ impl<S: Store> Billing<S> {
         let (book, at) = (&mut self.book, period.began_at);
         let egress = (period.egress_gib_micro > 0)
             .then(|| ChargingTerms::new(at).with_egress(period.egress_gib_micro, period.size_bytes));
-        let result_bytes = egress.as_ref().map_or(0, ChargingTerms::egress_bytes_max);
+        let bytes_max = egress.as_ref().map_or(0, ChargingTerms::egress_bytes_max);
+        let result_bytes = period.sent_bytes.map_or(bytes_max, |sent| sent.min(bytes_max));
         if let Rental::From(provider, project) = rental {
             book.load((run, Side::Buyer))?;
             if book.purchase(run).is_none_or(|purchase| purchase.award.is_none()) {
@@ -145,7 +152,9 @@ impl<S: Store> Billing<S> {
                             at,
                         };
                         let mut charged = ChargedRun::new(binding, egress);
-                        charged.end = Some((at, RunEnding::Collected { result_bytes }));
+                        if period.sent_bytes.is_none() {
+                            charged.end = Some((at, RunEnding::Collected { result_bytes }));
+                        }
                         Box::new(charged)
                     });
                     purchase.award = Some(Award { provider: *provider, terms, quantity: Some(quantity), at });

@@ -118,7 +118,12 @@ mod tests {
 
     /// From day 10 until day 24, at 100 a day.
     fn booking() -> Booking {
-        let period = BookedPeriod { from: Timestamp(10 * DAY), until: Timestamp(24 * DAY), price_hour_micro: 100 };
+        let period = BookedPeriod {
+            from: Timestamp(10 * DAY),
+            until: Timestamp(24 * DAY),
+            price_hour_micro: 100,
+            is_average: false,
+        };
         Booking {
             id: TaskId([1; 16]),
             buyer: MemberId(1),

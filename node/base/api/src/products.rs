@@ -94,6 +94,9 @@ pub struct Pricing {
     pub quantity_nano: i64,
     /// The price of a unit before any discount. Null without a quantity, and if the discount is 100 %.
     pub unit_price_micro: Option<i64>,
+    /// Whether that price is an average, because of several rates or a corrected amount.
+    #[serde(default)]
+    pub is_average: bool,
     /// What corrections and credit notes have taken off the amount.
     pub credit_micro: i64,
 }

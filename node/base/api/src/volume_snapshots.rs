@@ -1,6 +1,7 @@
 //! Request and response types of a volume's snapshots and moves.
 
 use crate::datasets::DatasetView;
+use crate::spending::CostEstimate;
 use cpi::ids::{MemberId, TaskId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -90,4 +91,24 @@ pub struct VolumeSnapshotsView {
     pub task: Option<String>,
     /// Why the last snapshot or move failed.
     pub problem: Option<String>,
+    /// In the response to a change of the settings: what the schedule costs, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price: Option<SnapshotPrice>,
+}
+
+/// The most that the snapshots of a full volume cost at today's prices. A task that takes one is charged separately.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SnapshotPrice {
+    /// The volume's size. A snapshot has only its files.
+    pub size_bytes: u64,
+    /// The number of snapshots that are kept; 1 without a schedule.
+    pub kept: u32,
+    /// The egress of the first snapshot, in `total_micro`. Empty if that is free.
+    pub first_egress: Vec<CostEstimate>,
+    /// The egress of the later ones if every byte changes each time, in `day_micro`. Unchanged data costs none.
+    pub later_egress: Vec<CostEstimate>,
+    /// The rent of all that are kept, in `day_micro`. If several regions may store them, the highest in each currency.
+    pub rent: Vec<CostEstimate>,
+    /// False if a region named no price.
+    pub priced: bool,
 }

@@ -246,6 +246,7 @@ pub fn request(operation: &str) -> Option<Value> {
         "scheduling_set" => json!({ "revision": 0, "policy": policy }),
         "scheduling_preview" => json!({ "policy": policy }),
         "scheduling_reset" => json!({ "revision": 1 }),
+        "tasks_raise" => json!({ "to": { "currency": "CNY", "total_micro": 250_000_000 } }),
         "tasks_validate" => json!({ "text": "name: hello\ncommand: [echo, hello]\n" }),
         "sessions_create_link" => json!({ "ttl_s": 300 }),
         "sessions_redeem" => json!({ "code": "q1xT0c9kR2VhZ3M" }),

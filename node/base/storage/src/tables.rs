@@ -370,6 +370,8 @@ tables! {
     ARTIFACT_DOWNLOADS = 0xba;
     /// Arrays, and tasks that wait for other tasks.
     DEFERRED_TASKS = b'+';
+    /// The kind and the quote with which each of those was admitted.
+    DEFERRED_ADMISSIONS = 0xdd;
     /// The environments that this origin's projects have built or are building.
     #[doc(hidden)]
     ENVIRONMENTS = 0xdc;

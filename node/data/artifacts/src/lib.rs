@@ -38,6 +38,7 @@ mod intake;
 mod lasting;
 mod layout;
 mod limits;
+mod metering;
 pub mod metrics;
 mod objects;
 mod outages;

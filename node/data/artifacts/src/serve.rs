@@ -230,6 +230,7 @@ impl ArtifactServer {
         while let Some(piece) = next {
             limits.send.write(stream, &piece).await?;
             sent += piece.len() as u64;
+            self.store.note_sent(ask.task, piece.len() as u64);
             run.into_iter().for_each(|run| (self.note_egress)(run, piece.len() as u64));
             next = content.read().await.inspect_err(|error| self.store.note_failure(&ask.digest, error))?;
         }

@@ -83,6 +83,7 @@ pub(super) struct Inner {
     pub(super) runs: crate::runs::Sessions,
     pub(super) limits: OnceLock<Arc<crate::limits::Limits>>,
     pub(super) progress: crate::progress::Registry,
+    pub(super) sent: crate::metering::Counters,
     pub(super) outages: crate::outages::Outages,
     pub(super) task_projects: crate::chunked::lists::TaskProjects,
 }
@@ -136,6 +137,7 @@ impl ArtifactStore {
             refusals: Refusals::default(),
             limits: Default::default(),
             progress: Default::default(),
+            sent: Default::default(),
             outages: Default::default(),
             task_projects: Default::default(),
         };

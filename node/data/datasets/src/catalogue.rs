@@ -1,5 +1,6 @@
 //! The datasets of this region's projects: their versions, who may read them, and where they are stored.
 
+use crate::egress::Cover;
 use crate::holdings::put_removal;
 use crate::protocol::{Access, CACHED, CopyStatus, GRANT, Grant, Open, Opened, ticket};
 use crate::rows::{
@@ -261,7 +262,7 @@ impl Datasets {
         is_purge: bool,
     ) -> Result<(), ApiError> {
         let content = version.content.ok_or_else(|| conflict(format!("{} has no copies", reference(key))))?;
-        let (others, _) = self.grant_all(version, self.me, member).await;
+        let (others, _) = self.grant_all(version, self.me, member, 0).await;
         let mut is_last = false;
         self.update(key, |version, batch| {
             is_last = version.stored_in.contains(&member) && !others.iter().any(|it| version.stored_in.contains(it));
@@ -288,9 +289,16 @@ impl Datasets {
     }
 
     /// Asks the regions with a copy, other than `except`, to let `reader` fetch it. Returns those that did, and whether
-    /// another may do so later.
-    async fn grant_all(&self, version: &Version, reader: MemberId, except: MemberId) -> (Vec<MemberId>, bool) {
-        let (grant, mut asked) = (Grant { id: version.id, reader }, version.stored_in.clone());
+    /// another may do so later. `bought` is the number of the quote for egress that was bought for this, or 0.
+    async fn grant_all(
+        &self,
+        version: &Version,
+        reader: MemberId,
+        except: MemberId,
+        bought: u32,
+    ) -> (Vec<MemberId>, bool) {
+        let grant = Grant { id: version.id, reader, egress: Some(bought) };
+        let mut asked = version.stored_in.clone();
         asked.retain(|member| *member != except && self.parts.members.load().contains_key(member));
         let count = asked.len();
         asked.retain(|member| self.is_reachable(*member));
@@ -311,9 +319,10 @@ impl Datasets {
         version: &Version,
         content: Content,
         reader: MemberId,
+        cover: Cover,
     ) -> Result<Access, Reason> {
-        self.buy_egress(key, version, reader).await?;
-        let (sources, may_recover) = self.grant_all(version, reader, reader).await;
+        let bought = self.buy_egress(key, version, reader, cover).await?;
+        let (sources, may_recover) = self.grant_all(version, reader, reader, bought).await;
         if sources.is_empty() && may_recover {
             let regions: Vec<String> = version.stored_in.iter().map(|member| self.region(*member)).collect();
             let why = format!("it is stored in {}, and no copy can be reached", regions.join(", "));
@@ -366,7 +375,7 @@ impl Datasets {
             }
             reserved => reserved?,
         };
-        let access = self.access(&key, &version, content, from).await?;
+        let access = self.access(&key, &version, content, from, Cover::Estimate).await?;
         // After an adoption, a region that stores the only copy asks too.
         let is_own_copy = version.stored_in.contains(&from) && open.origin != self.me;
         if access.sources.is_empty() && !is_own_copy {

@@ -5,7 +5,6 @@ use crate::rows::{COPIES, Content, StoredCopy};
 use crate::transfer::stored_artifacts;
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
-use consensus_billing::rental::Rental;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::units::ByteSize;
@@ -225,19 +224,23 @@ impl Datasets {
     }
 
     /// Pins a copy under the reader's ticket. The pin expires like that of an ended task.
-    pub(crate) async fn grant(&self, home: MemberId, Grant { id, reader }: Grant) -> Result<bool, Reason> {
+    pub(crate) async fn grant(&self, home: MemberId, grant: Grant) -> Result<bool, Reason> {
+        let Grant { id, reader, .. } = grant;
         let _lock = self.copies_lock.lock().await;
         let Some(mut copy) = self.copy(home, id)?.filter(|copy| copy.is_complete) else { return Ok(false) };
-        if !copy.readers.contains(&reader) {
+
+        let is_new_reader = !copy.readers.contains(&reader);
+        if is_new_reader {
             if !self.parts.members.load().contains_key(&reader) {
                 return Err(Reason::new(ReasonCode::NotPermitted, format!("{reader} is no member")));
             }
-            if let Some(period) = copy.egress.take_if(|_| reader != self.me) {
-                self.report_egress(id, Rental::To(home), period).await?;
-            }
             copy.readers.push(reader);
+        }
+        if Self::accept_egress(&mut copy, &grant) || is_new_reader {
             COPIES.store(self.records(), &(home, id), &copy).await.map_err(failed)?;
         }
+        self.watch_egress((home, id), &copy);
+
         let (content, owner) = (copy.content, PinOwner::Task(ticket(home, id, reader)));
         self.with_store(move |store| {
             let Some(digests) = stored_artifacts(store, content)? else { return Ok(false) };
@@ -273,6 +276,7 @@ impl Datasets {
             running.cancel.cancel();
         }
         self.end_sales(home, id).await?;
+        self.close_meter((home, id), true).await?;
         if let Some(copy) = self.copy(home, id)? {
             let mut siblings = Vec::new();
             for row in COPIES.rows(self.records()).within(&home) {

@@ -17,6 +17,7 @@ mod backed_up;
 mod catalogue;
 mod copies;
 mod dependants;
+mod egress;
 mod holdings;
 mod orphans;
 mod outputs;
@@ -100,6 +101,8 @@ pub struct Datasets {
     ordered: Mutex<BTreeMap<(TaskId, MemberId), protocol::CopyStatus>>,
     /// The money that is set aside for those copies until billing counts it.
     reserved: Mutex<BTreeMap<(TaskId, MemberId), spending::ReservedCopy>>,
+    /// The copies whose transfers this region is charging for.
+    meters: Mutex<egress::Meters>,
 }
 
 impl Datasets {
@@ -116,12 +119,16 @@ impl Datasets {
             fetching: Mutex::default(),
             ordered: Mutex::default(),
             reserved: Mutex::default(),
+            meters: Mutex::default(),
         };
         if let Err(error) = datasets.settings().and_then(|settings| datasets.apply(&settings)) {
             tracing::error!(%error, "failed to apply the settings of the dataset cache; will retry");
         }
         if let Err(error) = datasets.restore_pins() {
             tracing::error!(%error, "failed to check the pins of the stored datasets");
+        }
+        if let Err(error) = datasets.restore_meters() {
+            tracing::error!(%error, "failed to continue the meters of dataset transfers");
         }
         Arc::new(datasets)
     }
@@ -133,6 +140,7 @@ impl Datasets {
         self.serve_peers();
         self.serve_evacuations();
         self.serve_purges();
+        self.serve_egress();
         self.start_upkeep();
         self.adopt_orphans();
     }

@@ -7,12 +7,12 @@ use crate::outputs::output_id;
 use crate::protocol::CLAIM;
 use crate::rows::{COPIES, DROPS, ORDERS, PURCHASES, VERSIONS, Version, VersionKey, WRITERS};
 use crate::{Datasets, failed};
-use consensus_core::negotiation::TaskRecord;
 use consensus_core::negotiation::recovery::UNVERIFIED_OWNER;
+use consensus_core::negotiation::{TaskRecord, read_document};
 use consensus_store::RecordBatch;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
-use cpi::task::job::{DATASET_SCHEME, DatasetRef};
+use cpi::task::job::{DatasetRef, JobFeatures};
 use node_api::backups::RESTORED_PROJECT;
 use node_api::problem::ApiError;
 use node_mesh::{CallError, Endpoint};
@@ -43,7 +43,7 @@ struct ListedCopy {
 }
 
 fn names_a_dataset(task: &TaskRecord) -> bool {
-    str::from_utf8(&task.document).is_ok_and(|text| text.contains(DATASET_SCHEME))
+    read_document(&task.document).is_ok_and(|task| task.features().contains(JobFeatures::DATASETS))
 }
 
 impl Datasets {

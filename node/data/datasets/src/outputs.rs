@@ -58,7 +58,7 @@ impl Datasets {
             let project = if home == self.me { self.project_of(run.task)? } else { None };
             let mut copy = StoredCopy::new(content, format!("data:{dataset}"), project);
             copy.unclaimed = Some(run.task);
-            copy.egress = self.egress_price(home, &lease.pool, size_bytes).await?;
+            copy.egress = self.quote_egress(home, &lease.pool, content, size_bytes).await?;
             if !self.add_copy(home, output_id(run.task, run.fence, output.index as u32), copy).await? {
                 return Err(failed(format!("output {declared} is not in the store")));
             }

@@ -34,8 +34,12 @@ pub(crate) const PRICE: Endpoint<u64, RentalPeriod> = Endpoint::new("datasets.pr
 pub(crate) const RENT: Endpoint<Rent, Option<RentalPeriod>> = Endpoint::new("datasets.rent").timeout(SLOW);
 /// Like [`DROP`], with the ms that have passed since the deletion was made. They are not charged.
 pub(crate) const LATE_DROP: Endpoint<(TaskId, Content, u64), ()> = Endpoint::new("datasets.late_drop").timeout(SLOW);
-/// The charge that the next [`GRANT`] of a copy to another region makes.
+/// The quote for the next [`GRANT`] of a copy to another region. `None` if that is free, or already bought.
 pub(crate) const EGRESS: Endpoint<TaskId, Option<RentalPeriod>> = Endpoint::new("datasets.egress");
+/// The quote that an output of this pool and size would get.
+pub(crate) const EGRESS_PRICE: Endpoint<(String, u64), Option<RentalPeriod>> = Endpoint::new("datasets.egress_price");
+/// At a source: the reader with this ticket has the whole dataset, so the transfer can be charged.
+pub(crate) const FETCHED: Endpoint<TaskId, ()> = Endpoint::new("datasets.fetched");
 /// Whether a dataset with this manifest is in the region's cache.
 pub(crate) const CACHED: Endpoint<ContentDigest, bool> =
     Endpoint::new("datasets.cached").timeout(Duration::from_secs(2));
@@ -74,6 +78,9 @@ pub(crate) struct Access {
 pub(crate) struct Grant {
     pub id: TaskId,
     pub reader: MemberId,
+    /// The number of the quote for egress that the home has just bought, or 0. Release 0.4.0 leaves it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub egress: Option<u32>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -154,4 +161,19 @@ impl Datasets {
 }
 
 #[cfg(test)]
-golden::calls!(OPEN, AWAITED, GRANT, KEEP, CHECK, CLAIM, DROP, PRICE, RENT, LATE_DROP, EGRESS, CACHED);
+golden::calls!(
+    OPEN,
+    AWAITED,
+    GRANT,
+    KEEP,
+    CHECK,
+    CLAIM,
+    DROP,
+    PRICE,
+    RENT,
+    LATE_DROP,
+    EGRESS,
+    CACHED,
+    EGRESS_PRICE,
+    FETCHED
+);

@@ -4,7 +4,7 @@
 //! have begun. It ends when the copy is deleted, even if the region learns of that later.
 
 use crate::catalogue::reference;
-use crate::protocol::{DROP, EGRESS, LATE_DROP, RENT, Rent};
+use crate::protocol::{DROP, LATE_DROP, RENT, Rent};
 use crate::rows::{Content, PURCHASES, Purchase, SALES, Sale, VERSIONS, Version, VersionKey};
 use crate::{Datasets, failed};
 use consensus_billing::rental::{Rental, RentalPeriod};
@@ -31,11 +31,6 @@ const RETRY_MS_MAX: u64 = 60_000;
 const SYNCS_AT_ONCE: usize = 8;
 /// How long an ended rental is remembered, so that its home learns of the end.
 const REMEMBERED_MS: u64 = 30 * 86_400_000;
-
-/// Names the receipt for the transfer of an output.
-fn egress_id(version: TaskId) -> TaskId {
-    crate::id_of(&format!("dataset egress {version}"))
-}
 
 /// The lowest hourly price above zero with its currency, and its pool.
 ///
@@ -87,11 +82,11 @@ impl Datasets {
         });
     }
 
-    fn accounts(&self) -> Result<Option<&Accounts>, Reason> {
+    pub(crate) fn accounts(&self) -> Result<Option<&Accounts>, Reason> {
         self.accounts.get().map(Option::as_ref).ok_or_else(|| Reason::new(ReasonCode::Busy, "the node is starting"))
     }
 
-    async fn report(&self, id: TaskId, rental: Rental, period: &RentalPeriod) -> Result<(), Reason> {
+    pub(crate) async fn report(&self, id: TaskId, rental: Rental, period: &RentalPeriod) -> Result<(), Reason> {
         let Some(accounts) = self.accounts()? else { return Ok(()) };
         accounts.rent(id, rental, vec![period.clone()]).await.map_err(|error| failed(error.detail))
     }
@@ -105,54 +100,6 @@ impl Datasets {
         (period.number, period.began_at, period.pool, period.size_bytes) = (1, now(), pool, size_bytes);
         (period.price_hour_micro, period.currency) = (price_hour_micro, currency);
         Ok(period)
-    }
-
-    /// What it costs to send an output of a run in `pool` to another region. `None` if that is free.
-    pub(crate) async fn egress_price(
-        &self,
-        home: MemberId,
-        pool: &str,
-        size_bytes: u64,
-    ) -> Result<Option<RentalPeriod>, Reason> {
-        let name = pool.to_owned();
-        let price = move |machine: &Negotiator| machine.provider().egress_price(home, &name, now());
-        let Some(price) = self.parts.negotiation.inspect(price).await.map_err(failed)? else { return Ok(None) };
-        let mut period = RentalPeriod::default();
-        (period.number, period.pool, period.size_bytes) = (1, pool.to_owned(), size_bytes);
-        (period.egress_gib_micro, period.currency) = price;
-        Ok(Some(period))
-    }
-
-    /// Charges the transfer of an output. Repeating it changes nothing.
-    pub(crate) async fn report_egress(
-        &self,
-        version: TaskId,
-        rental: Rental,
-        mut period: RentalPeriod,
-    ) -> Result<(), Reason> {
-        period.began_at = now();
-        period.ended_at = Some(period.began_at);
-        self.report(egress_id(version), rental, &period).await
-    }
-
-    /// At the home: agrees to the charge for an output that is about to leave the region that wrote it.
-    pub(crate) async fn buy_egress(&self, key: &VersionKey, version: &Version, reader: MemberId) -> Result<(), Reason> {
-        let Some(writer) = self.writer_of(version, reader).filter(|writer| self.is_reachable(*writer)) else {
-            return Ok(());
-        };
-        let due = self.parts.mesh.call(EGRESS, writer, &version.id).await;
-        let due = due.map_err(|error| Reason::new(ReasonCode::PeerUnreachable, error.to_string()))?;
-        let (Some(mut period), Some(accounts)) = (due, self.accounts()?) else { return Ok(()) };
-
-        // A receipt for more than the version's size, or for any time, is disputed.
-        period.size_bytes = period.size_bytes.min(version.content.map_or(0, |content| content.size_bytes));
-        period.price_hour_micro = 0;
-        period.stopped_at = None;
-
-        let name = format!("data:{} (egress)", reference(key));
-        let labelled = accounts.label_volume(egress_id(version.id), &name, &version.created_by).await;
-        labelled.map_err(|error| failed(error.detail))?;
-        self.report_egress(version.id, Rental::From(writer, key.0.clone()), period).await
     }
 
     /// Begins a rental, or returns its state. `None` if there is no such copy or rental.

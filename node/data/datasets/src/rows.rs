@@ -158,7 +158,7 @@ pub(crate) struct StoredCopy {
     /// The regions that have a ticket for it.
     pub readers: Vec<MemberId>,
     pub made_ms: u64,
-    /// For an output: the charge that is due when it first leaves this region.
+    /// For an output that has not left this region: the quote for that. It has `sent_bytes` while it is being metered.
     #[serde(default)]
     pub egress: Option<RentalPeriod>,
     /// When its home was found to have left the federation.

@@ -2,20 +2,27 @@
 //! kept and claimed like the output of a task that has the id of its order.
 
 use crate::outputs::output_id;
+use crate::protocol::{EGRESS_PRICE, PRICE};
 use crate::rows::{Content, StoredCopy, Version, WRITERS, Writer, Written};
+use crate::spending::egress_commitment;
 use crate::{Datasets, failed};
 use adapter_files::folder::{FilePart, Manifest};
-use cpi::ids::{Epoch, Fence, TaskId};
+use cpi::ids::{Epoch, Fence, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::DatasetRef;
+use futures::future::join_all;
 use node_api::datasets::DatasetView;
 use node_api::places::Restrictions;
 use node_api::problem::{ApiError, Code};
+use node_api::spending::CostEstimate;
 use node_api::time::now_ms;
-use node_api::volume_snapshots::{ARCHIVE, SnapshotOrder, VolumeSnapshotSettings};
+use node_api::volume_snapshots::{ARCHIVE, SnapshotOrder, SnapshotPrice, VolumeSnapshotSettings};
 use node_artifacts::ArtifactStore;
 use node_tasks::places::volume_restrictions;
+use std::collections::BTreeMap;
 use std::io::Read;
+
+const DAY_S: u128 = 86_400;
 
 fn fence_of(order: &SnapshotOrder) -> Fence {
     Fence { epoch: Epoch { counter: 0, member: order.home }, attempt: 0 }
@@ -57,6 +64,56 @@ impl Datasets {
         Ok(())
     }
 
+    /// What the snapshots of a volume of `size_bytes` in `pool` of `host` cost at most.
+    pub async fn price_snapshots(
+        &self,
+        host: MemberId,
+        pool: &str,
+        size_bytes: u64,
+        settings: &VolumeSnapshotSettings,
+    ) -> SnapshotPrice {
+        let every_s = settings.every_s.filter(|seconds| *seconds > 0);
+        let kept = every_s.and(settings.keep).unwrap_or(1);
+        let has_second_copy = settings.copies != Some(1);
+        let mut price = SnapshotPrice { size_bytes, kept, priced: true, ..SnapshotPrice::default() };
+
+        // The copy in the home is free. If the volume is there, any other region may get the second.
+        let mut sellers = vec![host];
+        if host == self.me {
+            sellers = self.parts.members.load().keys().copied().collect();
+            sellers.retain(|member| has_second_copy && *member != self.me && self.is_reachable(*member));
+        }
+
+        let calls: Vec<_> = sellers.iter().map(|seller| self.parts.mesh.call(PRICE, *seller, &size_bytes)).collect();
+        let mut highest = BTreeMap::<String, u64>::new();
+        for response in join_all(calls).await {
+            price.priced &= response.is_ok();
+            if let Ok(period) = response {
+                let hour_micro = highest.entry(period.currency).or_default();
+                *hour_micro = period.price_hour_micro.max(*hour_micro);
+            }
+        }
+        let rents =
+            highest.iter().map(|(currency, micro)| CostEstimate::hourly(currency, micro.saturating_mul(kept.into())));
+        price.rent = CostEstimate::sum(rents);
+
+        if host != self.me && has_second_copy {
+            let response = self.parts.mesh.call(EGRESS_PRICE, host, &(pool.to_owned(), size_bytes)).await;
+            price.priced &= response.is_ok();
+
+            if let Ok(Some(period)) = response {
+                let total_micro = egress_commitment(&period).micro;
+                let day_micro = every_s.map_or(0, |seconds| (u128::from(total_micro) * DAY_S).div_ceil(seconds.into()));
+                let day_micro = u64::try_from(day_micro).unwrap_or(u64::MAX);
+
+                price.first_egress = CostEstimate::sum([CostEstimate::total(&period.currency, total_micro)]);
+                price.later_egress =
+                    CostEstimate::sum([CostEstimate { currency: period.currency, total_micro: 0, day_micro }]);
+            }
+        }
+        price
+    }
+
     /// Stores a volume of `pool` that holds about `bytes`, as an unclaimed copy.
     pub async fn keep_snapshot(
         &self,
@@ -85,7 +142,7 @@ impl Datasets {
         let project = (order.home == self.me).then(|| order.project.clone());
         let mut copy = StoredCopy::new(content, format!("data:{dataset}"), project);
         copy.unclaimed = Some(order.id);
-        copy.egress = self.egress_price(order.home, pool, size_bytes).await?;
+        copy.egress = self.quote_egress(order.home, pool, content, size_bytes).await?;
 
         let is_kept = self.add_copy(order.home, id, copy).await?;
         if is_kept { Ok(()) } else { Err(failed("the snapshot is not in the store")) }

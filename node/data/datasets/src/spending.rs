@@ -16,12 +16,11 @@ use node_tasks::spending::{Payer, Reservation, Spend};
 
 /// The reservations for a copy that is being made.
 pub(crate) struct ReservedCopy {
-    /// Until the transfer is bought.
-    pub egress: Reservation,
+    _egress: Reservation,
     _rent: Reservation,
 }
 
-fn egress_commitment(period: &RentalPeriod) -> Commitment {
+pub(crate) fn egress_commitment(period: &RentalPeriod) -> Commitment {
     let terms = ChargingTerms::default().with_egress(period.egress_gib_micro, period.size_bytes);
     Commitment::once(&period.currency, terms.egress_micro_max(), now())
 }
@@ -38,7 +37,7 @@ impl Datasets {
     }
 
     /// Whether anything can refuse what `project` spends. Otherwise no region is asked for a price.
-    fn is_limited(&self, project: &str) -> bool {
+    pub(crate) fn is_limited(&self, project: &str) -> bool {
         let negotiation = &self.parts.negotiation;
         !negotiation.funds_of(project).is_empty() || negotiation.requires_approvals(project)
     }
@@ -104,7 +103,7 @@ impl Datasets {
             return Ok(None);
         }
 
-        // Billing counts the egress long before the rent, so each has its own reservation. The second approves both.
+        // Both are held until the copy is complete. The second approves both.
         let mut whole = self.price_copy(entry, member, user).await?;
         let (once, lasting): (Vec<_>, Vec<_>) = whole.commitments.iter().cloned().partition(|it| it.from == it.until);
         let rent = Spend { user: None, commitments: lasting, ..whole.clone() };
@@ -112,7 +111,7 @@ impl Datasets {
 
         let negotiation = &self.parts.negotiation;
         let rent = negotiation.reserve(&rent).await?;
-        Ok(Some(ReservedCopy { egress: negotiation.reserve(&whole).await?, _rent: rent }))
+        Ok(Some(ReservedCopy { _egress: negotiation.reserve(&whole).await?, _rent: rent }))
     }
 
     /// Reserves the egress of a version that a run in `reader` is about to fetch.
@@ -140,7 +139,8 @@ impl Datasets {
 
     /// As a seller: the charge for sending a copy of `home`, if the buyer's account covers it.
     pub(crate) async fn due_egress(&self, home: MemberId, id: TaskId) -> Result<Option<RentalPeriod>, Reason> {
-        let Some(period) = self.copy(home, id)?.and_then(|copy| copy.egress) else { return Ok(None) };
+        let period = self.copy(home, id)?.and_then(|copy| copy.egress);
+        let Some(period) = period.filter(|period| period.sent_bytes.is_none()) else { return Ok(None) };
 
         let mut spend = Spend::new(Payer::Partner(home), SpendKind::Dataset, "");
         spend.commit(egress_commitment(&period));

@@ -60,7 +60,10 @@ impl Datasets {
         let parts = self.with_store(prepare).await?;
         let fetch = |(digest, size): (ContentDigest, u64)| self.fetch_part(home, access, digest, size, progress);
         let fetches: Vec<_> = parts.into_iter().map(fetch).collect();
-        futures::stream::iter(fetches).buffer_unordered(PARTS_AT_ONCE).try_collect().await
+        futures::stream::iter(fetches).buffer_unordered(PARTS_AT_ONCE).try_collect::<()>().await?;
+
+        self.report_fetched(access).await;
+        Ok(())
     }
 
     async fn fetch_part(
@@ -78,7 +81,17 @@ impl Datasets {
         let mut outage = None;
         for source in access.sources.clone() {
             match self.parts.fetcher.fetch_wanted(home, source, &wanted).await {
-                Ok(_) => return Ok(()),
+                Ok(transfer) => {
+                    // A resumed transfer does not make its sender a holder, so the next version would travel whole.
+                    if transfer.bytes > 0 && access.sources.len() == 1 {
+                        self.with_store(move |store| {
+                            store.add_holder(source, &digest);
+                            Ok(())
+                        })
+                        .await?;
+                    }
+                    return Ok(());
+                }
                 Err(error) if reads::outage(&error).is_some() => outage = reads::outage(&error),
                 Err(FetchError::Store(error)) => return Err(Reason::new(ReasonCode::StagingFull, error.to_string())),
                 Err(error @ FetchError::Corrupt { .. }) => {

@@ -1,5 +1,6 @@
 //! Background work: repeats a home's calls until they succeed, and evicts from the cache.
 
+use crate::egress::Cover;
 use crate::protocol::{CopyStatus, KEEP, Keep};
 use crate::rows::{DROPS, ORDERS, Order, VERSIONS, version_key};
 use crate::{Datasets, failed};
@@ -32,6 +33,9 @@ impl Datasets {
             // One task sends both, so that a deletion and an order for one region keep their sequence.
             this.send_drops(None).await?;
             this.send_orders().await
+        });
+        background::every("dataset_egress", CALL_INTERVAL, stop, self.clone(), |this| async move {
+            this.read_meters().await
         });
         background::every("dataset_purges", PURGE_INTERVAL, stop, self.clone(), |this| async move {
             this.repeat_purges().await
@@ -126,15 +130,16 @@ impl Datasets {
                 let project = self.project_for(member, &order.project)?;
                 Ok(crate::protocol::Access { content, ticket: id, sources: Vec::new(), project })
             }
-            _ => self.access(&key, &version, content, member).await.map_err(|reason| reason.detail),
+            _ => {
+                // A restart has lost the order's reservation.
+                let is_held = lock(&self.reserved).contains_key(&(id, member)) || !self.is_limited(&order.project);
+                let cover = if is_held { Cover::Reservation } else { Cover::Estimate };
+                self.access(&key, &version, content, member, cover).await.map_err(|reason| reason.detail)
+            }
         };
         let status = match access {
             Err(why) => CopyStatus::Waiting(why),
             Ok(access) => {
-                if let Some(reserved) = lock(&self.reserved).get_mut(&(id, member)) {
-                    reserved.egress.hold = None;
-                }
-
                 let is_lost = access.sources.is_empty() && access.ticket != id;
                 let project = (member == self.me).then(|| order.project.clone());
                 let keep = Keep { id, label: format!("data:{}@{}", order.name, order.version), project, access };

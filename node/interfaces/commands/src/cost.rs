@@ -115,5 +115,8 @@ async fn show_month(context: &Context, arguments: CostArgs) -> Result<(), CliErr
     }
     context.output.list(&page, COLUMNS, "name")?;
     context.output.say(format!("total in {}: {}", spending.month, totals_text(&spending.totals)));
+    if let Some(zone) = &spending.budget_time_zone {
+        context.output.say(format!("months end in each provider's time zone, as on its invoices; budgets use {zone}"));
+    }
     Ok(())
 }

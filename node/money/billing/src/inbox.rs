@@ -231,7 +231,11 @@ impl RunObserver for Inbox {
         }
 
         self.note(Fact::of_records(records, rows));
-        self.stored(records);
+
+        let at = now();
+        self.append(|push| {
+            Observation::of_extended_records(self.me, records, rows, |seen| push(Input::Observed(at, seen)));
+        });
     }
 
     fn saved(&self, run: Attempt, checkpoint: CheckpointMark) {

@@ -11,8 +11,9 @@ use consensus_billing::receipt::{Kind, Receipt};
 use consensus_billing::rental::is_volume;
 use consensus_billing::run::Side;
 use consensus_billing::store::key_bytes;
+use consensus_core::admission::{Admission, RunKind, RunProfile};
 use consensus_core::extension::{Extensions, tags};
-use consensus_core::negotiation::{LeasePhase, LeaseRecord, SpotHistory, SpotTerms, read_document};
+use consensus_core::negotiation::{LeasePhase, LeaseRecord, SpotHistory, SpotTerms};
 use consensus_store::{RecordBatch, Records, StoreError};
 use cpi::run::RunId;
 use node_api::products::Product;
@@ -22,8 +23,6 @@ use serde::{Deserialize, Serialize};
 const SOLD_AS: Table<Vec<u8>, SoldAs> = Table::versioned::<1>(tables::RUN_PRODUCTS).under(b"p");
 /// The amount of each month in the final receipt of a run that has been corrected since.
 const UNCORRECTED: Table<Vec<u8>, Vec<(Period, i64)>> = Table::versioned::<1>(tables::RUN_PRODUCTS).under(b"c");
-/// The variable that every replica of a service has.
-const REPLICA_VARIABLE: &str = "SERVICE_VERSION";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SoldAs {
@@ -36,28 +35,21 @@ fn key(run: RunId) -> Vec<u8> {
     key_bytes(&[], (run, Side::Provider))
 }
 
-/// Parses a document only if it may be a workspace's or a replica's, because this runs on the placement path.
-fn product_of_document(document: &[u8]) -> Product {
-    let is_candidate =
-        str::from_utf8(document).is_ok_and(|it| it.contains("\"home\"") || it.contains(REPLICA_VARIABLE));
-    let Some(task) = is_candidate.then(|| read_document(document).ok()).flatten() else { return Product::Compute };
-
-    if task.job.lasting_volumes.iter().any(|volume| volume.home) {
-        Product::Workspace
-    } else if task.env.contains_key(REPLICA_VARIABLE) {
-        Product::Service
-    } else {
-        Product::Compute
+fn product_of_kind(kind: RunKind) -> Product {
+    match kind {
+        RunKind::Workspace => Product::Workspace,
+        RunKind::Replica { .. } => Product::Service,
+        RunKind::Batch | RunKind::Snapshot => Product::Compute,
     }
 }
 
 impl SoldAs {
     /// `None` for a plain task. `extensions` are those of the task or of its lease.
-    fn of_run(document: &[u8], extensions: &Extensions, spot: Option<SpotTerms>) -> Option<Self> {
+    fn of_run(kind: RunKind, extensions: &Extensions, spot: Option<SpotTerms>) -> Option<Self> {
         let product = match spot {
             _ if extensions.get(tags::BOOKING).is_some() => Product::BookedRun,
             Some(_) => Product::Spot,
-            None => product_of_document(document),
+            None => product_of_kind(kind),
         };
         let spot_discount_permille = spot.map_or(0, |terms| terms.discount_permille);
         (product != Product::Compute).then_some(Self { product, spot_discount_permille })
@@ -68,7 +60,8 @@ impl SoldAs {
         if matches!(lease.phase, LeasePhase::Accepted | LeasePhase::Ended) {
             return None;
         }
-        Self::of_run(&lease.document, extensions, SpotTerms::of(extensions))
+        let kind = RunProfile::of_run(&lease.document, extensions).kind;
+        Self::of_run(kind, extensions, SpotTerms::of(extensions))
     }
 
     fn of_purchase(store: &NodeStore, run: RunId) -> Option<Self> {
@@ -81,7 +74,8 @@ impl SoldAs {
         } else {
             store.tasks.records().statements(run).ok()?.iter().rev().find_map(|statement| statement.spot_terms())
         };
-        Self::of_run(&task.record.document, &extensions, spot)
+        let kind = RunKind::from(&Admission::of_task(&task.record, &extensions).kind);
+        Self::of_run(kind, &extensions, spot)
     }
 
     /// What a receipt is for. Blocking.

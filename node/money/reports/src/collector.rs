@@ -29,6 +29,8 @@ const RECEIPTS: Table<Vec<u8>, Vec<Change>> =
         .skipping_damaged();
 /// Rows of tasks, and of up to 256 receipts each, that are counted in one write.
 const PAGE: (usize, usize) = (4_096, 64);
+/// The most by which two time zones differ.
+const ZONES_APART_MS: u64 = 26 * 3_600_000;
 
 const MEASURES: [(Unit, Figure); 3] = [
     (Unit::NormalisedCoreHours, Figure::NormalisedCoreHours),
@@ -146,8 +148,8 @@ impl Collector {
     }
 
     /// Adds the difference between two receipts of a run. It is dated by the later one, but within the month that the
-    /// receipt charges it in, so that a month's cost is that of its statements. After an early close that month has not
-    /// begun, and the difference is dated now.
+    /// receipt charges it in, so that a month's cost is that of its statements. If the provider's time zone is ahead, that
+    /// date lies in the future. After an early close the month is further away, and the difference is dated now.
     fn count_change(
         &self,
         change: &Change,
@@ -196,8 +198,10 @@ impl Collector {
             if figures.is_empty() {
                 continue;
             }
-            let at_ms =
-                latest.until.0.min(months.end(month).0.saturating_sub(1)).max(months.start(month).0.min(now_ms));
+            let start_ms = months.start(month).0;
+            let may_have_begun = project.is_some() && start_ms <= now_ms.saturating_add(ZONES_APART_MS);
+            let earliest_ms = if may_have_begun { start_ms } else { start_ms.min(now_ms) };
+            let at_ms = latest.until.0.min(months.end(month).0.saturating_sub(1)).max(earliest_ms);
             let sums = additions.at(series, at_ms, labels);
             for (figure, (known, missing_ms)) in figures {
                 sums.add(figure, known);

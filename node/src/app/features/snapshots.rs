@@ -2,14 +2,16 @@
 
 use super::App;
 use async_trait::async_trait;
-use cpi::ids::TaskId;
+use consensus_core::admission::TaskKind;
+use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
 use cpi::task::job::TaskDocument;
 use node_api::datasets::DatasetView;
 use node_api::problem::{ApiError, Code};
-use node_api::volume_snapshots::{SnapshotOrder, VolumeSnapshotSettings};
+use node_api::volume_snapshots::{SnapshotOrder, SnapshotPrice, VolumeSnapshotSettings};
 use node_datasets::Datasets;
 use node_dependencies::internal::{Dependencies, Kind};
+use node_tasks::service::NewTask;
 use node_tasks::service::{TaskError, TaskService};
 use node_volumes::snapshots::{SnapshotPorts, Snapshots, TaskOutcome};
 use std::io::Read;
@@ -36,9 +38,10 @@ impl SnapshotPorts for Ports {
         &self,
         principal: &str,
         key: String,
+        kind: TaskKind,
         task: TaskDocument,
     ) -> Result<Result<TaskId, ApiError>, ApiError> {
-        match self.tasks.submit_document(principal, Some(key), task, None).await {
+        match self.tasks.submit_task(NewTask::new(principal, kind, task).with_key(key)).await {
             Err(error @ TaskError::Driver(_)) => Err(error.into()),
             Err(refusal) => Ok(Err(refusal.into())),
             Ok(submitted) => Ok(submitted
@@ -69,6 +72,16 @@ impl SnapshotPorts for Ports {
         bytes: u64,
     ) -> Result<(), ApiError> {
         self.datasets.admit_snapshot(order, settings, bytes).await
+    }
+
+    async fn price(
+        &self,
+        host: MemberId,
+        pool: &str,
+        size_bytes: u64,
+        settings: &VolumeSnapshotSettings,
+    ) -> SnapshotPrice {
+        self.datasets.price_snapshots(host, pool, size_bytes, settings).await
     }
 
     async fn keep(

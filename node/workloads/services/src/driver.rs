@@ -3,6 +3,7 @@
 use crate::controller::{Action, Phase};
 use crate::service::{Entry, Key, Services};
 use crate::task;
+use consensus_core::admission::TaskKind;
 use consensus_store::StoreError;
 use cpi::ids::TaskId;
 use node_api::access::Owner;
@@ -10,6 +11,7 @@ use node_api::problem::Code;
 use node_api::services::{ReplicaState, ServiceState};
 use node_api::time::now_ms;
 use node_gateway::internal::{ReplicaRoute, ServiceRoute};
+use node_tasks::service::NewTask;
 use node_tasks::service::TaskError;
 use node_telemetry::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;
@@ -115,9 +117,8 @@ impl Services {
     }
 
     fn has_moving_volume(&self, project: &str, entry: &Entry) -> bool {
-        // This spares parsing the documents of all other services in every round.
         let template = entry.template();
-        if !template.document.contains("\"site\"") {
+        if !template.has_lasting_volumes() {
             return false;
         }
 
@@ -157,10 +158,14 @@ impl Services {
         let replica = entry.controller.state().replicas.get(&number)?;
         let (template, key) = (&entry.templates[&replica.version], entry.idempotency_key(number));
         let spec = &entry.controller.state().versions[&replica.version].spec;
-        let mut document = match template.pinned_document() {
-            Ok(document) => task::document(document, spec, number, entry.port(number, replica), replica),
+        let document = match template.pinned_document() {
+            Ok(document) => document,
             Err(error) => return Some(Err(format!("this release cannot read its document: {error}"))),
         };
+
+        let service = document.name.clone();
+        let kind = TaskKind::Replica { service, version: replica.version.into(), has_own_network: !spec.host_network };
+        let mut document = task::document(document, spec, number, entry.port(number, replica), replica);
         document.env.extend(spec.engine_key.clone().zip(template.engine_key.clone()));
 
         // A failure must not prevent the submission, which may be the repetition that finds the replica's task.
@@ -168,7 +173,7 @@ impl Services {
             tracing::info!(replica = %document.name, error = error.detail, "failed to locate a replica's volumes");
         }
 
-        match self.tasks.submit_document(&template.principal, Some(key), document, None).await {
+        match self.tasks.submit_task(NewTask::new(&template.principal, kind, document).with_key(key)).await {
             Ok(submitted) => {
                 self.gauges.submitted.inc_by(u64::from(submitted.created));
                 submitted.task.id.parse().ok().map(Ok)

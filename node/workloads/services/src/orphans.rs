@@ -4,21 +4,15 @@
 
 use crate::driver::USER;
 use crate::service::{Entry, KEY_PREFIX, Services};
-use crate::task::SPREAD_VARIABLE;
+use consensus_core::admission::TaskKind;
 use consensus_core::negotiation::TaskRecord;
 use consensus_core::negotiation::recovery::UNVERIFIED_OWNER;
-use cpi::task::{Durability, TaskDocument};
 use node_api::problem::ApiError;
 use node_storage::gate::{self, Action};
 
 /// A task that was recovered from its provider has lost its key.
 fn may_be_replica(task: &TaskRecord) -> bool {
     task.principal == UNVERIFIED_OWNER || task.idempotency_key.as_ref().is_some_and(|key| key.starts_with(KEY_PREFIX))
-}
-
-fn is_replica(task: &TaskDocument) -> bool {
-    let has_variables = [SPREAD_VARIABLE, "PORT"].iter().all(|name| task.env.contains_key(*name));
-    has_variables && task.placement.spread.is_some() && task.durability == Some(Durability::Local)
 }
 
 impl Entry {
@@ -32,9 +26,9 @@ impl Entry {
 
 impl Services {
     pub(crate) async fn end_orphans(self) -> Result<(), ApiError> {
-        for (task, document) in self.tasks.own_tasks(None, may_be_replica).await? {
+        for (task, _) in self.tasks.own_tasks(None, may_be_replica).await? {
             let is_known = self.all.lock().await.values().any(|entry| entry.has_replica(&task));
-            if !is_known && is_replica(&document) {
+            if !is_known && matches!(self.tasks.task_kind(task.task), Some(TaskKind::Replica { .. })) {
                 gate::wait(Action::RemoveOrphans).await;
                 tracing::warn!(task_id = %task.task, "cancelling a replica that belongs to no service");
                 self.tasks.cancel(USER, task.task).await?;

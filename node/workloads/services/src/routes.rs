@@ -87,8 +87,18 @@ async fn put(
     check_inputs(&state, &creator.caller, &task).await?;
     let (Service(services), key) = (services?, (owner.project.to_owned(), name));
     let Service(secrets) = secrets?;
-    let candidate = services.candidate(&secrets, &key.0, task, spec).await?;
-    Ok(Json(services.put(&owner, &key, candidate).await?))
+
+    let promotions = services.tasks.begin_promotions(&key.0, &task).await;
+    let stored = match services.candidate(&secrets, &key.0, task, spec).await {
+        Ok(candidate) => services.put(&owner, &key, candidate).await,
+        Err(refusal) => Err(refusal),
+    };
+
+    // After an internal error the service may exist, and need its datasets.
+    if stored.as_ref().is_err_and(|error| error.code != Code::Internal) {
+        services.tasks.undo_promotions(promotions).await;
+    }
+    Ok(Json(stored?))
 }
 
 /// Returns a service with its replicas and versions.

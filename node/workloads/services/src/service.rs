@@ -67,6 +67,9 @@ pub(crate) struct Template {
     /// Who created the version, and submits its replicas.
     pub principal: String,
     pub created_at: String,
+    /// Whether `document` has lasting volumes, once that has been read.
+    #[serde(skip)]
+    pub has_volumes: std::sync::OnceLock<bool>,
 }
 
 pub(crate) struct Entry {
@@ -87,6 +90,11 @@ pub(crate) struct Entry {
 }
 
 impl Template {
+    /// Parses the document only once, because every round needs this.
+    pub fn has_lasting_volumes(&self) -> bool {
+        *self.has_volumes.get_or_init(|| self.pinned_document().is_ok_and(|task| !task.job.lasting_volumes.is_empty()))
+    }
+
     /// The document of a new replica.
     pub fn pinned_document(&self) -> serde_json::Result<TaskDocument> {
         let mut task: TaskDocument = serde_json::from_str(&self.document)?;

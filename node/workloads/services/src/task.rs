@@ -1,7 +1,7 @@
 //! The task of a replica: its document, and its state as the controller sees it.
 
 use crate::controller::{Phase, Replica};
-use adapter_contract::internal::{OWN_NETWORK_VARIABLE, REPLICA_VARIABLE};
+use adapter_contract::role::compat::{OWN_NETWORK_VARIABLE, REPLICA_VARIABLE};
 use cpi::reason::ReasonCode;
 use cpi::task::{Durability, TaskDocument};
 use node_api::services::ServiceSpec;
@@ -13,7 +13,7 @@ const PORTS: Range<u64> = 29_000..32_000;
 /// Those of the versions that release 0.3.0 has made.
 const OLD_PORTS: Range<u64> = 61_000..65_500;
 /// Replicas with the same value avoid each other's regions. Those of an outgoing version must not count.
-pub(crate) const SPREAD_VARIABLE: &str = "SERVICE_VERSION";
+const SPREAD_VARIABLE: &str = "SERVICE_VERSION";
 
 /// Replicas may share a machine's network, so each gets another port. If it is taken, the replacement has the next.
 pub(crate) fn port(incarnation: u64, number: u32, is_low: bool) -> u16 {

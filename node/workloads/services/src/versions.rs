@@ -50,6 +50,7 @@ impl Candidate {
             secrets: Some(self.secrets),
             engine_key,
             has_low_ports: true,
+            has_volumes: Default::default(),
             is_spot: self.task.job.capacity.is_some_and(|kind| kind != CapacityKind::Guaranteed),
             principal: owner.to_string(),
             created_at,

@@ -93,8 +93,12 @@ async fn create(
     let volume = place_volume(&state, &workspaces, &owner, &new, &definition.document).await?;
     let task = definition.task.clone();
     workspaces.create(&owner, &key, volume, definition).await?;
+
+    let promotions = workspaces.tasks.begin_promotions(&key.0, &task).await;
     if let Err(error) = workspaces.start(&owner, &key, task, false).await {
-        let _ = workspaces.delete(&key).await;
+        if workspaces.delete(&key).await.is_ok() {
+            workspaces.tasks.undo_promotions(promotions).await;
+        }
         return Err(error);
     }
     Ok((StatusCode::CREATED, Json(workspaces.get(&key)?)))

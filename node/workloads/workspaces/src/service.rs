@@ -6,6 +6,7 @@ use crate::names::Names;
 use crate::spec::{self, Document};
 use crate::task::volume_of;
 use adapter_contract::sync::lock;
+use consensus_core::admission::TaskKind;
 use consensus_store::Records;
 use cpi::ids::TaskId;
 use cpi::task::job::TaskDocument;
@@ -19,6 +20,7 @@ use node_api::workspaces::{WorkspaceSpec, WorkspaceState, WorkspaceView};
 use node_storage::internal::restore;
 use node_storage::{Table, tables};
 use node_streams::Streams;
+use node_tasks::service::NewTask;
 use node_tasks::service::{TaskError, TaskService};
 use node_telemetry::background;
 use node_telemetry::trace::TraceId;
@@ -364,10 +366,13 @@ impl Workspaces {
     pub(crate) async fn submit(&self, key: &Key, row: &mut Row) -> Result<(), ApiError> {
         let Some(Submission { principal, idempotency_key, document }) = row.submission.take() else { return Ok(()) };
         let submitted = match serde_json::from_str::<TaskDocument>(&document) {
-            Ok(document) => match self.tasks.submit_document(&principal, Some(idempotency_key), document, None).await {
-                Err(error @ TaskError::Driver(_)) => return Err(error.into()),
-                submitted => submitted.map_err(ApiError::from),
-            },
+            Ok(document) => {
+                let new = NewTask::new(&principal, TaskKind::Workspace { name: key.1.clone() }, document);
+                match self.tasks.submit_task(new.with_key(idempotency_key)).await {
+                    Err(error @ TaskError::Driver(_)) => return Err(error.into()),
+                    submitted => submitted.map_err(ApiError::from),
+                }
+            }
             Err(error) => Err(failed(error)),
         };
         if let Ok(submitted) = &submitted {

@@ -38,6 +38,7 @@ const t = texts({
     '该预算将不再限制项目支出，因它而等待的任务将开始运行。',
   ],
   span: ['Period', '周期'],
+  zone: ['Time zone', '时区'],
   kind: ['At the limit', '达到上限时'],
   limit: ['Limit', '上限'],
   spent: ['Spent', '已用'],
@@ -173,6 +174,7 @@ export function BudgetTable({ project }: { project?: string }): ReactNode {
           cell: (row) => <Link to={`/billing?project=${encodeURIComponent(row.project)}`}>{row.project}</Link>,
         },
         { title: t.span, cell: (row) => (row.month ? monthName(row.month) : spans.label(row.span)) },
+        { title: t.zone, secondary: true, cell: (row) => row.time_zone },
         { title: t.use, width: '22%', cell: usage },
         { title: t.spent, secondary: true, align: 'right', cell: (row) => rounded(row.spent_micro, row.currency) },
         {

@@ -72,6 +72,7 @@ const COLUMNS: Record<string, (charge: Charge) => Cell> = {
   unit: ({ pricing }) => pricing?.unit,
   unit_price: ({ pricing }) => millionths(pricing?.unit_price_micro),
   credit: ({ pricing }) => millionths(pricing?.credit_micro),
+  is_average_price: ({ pricing }) => pricing && `${pricing.is_average ?? false}`,
 };
 
 interface Selection {

@@ -237,7 +237,12 @@ fn book(net: &mut Net) -> Booking {
         server: spec.classes[0].per_server,
         servers: [0].into(),
         currency: "CNY".to_owned(),
-        periods: vec![BookedPeriod { from: Timestamp(0), until: Timestamp(u64::MAX / 2), price_hour_micro: 1 }],
+        periods: vec![BookedPeriod {
+            from: Timestamp(0),
+            until: Timestamp(u64::MAX / 2),
+            price_hour_micro: 1,
+            is_average: false,
+        }],
         is_cancelled: false,
         terms: None,
         cancellation: None,

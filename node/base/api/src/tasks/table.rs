@@ -95,6 +95,9 @@ pub struct SpendingView {
     pub total: u64,
     /// Their sum in each currency.
     pub totals: Vec<CostView>,
+    /// The time zone in which this region's budgets count a month. Here, each provider's month ends in its own.
+    #[serde(default)]
+    pub budget_time_zone: Option<String>,
 }
 
 /// What one thing has cost in a month, in one currency.

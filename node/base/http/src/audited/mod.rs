@@ -38,6 +38,7 @@ const READS: &[&str] = &[
     "/v1/bookings:estimate",
     "/v1/services:estimate",
     "/v1/volumes:estimate",
+    "/v1/volumes/{volume}/snapshots:estimate",
     "/v1/workspaces:estimate",
     "/v1/artifacts:missing",
     "/v1/scheduling-policy:preview",

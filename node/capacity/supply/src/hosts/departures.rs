@@ -1,7 +1,7 @@
 //! Reports to origins which of their runs must leave, so that they can replace the replicas of services in time.
 
 use super::{Hosts, key_of};
-use adapter_contract::internal::REPLICA_VARIABLE;
+use consensus_core::admission::RunKind;
 use consensus_core::negotiation::{LeaseRecord, read_document};
 use cpi::ids::{MemberId, TaskId};
 use node_api::hosts::HostState;
@@ -11,11 +11,14 @@ use node_tasks::departures::{DEPARTURES, Departure, DepartureCause};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(super) fn is_replica(lease: &LeaseRecord) -> bool {
-    read_document(&lease.document).is_ok_and(|task| task.env.contains_key(REPLICA_VARIABLE))
-}
-
 impl Hosts {
+    pub(super) fn is_replica(&self, lease: &LeaseRecord) -> bool {
+        let stored = self.negotiation.read_model().records().run_kind(lease.attempt);
+        let implied = || read_document(&lease.document).ok().as_ref().map(RunKind::implied_by);
+
+        matches!(stored.or_else(implied), Some(RunKind::Replica { .. }))
+    }
+
     /// Serves the endpoint that origins poll.
     #[doc(hidden)]
     pub fn serve_departures(self: &Arc<Self>, mesh: &MeshHandle) {

@@ -1,6 +1,5 @@
 //! Polls every host's report, and moves the runs that a shutdown, a lost chip or a drain's deadline ends.
 
-use super::departures::is_replica;
 use super::host::MACHINE;
 use super::{Hosts, Machine, key_of, reason_of, unstored};
 use adapter_contract::host::{HostRequest, Severity};
@@ -90,7 +89,7 @@ impl Driver {
                     // A replica's origin stops it once it is replaced. If that takes too long, its machine does.
                     let fault = host.cause_for(key_of(lease), Severity::Lost)?;
                     let is_spared = fault.state == HostState::ShuttingDown && machine.offline_for.is_none();
-                    (!is_spared || !is_replica(lease)).then(|| reason_of(fault))
+                    (!is_spared || !hosts.is_replica(lease)).then(|| reason_of(fault))
                 });
                 if let Some(reason) = cause {
                     hosts.displace(lease, reason).await?;

@@ -26,7 +26,7 @@ pub(crate) struct Vacancies {
 
 #[derive(Default)]
 pub(super) struct ElasticPools {
-    pools: BTreeMap<String, Vacancies>,
+    pub(super) pools: BTreeMap<String, Vacancies>,
     /// The pools that had no worker for a new volume.
     volume_requests: BTreeSet<String>,
     volume_calls: BTreeMap<String, Instant>,

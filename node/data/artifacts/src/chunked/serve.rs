@@ -209,6 +209,7 @@ impl ArtifactServer {
             }
             timeout(REQUEST_TIMEOUT, stream.flush()).await??;
             open.bytes += length;
+            self.store.note_sent(task, length);
             if let Some(run) = run {
                 (self.note_egress)(run, length);
             }

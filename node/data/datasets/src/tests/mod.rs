@@ -1,6 +1,7 @@
 //! Regions on paused time, each with its loops, records, artifact store, cache and billing.
 
 mod copies;
+mod egress;
 mod rent;
 mod repair;
 mod runs;

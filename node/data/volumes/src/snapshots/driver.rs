@@ -3,6 +3,7 @@
 use super::export::{EXPORT, ExportStatus};
 use super::{KEPT_DEFAULT, Key, Operation, Row, Snapshots, TaskOutcome, VOLUME_SNAPSHOTS, dataset_of, documents};
 use crate::failed;
+use consensus_core::admission::TaskKind;
 use consensus_store::RecordBatch;
 use cpi::ids::TaskId;
 use cpi::task::job::TaskDocument;
@@ -225,10 +226,13 @@ impl Snapshots {
         let document = operation.document.take().unwrap_or_default();
         let task = serde_json::from_str(&document).map_err(|error| StepError::Final(error.to_string()))?;
         let principal = Owner { user: &operation.user, project: &key.0 }.to_string();
-        let prefix = if operation.snapshot.is_some() { RESTORE_KEY_PREFIX } else { SNAPSHOT_KEY_PREFIX };
+        let (prefix, kind) = match operation.snapshot {
+            Some(_) => (RESTORE_KEY_PREFIX, TaskKind::Restore),
+            None => (SNAPSHOT_KEY_PREFIX, TaskKind::Snapshot),
+        };
         let idempotency_key = format!("{prefix}{}:{}", row.volume, operation.began_ms);
 
-        let submitted = self.ports.submit(&principal, idempotency_key, task).await?;
+        let submitted = self.ports.submit(&principal, idempotency_key, kind, task).await?;
         operation.task = Some(submitted.map_err(|error| StepError::Final(error.detail))?);
         row.operation = Some(operation);
         Ok(self.store(key, &row).await?)

@@ -20,6 +20,7 @@ pub use routes::router;
 
 use crate::{Turns, Volumes, failed};
 use async_trait::async_trait;
+use consensus_core::admission::TaskKind;
 use consensus_core::time::Timestamp;
 use consensus_store::Records;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -32,7 +33,7 @@ use node_api::places::Restrictions;
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::time::{now_ms, rfc3339};
 use node_api::volume_snapshots::{
-    SnapshotOrder, VolumeActivity, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView,
+    SnapshotOrder, SnapshotPrice, VolumeActivity, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView,
 };
 use node_api::volumes::{NewVolume, VolumeState, VolumeView};
 use node_storage::{Table, tables};
@@ -70,6 +71,7 @@ pub trait SnapshotPorts: Send + Sync {
         &self,
         principal: &str,
         key: String,
+        kind: TaskKind,
         task: TaskDocument,
     ) -> Result<Result<TaskId, ApiError>, ApiError>;
 
@@ -79,6 +81,15 @@ pub trait SnapshotPorts: Send + Sync {
     /// Checks that the restrictions and limits of a project allow a snapshot of about `bytes`.
     async fn admit(&self, order: &SnapshotOrder, settings: &VolumeSnapshotSettings, bytes: u64)
     -> Result<(), ApiError>;
+
+    /// What the snapshots of a volume of `size_bytes` in `pool` of `host` cost at most.
+    async fn price(
+        &self,
+        host: MemberId,
+        pool: &str,
+        size_bytes: u64,
+        settings: &VolumeSnapshotSettings,
+    ) -> SnapshotPrice;
 
     /// At the host: stores `content`, of about `bytes` from `pool`, until its owner claims it.
     async fn keep(
@@ -283,6 +294,7 @@ impl Snapshots {
             task: row.operation.and_then(|operation| operation.task).map(|task| task.to_string()),
             settings: row.settings,
             problem: row.problem,
+            price: None,
         })
     }
 
@@ -296,31 +308,19 @@ impl Snapshots {
         let _turn = self.turn(key).await;
         let mut row = self.row(key)?;
 
-        if change.every_s.is_some_and(|seconds| seconds != 0 && !INTERVALS_S.contains(&seconds)) {
-            return Err(invalid("every_s", "expected a minute to a year, or 0 for no schedule"));
-        }
-        if change.keep.is_some_and(|keep| !KEPT.contains(&keep)) {
-            return Err(invalid("keep", "expected 1 to 1000"));
-        }
-        if !matches!(change.copies, None | Some(1 | 2)) {
-            return Err(invalid("copies", "expected 1 or 2"));
-        }
-
-        let old = row.settings;
-        row.settings = VolumeSnapshotSettings {
-            every_s: change.every_s.or(old.every_s),
-            keep: change.keep.or(old.keep),
-            copies: change.copies.or(old.copies),
-            residency: change.residency.or(old.residency),
-            classification: change.classification.or(old.classification).filter(|name| !name.is_empty()),
-            image: change.image.or(old.image).filter(|image| !image.is_empty()),
-        };
-        // The other settings are valid if they make a valid task.
-        documents::snapshot(&key.1, 0, &row.settings, true, false)?;
-
+        row.settings = changed(&key.1, row.settings, change)?;
         row.user = user.to_owned();
         row.retry_ms = 0;
         self.store(key, &row).await
+    }
+
+    /// What the volume's snapshots would cost after `change`, which is not applied.
+    pub(crate) async fn price(&self, key: &Key, change: VolumeSnapshotSettings) -> Result<SnapshotPrice, ApiError> {
+        let settings = changed(&key.1, self.row(key)?.settings, change)?;
+        let owned = self.volumes.find(&key.0, &key.1)?;
+        let owned = owned.ok_or_else(|| ApiError::not_found(format!("volume {:?} in project {}", key.1, key.0)))?;
+
+        Ok(self.ports.price(owned.member, &owned.status.pool, owned.status.size_bytes, &settings).await)
     }
 
     /// Begins a snapshot that no schedule deletes.
@@ -421,6 +421,35 @@ impl Snapshots {
         let error = ApiError::new(Code::Conflict, format!("task {first} uses volume {name}"));
         Err(error.hint("Wait for it or stop it. After the move, `causeway task retry` runs a task in the new place."))
     }
+}
+
+/// The settings of the volume `name` with the fields that `change` has.
+fn changed(
+    name: &str,
+    old: VolumeSnapshotSettings,
+    change: VolumeSnapshotSettings,
+) -> Result<VolumeSnapshotSettings, ApiError> {
+    if change.every_s.is_some_and(|seconds| seconds != 0 && !INTERVALS_S.contains(&seconds)) {
+        return Err(invalid("every_s", "expected a minute to a year, or 0 for no schedule"));
+    }
+    if change.keep.is_some_and(|keep| !KEPT.contains(&keep)) {
+        return Err(invalid("keep", "expected 1 to 1000"));
+    }
+    if !matches!(change.copies, None | Some(1 | 2)) {
+        return Err(invalid("copies", "expected 1 or 2"));
+    }
+
+    let settings = VolumeSnapshotSettings {
+        every_s: change.every_s.or(old.every_s),
+        keep: change.keep.or(old.keep),
+        copies: change.copies.or(old.copies),
+        residency: change.residency.or(old.residency),
+        classification: change.classification.or(old.classification).filter(|name| !name.is_empty()),
+        image: change.image.or(old.image).filter(|image| !image.is_empty()),
+    };
+    // The other settings are valid if they make a valid task.
+    documents::snapshot(name, 0, &settings, true, false)?;
+    Ok(settings)
 }
 
 fn is_usable(volume: &VolumeView) -> bool {

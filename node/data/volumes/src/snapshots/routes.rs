@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use node_api::access::Permission;
 use node_api::problem::ApiError;
-use node_api::volume_snapshots::{VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView};
+use node_api::volume_snapshots::{SnapshotPrice, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView};
 use node_http::caller::Creator;
 use node_http::extract::{Json, Path, Service};
 use node_http::state::AppState;
@@ -17,6 +17,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         get_snapshots => AnyProject(View),
         take_snapshot => AnyProject(Submit),
         configure_snapshots => AnyProject(Submit),
+        estimate_snapshots => AnyProject(Submit),
         relocate => AnyProject(Submit),
     ]
 }
@@ -52,7 +53,7 @@ async fn take_snapshot(
     Ok((StatusCode::ACCEPTED, Json(snapshots.view(&key)?)))
 }
 
-/// Changes the schedule of a volume's snapshots, and where they may be stored.
+/// Changes the schedule of a volume's snapshots, and where they may be stored. The response has the schedule's price.
 #[utoipa::path(patch, path = "/v1/volumes/{volume}/snapshot-settings", tag = "volumes",
     request_body = VolumeSnapshotSettings,
     params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`")),
@@ -69,7 +70,31 @@ async fn configure_snapshots(
     let Service(snapshots) = snapshots?;
 
     snapshots.configure(&key, owner.user, change).await?;
-    Ok(Json(snapshots.view(&key)?))
+
+    let mut view = snapshots.view(&key)?;
+    if view.next_at.is_some() {
+        view.price = Some(snapshots.price(&key, VolumeSnapshotSettings::default()).await?);
+    }
+    Ok(Json(view))
+}
+
+/// Returns what a volume's snapshots would cost after a change of their settings. Nothing is changed.
+#[utoipa::path(post, path = "/v1/volumes/{volume}/snapshots:estimate", tag = "volumes",
+    request_body = VolumeSnapshotSettings,
+    params(("volume" = String, Path, description = "The volume's name, such as `pip-cache`")),
+    responses((status = 200, description = "The price", body = SnapshotPrice)))]
+async fn estimate_snapshots(
+    State(state): State<AppState>,
+    snapshots: Result<Service<Snapshots>, ApiError>,
+    creator: Creator,
+    Path(name): Path<String>,
+    Json(change): Json<VolumeSnapshotSettings>,
+) -> Result<Json<SnapshotPrice>, ApiError> {
+    let owner = creator.owner(&state, Permission::Submit)?;
+    let key = (owner.project.to_owned(), name);
+    let Service(snapshots) = snapshots?;
+
+    Ok(Json(snapshots.price(&key, change).await?))
 }
 
 /// Begins to move a volume that no task or service uses, or to return it to a snapshot. It keeps its name.

@@ -10,7 +10,7 @@ use cpi::reason::Reason;
 use cpi::task::job::TaskDocument;
 use node_api::datasets::DatasetView;
 use node_api::problem::{ApiError, Code};
-use node_api::volume_snapshots::{SnapshotOrder, VolumeActivity, VolumeMove, VolumeSnapshotSettings};
+use node_api::volume_snapshots::{SnapshotOrder, SnapshotPrice, VolumeActivity, VolumeMove, VolumeSnapshotSettings};
 use std::io::Read;
 use std::sync::{Arc, Mutex};
 
@@ -36,7 +36,13 @@ struct Tasks(Mutex<State>);
 
 #[async_trait]
 impl SnapshotPorts for Tasks {
-    async fn submit(&self, _: &str, key: String, task: TaskDocument) -> Result<Result<TaskId, ApiError>, ApiError> {
+    async fn submit(
+        &self,
+        _: &str,
+        key: String,
+        _: consensus_core::admission::TaskKind,
+        task: TaskDocument,
+    ) -> Result<Result<TaskId, ApiError>, ApiError> {
         let mut state = self.0.lock().unwrap();
         if let Some(number) = state.tasks.iter().position(|(known, _)| *known == key) {
             return Ok(Ok(TaskId([number as u8; 16])));
@@ -62,6 +68,10 @@ impl SnapshotPorts for Tasks {
 
     async fn admit(&self, _: &SnapshotOrder, _: &VolumeSnapshotSettings, _: u64) -> Result<(), ApiError> {
         Ok(())
+    }
+
+    async fn price(&self, _: cpi::ids::MemberId, _: &str, _: u64, _: &VolumeSnapshotSettings) -> SnapshotPrice {
+        SnapshotPrice::default()
     }
 
     async fn keep(&self, _: &SnapshotOrder, _: &str, _: u64, _: Box<dyn Read + Send>) -> Result<(), Reason> {

@@ -21,6 +21,7 @@ const COLUMNS: &[Column] = &[
     column("LIMIT", "limit", Kind::Text),
     column("CURRENCY", "currency", Kind::Text),
     column("STATE", "state", Kind::Text),
+    column("TIME ZONE", "time_zone", Kind::Text),
 ];
 
 /// Selects one of a project's budgets.

@@ -60,6 +60,7 @@ const CSV: &[Field] = &[
     ("unit", |it| it.pricing.map(|pricing| pricing.unit.name().to_owned()).unwrap_or_default()),
     ("unit_price", unit_price),
     ("credit", credit),
+    ("is_average_price", is_average_price),
 ];
 
 pub(super) fn product(charge: &DetailedCharge) -> String {
@@ -74,6 +75,10 @@ pub(super) fn quantity(pricing: Pricing) -> String {
 
 pub(super) fn unit_price(charge: &DetailedCharge) -> String {
     millionths(charge.pricing.and_then(|pricing| pricing.unit_price_micro))
+}
+
+pub(super) fn is_average_price(charge: &DetailedCharge) -> String {
+    charge.pricing.map(|pricing| pricing.is_average.to_string()).unwrap_or_default()
 }
 
 pub(super) fn credit(charge: &DetailedCharge) -> String {

@@ -3,7 +3,8 @@
 //! Standard columns hold only ASCII, which the validator requires; free text is in the `x_` columns.
 
 use super::charges::{
-    Field, amount, credit, discount, free_time, measure, millionths, of_run, optional, product, quantity, unit_price,
+    Field, amount, credit, discount, free_time, is_average_price, measure, millionths, of_run, optional, product,
+    quantity, unit_price,
 };
 use crate::spreadsheet::text;
 use consensus_billing::money::decimal;
@@ -65,6 +66,7 @@ pub(super) const FIELDS: &[Field] = &[
     ("x_Product", product),
     ("x_UnitPrice", unit_price),
     ("x_Credit", credit),
+    ("x_IsAveragePrice", is_average_price),
 ];
 
 fn product_of(charge: &DetailedCharge) -> Product {

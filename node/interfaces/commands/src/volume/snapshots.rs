@@ -6,8 +6,11 @@ use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column};
 use crate::{Context, Reply, confirm};
 use clap::{ArgGroup, Args, Subcommand};
-use cpi::units::DurationText;
-use node_api::volume_snapshots::{VolumeActivity, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView};
+use cpi::units::{ByteSize, DurationText};
+use node_api::spending::{CostEstimate, costs_in_words};
+use node_api::volume_snapshots::{
+    SnapshotPrice, VolumeActivity, VolumeMove, VolumeSnapshotSettings, VolumeSnapshotsView,
+};
 use reqwest::Method;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -78,6 +81,9 @@ pub struct SnapshotArgs {
     /// Return at once. The snapshot continues in any case.
     #[arg(short, long)]
     detach: bool,
+    /// Only show what the snapshot or the schedule would cost.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Arguments of `volume move`.
@@ -142,22 +148,71 @@ async fn read(context: &Context, name: &str) -> Result<Reply<VolumeSnapshotsView
 }
 
 async fn snapshot(context: &Context, arguments: SnapshotArgs) -> Result<(), CliError> {
-    let SnapshotArgs { name, every, keep, copies, residency, classification, image, detach } = arguments;
+    let SnapshotArgs { name, every, keep, copies, residency, classification, image, detach, dry_run } = arguments;
     let client = context.client()?;
 
     let residency = residency.map(|areas| areas.iter().map(|area| area.to_uppercase()).collect());
     let change = VolumeSnapshotSettings { every_s: every, keep, copies, residency, classification, image };
-    if change != VolumeSnapshotSettings::default() {
-        client.call(Method::PATCH, &format!("{}/snapshot-settings", path(&name)), Extra::json(&change)).await?;
+    let takes_one = every.is_none() && keep.is_none();
+    if dry_run {
+        let change = VolumeSnapshotSettings { every_s: if takes_one { Some(0) } else { every }, ..change };
+        return preview(context, &name, &change).await;
     }
 
-    if every.is_none() && keep.is_none() {
+    if change != VolumeSnapshotSettings::default() {
+        let route = format!("{}/snapshot-settings", path(&name));
+        let changed: Reply<VolumeSnapshotsView> = client.call_as(Method::PATCH, &route, Extra::json(&change)).await?;
+        if let Some(price) = &changed.price {
+            context.output.say(price_text(price));
+        }
+    }
+
+    if takes_one {
         client.call(Method::POST, &format!("{}/snapshots", path(&name)), Extra::default()).await?;
         if !detach {
             follow(context, &name, VolumeActivity::Snapshot).await?;
         }
     }
     list(context, &read(context, &name).await?)
+}
+
+async fn preview(context: &Context, name: &str, change: &VolumeSnapshotSettings) -> Result<(), CliError> {
+    let output = &context.output;
+    let route = format!("{}/snapshots:estimate", path(name));
+    let price: Reply<SnapshotPrice> = context.client()?.post_as(&route, change).await?;
+
+    if matches!(output.format, Format::Json | Format::Yaml) {
+        output.one(&price.json, &[], "kept")?;
+    }
+    output.say(price_text(&price));
+    output.say("nothing was changed");
+    Ok(())
+}
+
+/// What is paid once, and on lines of their own what recurs.
+fn price_text(price: &SnapshotPrice) -> String {
+    let size = ByteSize(price.size_bytes);
+    let mut lines = Vec::new();
+
+    if !price.first_egress.is_empty() {
+        lines.push(format!("cost: up to {} for the egress of the first snapshot", costs_in_words(&price.first_egress)));
+    }
+    if !price.rent.is_empty() {
+        let rents: Vec<String> = price.rent.iter().map(CostEstimate::in_words).collect();
+        let kept = if price.kept == 1 { "one snapshot".to_owned() } else { format!("{} snapshots", price.kept) };
+        lines.push(format!("recurring cost: up to {} of rent for {kept} of {size}", rents.join(", or ")));
+    }
+    if !price.later_egress.is_empty() {
+        let most = costs_in_words(&price.later_egress);
+        lines.push(format!("recurring cost: egress for what changes between snapshots; {most} if all {size} do"));
+    }
+
+    if !price.priced {
+        lines.push("cost: a region named no price, so there may be further charges".to_owned());
+    } else if lines.is_empty() {
+        lines.push("cost: no charge".to_owned());
+    }
+    lines.join("\n")
 }
 
 async fn relocate(context: &Context, name: &str, request: VolumeMove, waiting: Waiting) -> Result<(), CliError> {
@@ -232,4 +287,22 @@ fn list(context: &Context, view: &Reply<VolumeSnapshotsView>) -> Result<(), CliE
         output.warn_always(&format!("the last snapshot or move failed: {problem}"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_price_of_a_schedule_names_what_recurs_separately() {
+        let free = SnapshotPrice { size_bytes: 1 << 30, kept: 7, priced: true, ..SnapshotPrice::default() };
+        assert_eq!(price_text(&free), "cost: no charge");
+
+        let first_egress = vec![CostEstimate::total("CNY", 800_000)];
+        let rent = vec![CostEstimate::hourly("CNY", 10_000)];
+        let text = price_text(&SnapshotPrice { first_egress, rent, ..free });
+
+        assert!(text.starts_with("cost: up to 0.80 CNY in total for the egress of the first snapshot\n"), "{text}");
+        assert!(text.contains("recurring cost: up to 0.24 CNY a day of rent for 7 snapshots"), "{text}");
+    }
 }

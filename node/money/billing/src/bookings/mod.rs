@@ -56,6 +56,15 @@ pub(crate) fn is_booking(records: &Records, id: TaskId) -> Result<bool, StoreErr
     Ok(SOLD.contains(records, &id)? || BOUGHT.contains(records, &id)?)
 }
 
+/// Whether the booking `id` is charged `price_hour_micro` as the mean of several rates. Blocking.
+pub(crate) fn is_average_price(records: &Records, id: TaskId, price_hour_micro: u64) -> Result<bool, StoreError> {
+    let sold = SOLD.get(records, &id)?.and_then(|sold| sold.booking);
+    let bought = BOUGHT.get(records, &id)?.and_then(|bought| bought.booking);
+
+    let mut periods = sold.iter().chain(&bought).flat_map(|booking| &booking.periods);
+    Ok(periods.any(|period| period.is_average && period.price_hour_micro == price_hour_micro))
+}
+
 /// Reads the stored bookings. Apply the result to the negotiator before it handles any ask.
 ///
 /// # Errors

@@ -13,7 +13,7 @@ use consensus_billing::period::Period;
 use consensus_billing::rental::kind_of;
 use consensus_billing::run::{Purchase, Run};
 use consensus_billing::store::{self, Key};
-use consensus_core::negotiation::{EventKind, RunTime};
+use consensus_core::negotiation::EventKind;
 use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
 use node_api::access::Permission;
@@ -88,7 +88,7 @@ impl Accounts {
         let frozen_at = since_start.iter().find(|event| event.kind == EventKind::Frozen).map(|event| event.at);
 
         let stopped_by = task.custody.cancel.as_ref().map(|cancel| {
-            let time = RunTime::read(&task.record.need, &task.record.document);
+            let time = self.store.tasks.admission(&task).needs.run_time(&task.record.need);
             Timestamp(cancel.at.0.saturating_add(time.stop_ms)).min(now())
         });
         frozen_at.into_iter().chain(stopped_by).min()
@@ -142,6 +142,7 @@ impl Accounts {
         let end = skipped.saturating_add(page.limit);
         Ok(SpendingView {
             month: month.to_string(),
+            budget_time_zone: self.calendar.0.iana_name().map(str::to_owned),
             next_page_token: (end < items.len()).then(|| page.token(end.to_string().as_bytes())),
             total: items.len() as u64,
             totals,
@@ -193,7 +194,7 @@ impl Accounts {
 
         let labels = labels::stored(&self.store, id).map_err(internal)?;
         let name = labels.as_ref().and_then(|labels| labels.name.clone());
-        let group = is_task.then(|| tasks.task_group(id, name.as_deref().unwrap_or_default())).flatten();
+        let group = is_task.then(|| tasks.task_group(id)).flatten();
         let (kind, name, id) = match group {
             Some(TaskGroup::Array(array)) => ("array", name, Some(array)),
             Some(TaskGroup::Service(service)) => ("service", Some(service), None),

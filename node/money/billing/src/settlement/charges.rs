@@ -229,6 +229,7 @@ impl Settlements {
             unit: part.unit,
             quantity_nano: saturate(part.quantity_nano),
             unit_price_micro: part.price().map(saturate),
+            is_average: part.is_average(),
             credit_micro: saturate(part.credit_micro),
         });
         row

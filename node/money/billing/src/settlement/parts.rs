@@ -1,6 +1,7 @@
 //! Divides a run's charge in one month into its time and its egress, each with a quantity, a price, a discount and a
 //! credit. Invoices and exports are both made from these parts, so they agree.
 
+use crate::bookings::is_average_price;
 use crate::discounts::{Discount, History};
 use crate::products::{SoldAs, uncorrected_micro};
 use crate::service::internal;
@@ -26,6 +27,8 @@ pub(super) struct ChargeFacts {
     pub egress: EgressCharge,
     /// Its amount before any correction.
     pub uncorrected_micro: Option<i128>,
+    /// Whether the price in its terms is already the mean of several rates, as that of a booking may be.
+    pub has_average_terms: bool,
 }
 
 /// A charge for one product.
@@ -53,8 +56,13 @@ pub(super) fn average_price(micro: i128, quantity_nano: i128, discount: Discount
 impl ChargeFacts {
     /// Blocking.
     pub fn read(store: &NodeStore, key: Key, run: &Run, receipt: &Receipt, charge: &Charge) -> Result<Self, ApiError> {
+        let sold_as = SoldAs::of_receipt(&store.records, receipt).map_err(internal)?;
+        let has_average_terms = sold_as.product == Product::Booking
+            && is_average_price(&store.records, receipt.run.task, receipt.terms.price_hour_micro).map_err(internal)?;
+
         Ok(Self {
-            sold_as: SoldAs::of_receipt(&store.records, receipt).map_err(internal)?,
+            sold_as,
+            has_average_terms,
             egress: egress_charge(store, key, run, charge.period).map_err(internal)?,
             uncorrected_micro: uncorrected_micro(&store.records, receipt, charge.period).map_err(internal)?,
         })
@@ -103,7 +111,7 @@ impl ChargeFacts {
         // The totals at both ends of the month are rounded up to a millionth.
         let hourly = i128::from(receipt.terms.price_hour_micro);
         let is_flat = billed_ms > 0 && (hourly.saturating_mul(billed_ms) / HOUR_MS - amount_micro).abs() <= 1;
-        let listed = discount.undo(hourly.saturating_mul(unit_size)).filter(|_| is_flat);
+        let listed = discount.undo(hourly.saturating_mul(unit_size)).filter(|_| is_flat && !self.has_average_terms);
 
         Part {
             product,
@@ -142,6 +150,11 @@ impl Part {
         let average = || average_price(self.amount_micro + self.credit_micro, self.quantity_nano, self.discount);
         self.unit_price_micro.or_else(average)
     }
+
+    /// Whether [`Self::price`] is an average.
+    pub fn is_average(&self) -> bool {
+        self.unit_price_micro.is_none() && self.price().is_some()
+    }
 }
 
 #[cfg(test)]
@@ -175,6 +188,18 @@ mod tests {
 
         let booked = receipt("h800", 8000, 0, (0, HOUR));
         assert_eq!(figures(sold_as(Product::BookedRun, 0), &booked), [(Product::BookedRun, 0, None, 0, 0)]);
+    }
+
+    #[test]
+    fn the_mean_price_of_a_booking_is_an_average() {
+        let booking = receipt("h800", 8000, 160_000_000, (0, 2 * HOUR));
+        let charge = booking.charges().last().unwrap();
+
+        for has_average_terms in [false, true] {
+            let facts = ChargeFacts { has_average_terms, ..sold_as(Product::Booking, 0) };
+            let part = facts.parts(&booking, &charge, &History::default())[0];
+            assert_eq!((part.price(), part.is_average()), (Some(20_000_000), has_average_terms));
+        }
     }
 
     #[test]

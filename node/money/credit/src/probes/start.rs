@@ -242,7 +242,7 @@ impl Credit {
         }
         let spec: TaskSpec = serde_json::from_value(document).map_err(internal)?;
         let owner = Owner { user: &self.parts.probes.user, project: &self.parts.probes.project }.to_string();
-        let task = self.parts.tasks.submit_pinned(&owner, spec, pin.clone()).await?;
+        let task = self.parts.tasks.submit_probe(&owner, spec.into(), pin.clone()).await?;
 
         let view = ProbeView {
             id: task.to_string(),

@@ -26,6 +26,8 @@ pub enum Check {
     Residency,
     /// No hard limit is exceeded by more than the stated bound, and no rent exceeds its price times its time.
     Limits,
+    /// No task is charged more than its quote, beyond the stated bound.
+    Quotes,
     /// A network event neither freezes a run nor makes it begin again.
     Continuity,
     /// A session or a service's request goes on, or ends promptly with an error. The next one works.

@@ -76,6 +76,9 @@ pub struct MixOptions {
     /// Let a project overspend on purpose. The run then passes only if the check of limits, and no other, fails.
     #[arg(long, requires = "mix", conflicts_with = "plant_leak")]
     plant_overspending: bool,
+    /// Let a task exceed its quote on purpose. The run then passes only if the check of quotes, and no other, fails.
+    #[arg(long, requires = "mix", conflicts_with_all = ["plant_leak", "plant_overspending"])]
+    plant_overcharge: bool,
     /// Seconds for which a check may fail before that is a violation.
     #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u64).range(10..=3600))]
     settle: u64,
@@ -142,6 +145,7 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
 
         world.plants_leak = options.plant_leak;
         world.plants_overspending = options.plant_overspending;
+        world.plants_overcharge = options.plant_overcharge;
         if let Err(error) = run_events(&mut world, &mut events, &mut findings) {
             findings.add(Check::Recovery, &world.regions[0].name, &error);
         }
@@ -153,6 +157,9 @@ fn run_blocking(soak: &e2e::soak::Options, options: &MixOptions) -> anyhow::Resu
     let passed = findings.write(&soak.folder)?;
     if options.plant_overspending {
         return Ok(findings.has_only(Check::Limits));
+    }
+    if options.plant_overcharge {
+        return Ok(findings.has_only(Check::Quotes));
     }
     Ok(if options.plant_leak { findings.has_only(Check::Residency) } else { passed })
 }
@@ -176,18 +183,28 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
     checks::settle(world, findings);
 
     while let Some(event) = events.pop_front() {
+        let mut trial = checks::quotes::announce(world, event, findings);
         objects::delete_some(world, findings);
         objects::act(world, findings);
         // These events move no data that a restriction could apply to.
         let record =
             if event.is_network() || event.is_custody() { None } else { checks::residency::create(world, findings) };
+        if let Some(trial) = &mut trial {
+            checks::quotes::submit(world, trial, findings);
+        }
         let capped = checks::limits::create(world, event, findings);
         machines::act(world, findings);
+        if trial.is_some() {
+            checks::quotes::raise_prices(world, findings);
+        }
 
         let began = Instant::now();
         events::inject(world, event, findings)?;
         let disturbed = began.elapsed();
 
+        if let Some(trial) = &mut trial {
+            checks::quotes::relieve(world, trial, findings);
+        }
         checks::settle(world, findings);
         findings.memory.sample(world)?;
         if let Some(capped) = capped {
@@ -195,6 +212,13 @@ fn run_events(world: &mut World, events: &mut VecDeque<Event>, findings: &mut Fi
         }
         if let Some(record) = record {
             checks::residency::check(world, &record, findings);
+        }
+        if let Some(trial) = &trial {
+            checks::quotes::finish(world, trial, disturbed, findings);
+        }
+        // While the clocks skip days, no node runs that could stop a task.
+        if !event.shifts_clocks() {
+            checks::quotes::check(world, findings);
         }
     }
 

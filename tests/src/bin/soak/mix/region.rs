@@ -27,6 +27,9 @@ const CLOUD_SIZE: &str = "cpu_milli = 64000, memory_bytes = 536870912";
 /// The hypervisor's servers have too little memory for a task of the rack, and too few cores for any other.
 const HYPERVISOR_CORES: u64 = 16;
 const HYPERVISOR_MEMORY_BYTES: u64 = 256 << 20;
+const SELLER_CORE_PRICE: u32 = 1;
+/// In the other regions, so that a run of seconds costs more than a minor unit, and can reach its quote.
+const OTHER_CORE_PRICE: u32 = 100;
 const REST_PLUGIN: &str = "causeway-adapter-rest";
 const CLOUD_EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/elastic");
 /// The project of what a restored region finds without an owner.
@@ -186,6 +189,8 @@ pub struct Region {
     pub user: String,
     /// Where all its machines are. Without one, they are on the loopback interface that all regions share.
     pub site: Option<Site>,
+    /// The usual price of a core for an hour.
+    core_price: u32,
     shell: Rc<Shell>,
 }
 
@@ -205,6 +210,7 @@ impl Region {
             project: String::new(),
             user: String::new(),
             site,
+            core_price: SELLER_CORE_PRICE,
             shell,
         })
     }
@@ -315,6 +321,7 @@ impl Region {
     /// Starts the node after `setup`. Only workers run tasks, and only the seller has platforms and an engine.
     pub fn start(&mut self, is_seller: bool, has_cloud: bool) -> anyhow::Result<()> {
         let has_cloud = has_cloud && is_seller;
+        self.core_price = if is_seller { SELLER_CORE_PRICE } else { OTHER_CORE_PRICE };
 
         // With the default, a charge would show only after five minutes.
         let settings = format!(
@@ -350,7 +357,7 @@ impl Region {
 
         if has_cloud {
             self.shell.eventually(|| self.operate("pool elastic burst --from cloud --max 3 --idle 10s"))?;
-            self.set_prices("burst")?;
+            self.set_tariff("burst", 1, "")?;
         }
         self.add_project()
     }
@@ -437,7 +444,7 @@ impl Region {
             self.add_worker(&rack, RACK_SIZE)?;
         }
 
-        self.set_prices(&rack)?;
+        self.set_tariff(&rack, 1, "")?;
         self.rack = rack;
         Ok(())
     }
@@ -448,10 +455,18 @@ impl Region {
         self.operate("pool change spare --spot-discount 50 --spot-notice 5s").map(drop)
     }
 
-    fn set_prices(&self, pool: &str) -> anyhow::Result<()> {
+    /// The lines of a tariff with `factor` times the usual prices of a run.
+    pub fn prices(&self, factor: u32) -> String {
+        let core = self.core_price * factor;
+        format!("cpu_core_hour = {core}\nmemory_gib_hour = {}.{}\nchip_hour = 0\n", core / 10, core % 10)
+    }
+
+    /// Replaces the tariff of `pool` by one with `factor` times the usual prices. `more` continues its table of prices.
+    pub fn set_tariff(&self, pool: &str, factor: u32, more: &str) -> anyhow::Result<()> {
         let tariff = format!(
             "name = '{pool}'\npool = '{pool}'\ncurrency = 'CNY'\nfirst_day = 2020-01-01\n\
-             [price]\ncpu_core_hour = 1\nmemory_gib_hour = 0.1\nchip_hour = 0\nstorage_tb_month = 100000\n"
+             [price]\n{}storage_tb_month = 100000\n{more}",
+            self.prices(factor)
         );
         std::fs::write(self.shell.folder.join("tariff.toml"), tariff)?;
         self.operate("tariff set tariff.toml").map(drop)

@@ -1,5 +1,6 @@
 //! The federation under test, and what it has acknowledged to its users.
 
+use super::checks::quotes::Ceilings;
 use super::machines::Rentals;
 use super::network::{Addressing, Network};
 use super::objects::Object;
@@ -51,6 +52,9 @@ pub struct World {
     pub plants_leak: bool,
     /// Whether a project gets a higher budget than the check of limits, which must then fail, assumes.
     pub plants_overspending: bool,
+    /// Whether a task gets a higher quote than the check of quotes, which must then fail, assumes.
+    pub plants_overcharge: bool,
+    pub ceilings: Ceilings,
     pub objects: Vec<Object>,
     pub rentals: Rentals,
     /// Each dataset version that was ever acknowledged, as `PROJECT/NAME@VERSION`.
@@ -78,6 +82,8 @@ impl World {
             may_book: true,
             plants_leak: false,
             plants_overspending: false,
+            plants_overcharge: false,
+            ceilings: Ceilings::default(),
             objects: Vec::new(),
             rentals: Rentals::new(seed),
             versions: BTreeSet::new(),
@@ -116,6 +122,22 @@ impl World {
         region.add_rack(self.rack_size(at))?;
         if at == self.seller && !self.is_small {
             region.add_spot_pool()?;
+        }
+
+        // A task that is quoted while a new pool is still listed as free would wait for a raise. A region that is cut
+        // off may not learn the price.
+        for other in &self.regions {
+            let _ = self.shell.eventually(|| {
+                let pools = other.list(None, "pools", &[]).unwrap_or_default();
+                let is_new = |pool: &&serde_json::Value| {
+                    pool["region"] == region.name && (pool["name"] == region.rack || pool["name"] == "spare")
+                };
+                anyhow::ensure!(
+                    pools.iter().filter(is_new).all(|pool| pool["cpu_core_hour_micro"] != 0),
+                    "no price yet"
+                );
+                Ok(())
+            });
         }
 
         self.regions.insert(at, region);

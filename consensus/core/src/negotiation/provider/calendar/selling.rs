@@ -109,18 +109,22 @@ impl Provider {
         self.check_booked_quota(buyer, &booked, from.0.saturating_sub(now.wall.0))?;
         // A tariff's price is the mean over its periods, so that a booking costs what runs would.
         let (mut at, mut sum) = (from, 0_u128);
+        let mut first_rate = None;
+        let mut is_average = false;
         while at < until {
             let change = self.schedule_of(&pool.name).map_or(until, |schedule| schedule.rate_at(at).1);
             let ms = change.0.saturating_sub(at.0).max(60_000).min(until.0 - at.0);
             let rate = self.scheduled_price(pool, class, buyer, &size, (at, ms));
-            sum += u128::from(rate.unwrap_or_else(|| pool.price.hour_micro(&size))) * u128::from(ms);
+            let rate = rate.unwrap_or_else(|| pool.price.hour_micro(&size));
+            is_average |= *first_rate.get_or_insert(rate) != rate;
+            sum += u128::from(rate) * u128::from(ms);
             at.0 += ms;
         }
 
         if sum == 0 && buyer != self.me && !self.booking_terms(&pool.name).allow_unpriced {
             return refuse(format!("pool {} has no price, so other regions cannot book it", pool.name));
         }
-        Ok(BookedPeriod { from, until, price_hour_micro: sum.div_ceil(duration_ms.into()) as u64 })
+        Ok(BookedPeriod { from, until, price_hour_micro: sum.div_ceil(duration_ms.into()) as u64, is_average })
     }
 
     fn booking(

@@ -17,8 +17,8 @@ use std::time::Duration;
 /// What the budget leaves for the task.
 const PAID_FOR: Duration = Duration::from_secs(30);
 /// Budgets are checked once a second. The rest is for a busy machine.
-const LAG: Duration = Duration::from_secs(10);
-/// The price of the task's half core and half GiB in a rack, in millionths.
+pub(super) const LAG: Duration = Duration::from_secs(10);
+/// The price of the task's half core and half GiB in the seller's rack, in millionths.
 const HOUR_MICRO: u64 = 550_000;
 /// The booking begins after the other objects' bookings and tasks have ended.
 const BOOKED_IN: jiff::SignedDuration = jiff::SignedDuration::from_hours(20 * 24);
@@ -36,7 +36,7 @@ fn price_of(time: Duration) -> u64 {
 }
 
 /// The events after which the project, its budget and its booking must still exist, on the same clock.
-fn keeps_limits(event: Event) -> bool {
+pub(super) fn keeps_limits(event: Event) -> bool {
     use Event::*;
     matches!(event, Restart | Kill | Pause | Partition | KeyRotation | Takeover | Switch | Drain | Reboot | PowerCut)
 }

@@ -7,6 +7,7 @@ mod emptiness;
 pub mod limits;
 pub mod machines;
 mod ownership;
+pub mod quotes;
 pub mod residency;
 
 use self::contents::{Status, Waiting};

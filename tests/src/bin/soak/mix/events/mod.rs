@@ -119,7 +119,7 @@ impl Event {
         if self.is_network() { NETWORK_ROUNDS } else { 1 }
     }
 
-    fn shifts_clocks(self) -> bool {
+    pub fn shifts_clocks(self) -> bool {
         matches!(self, Self::DaysLater | Self::MonthsLater)
     }
 
