@@ -236,7 +236,7 @@ impl Datasets {
             }
             copy.readers.push(reader);
         }
-        if Self::accept_egress(&mut copy, &grant) || is_new_reader {
+        if self.accept_egress(&mut copy, &grant) || is_new_reader {
             COPIES.store(self.records(), &(home, id), &copy).await.map_err(failed)?;
         }
         self.watch_egress((home, id), &copy);

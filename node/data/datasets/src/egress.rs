@@ -166,7 +166,7 @@ impl Datasets {
     }
 
     /// Begins to meter `copy` if `grant` accepts its quote. Returns whether that has changed the copy.
-    pub(crate) fn accept_egress(copy: &mut StoredCopy, grant: &Grant) -> bool {
+    pub(crate) fn accept_egress(&self, copy: &mut StoredCopy, grant: &Grant) -> bool {
         let Some(period) = &mut copy.egress else { return false };
 
         // A home of release 0.4.0 buys the first quote, and does not name it.

@@ -79,7 +79,7 @@ impl Datasets {
         // An older release grants access only to a whole copy, and charges for any other until it is deleted.
         let mut found = Vec::new();
         for (_, version) in entries {
-            let grant = Grant { id: version.id, reader: member, egress: None, egress: Some(0) };
+            let grant = Grant { id: version.id, reader: member, egress: None };
             let is_whole = self.parts.mesh.call(GRANT, member, &grant).await.map_err(unreachable)?;
             if !is_whole
                 && version.stored_in.contains(&member)
