@@ -233,10 +233,15 @@ impl Unfinished {
         let last = steps.iter().find(|step| step.name == name).map(|step| step.outline().last);
         let has_successor = steps.iter().any(|step| step.name.follows(&name) && step.outline().last >= self.changed);
 
+        // A program that keeps one step may delete it before the next one appears under its final name.
+        let is_later = |entry: &Entry| !entry.is_log && entry.changed > self.changed && !is_temporary(&entry.path);
+        let is_making_room = !self.has_predecessor && !listing.entries.iter().any(is_later);
+
         match last {
             Some(last) if last != self.changed => Fate::Changed,
             _ if has_successor => Fate::Succeeded,
             Some(_) if !self.is_abandoned(listing) => Fate::Unchanged,
+            None if is_making_room => Fate::Unchanged,
             _ => Fate::Changed,
         }
     }
