@@ -21,8 +21,8 @@ use cpi::task::{Resources, TaskDocument};
 
 /// How long a task with `start: best` and no deadline may wait.
 const BEST_START_MS: u64 = 24 * HOUR_MS;
-/// The logs that are quoted for a run without files to return, if its time is free. Otherwise the margin on its time
-/// pays for them.
+/// The most logs and streams that are quoted for a run whose time is free. Otherwise the margin on its time pays for
+/// them.
 const LOG_BYTES: u64 = 64 << 20;
 
 impl Negotiator {
@@ -196,7 +196,12 @@ impl<'a> QuotedClass<'a> {
         terms.charges_checkpoints = self.rates.iter().any(|rate| rate.charges_checkpoints);
 
         let log_bytes = if hour_micro == 0 { self.quantity.storage_bytes.min(LOG_BYTES) } else { 0 };
-        TaskPrice::egress_micro(task, &terms).max(terms.egress_micro(log_bytes))
+        let logs_micro = terms.egress_micro(log_bytes);
+        let files_micro = TaskPrice::egress_micro(task, &terms);
+
+        // The amount for the files is reserved in full, so without a margin the first `exec` would stop the run.
+        let margin_micro = logs_micro.min(files_micro / 5);
+        files_micro.saturating_add(margin_micro).max(logs_micro)
     }
 }
 
