@@ -51,7 +51,17 @@ causeway exec limited -- head -c 12M /dev/zero > /dev/null || true
 eventually prints 'is used up' causeway task status limited
 
 # Results that the quote does not cover wait at the provider until it is raised.
-causeway run --name noisy --in r1 --storage 16MiB --no-workdir --detach -- sh -c 'yes "$(printf %0999d 0)" | head -c 1M'
+# The estimate would include these logs, so the task is submitted as one that was quoted as free.
+cat > noisy.json <<'END'
+{
+  "name": "noisy",
+  "command": ["sh", "-c", "yes $(printf %0999d 0) | head -c 1M"],
+  "resources": { "storage": "16Mi" },
+  "placement": { "regions": ["r1"] }
+}
+END
+curl -fsS --noproxy '*' -H "Authorization: Bearer $(cat "$NODE0/api.key")" -H 'Content-Type: application/json' \
+  --data-binary @noisy.json "${URL%/}/v1/tasks?up_to=CNY:0"
 eventually prints 'causeway task raise' causeway task status noisy
 causeway task raise noisy --to 5CNY
 causeway task wait noisy
