@@ -18,7 +18,15 @@ import sys
 import tempfile
 from pathlib import Path
 
-FILES = ["uv.lock", "poetry.lock", "environment.yml", "environment.yaml", "requirements.txt", "setup.py", "pyproject.toml"]
+FILES = [
+    "uv.lock",
+    "poetry.lock",
+    "environment.yml",
+    "environment.yaml",
+    "requirements.txt",
+    "setup.py",
+    "pyproject.toml",
+]
 MARKER = "installed: "
 # Prints the Python version, and a line for each package and entry point. Installers bring themselves.
 LIST = f"""
@@ -83,7 +91,9 @@ def by_hand(checkout: Path, file: str, extras: list[str], python: str) -> set[st
 
 def differences(checkout: Path, options: list[str]) -> list[str]:
     choice = checkout / ".causeway-compare"
-    words = choice.read_text().split() if choice.is_file() else [name for name in FILES if (checkout / name).is_file()][:1]
+    words = (
+        choice.read_text().split() if choice.is_file() else [name for name in FILES if (checkout / name).is_file()][:1]
+    )
     if not words:
         raise Failure("it has none of " + ", ".join(FILES))
 

@@ -34,8 +34,10 @@ def set_up():
 
 def main():
     if platform.machine() != SETTINGS["architecture"]:
-        say("warning: this pool is listed as %s, but is %s; its operator can set that with `pool change --architecture`"
-            % (SETTINGS["architecture"], platform.machine()))
+        say(
+            "warning: this pool is listed as %s, but is %s; its operator can set that with `pool change --architecture`"
+            % (SETTINGS["architecture"], platform.machine())
+        )
 
     project = Project()
     tool = install.choose_tool()

@@ -96,8 +96,10 @@ def needed_cuda():
 
     needed = max(map(int, majors), default=None)
     if needed and SETTINGS["cuda"] and needed > SETTINGS["cuda"]:
-        say("warning: these packages need a driver for CUDA %d, which the task's pools may lack; if so, "
-            "choose builds for CUDA %d" % (needed, SETTINGS["cuda"]))
+        say(
+            "warning: these packages need a driver for CUDA %d, which the task's pools may lack; if so, "
+            "choose builds for CUDA %d" % (needed, SETTINGS["cuda"])
+        )
     return needed
 
 

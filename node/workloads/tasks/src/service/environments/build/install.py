@@ -137,8 +137,10 @@ def uv_sync(uv, with_project):
     if after != before:
         changes = ["-%s==%s" % package for package in sorted(before - after)]
         changes += ["+%s==%s" % package for package in sorted(after - before)]
-        say("warning: uv.lock is out of date, or the index lacks its versions, so uv changed it for this build (%s); "
-            "run `uv lock`" % " ".join(changes))
+        say(
+            "warning: uv.lock is out of date, or the index lacks its versions, so uv changed it for this build (%s); "
+            "run `uv lock`" % " ".join(changes)
+        )
 
 
 def poetry_install(uv, with_project):
@@ -172,8 +174,10 @@ def install_project(installer, uv, project):
     except InstallError:
         if project.has_workdir:
             raise
-        say("warning: the project's code may not have been sent, so only its dependencies are installed; "
-            "to install it too, make its folder the `workdir`")
+        say(
+            "warning: the project's code may not have been sent, so only its dependencies are installed; "
+            "to install it too, make its folder the `workdir`"
+        )
         installer(uv, False)
         project.is_installed = False
 
