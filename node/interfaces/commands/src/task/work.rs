@@ -138,8 +138,9 @@ impl WorkArgs {
         Ok(())
     }
 
-    /// Applies the flags' `fields` to a document's. Variables, secrets, inputs and volumes are added, and replace those
-    /// of the same name or path. The document's local paths are relative to `file`, which may be empty.
+    /// Applies the flags' `fields` to a document's. Variables, secrets, inputs, volumes and an environment's lists are
+    /// added, and replace those of the same name or path. The document's local paths are relative to `file`, which may
+    /// be empty.
     pub(crate) fn apply_fields(&self, document: &mut Value, mut fields: Value, file: &str) -> Result<(), CliError> {
         let is_elsewhere = Path::new(file).parent().is_some_and(|folder| !folder.as_os_str().is_empty());
         expand_lists(&mut fields, is_elsewhere)?;
@@ -233,10 +234,13 @@ fn merge(document: &mut Value, fields: Value) {
     let (Value::Object(document), Value::Object(fields)) = (document, fields) else { return };
     for (name, value) in fields {
         match (name.as_str(), document.get_mut(&name), value) {
-            ("resources" | "placement" | "env" | "environment", Some(Value::Object(old)), Value::Object(new)) => {
-                old.extend(new)
-            }
-            ("secrets" | "inputs" | "volumes", Some(Value::Array(old)), Value::Array(new)) => {
+            ("resources" | "placement" | "env", Some(Value::Object(old)), Value::Object(new)) => old.extend(new),
+            ("environment", Some(old), new) if old.is_object() && new.is_object() => merge(old, new),
+            (
+                "secrets" | "inputs" | "volumes" | "extras" | "groups" | "packages",
+                Some(Value::Array(old)),
+                Value::Array(new),
+            ) => {
                 old.retain(|entry| !new.iter().any(|other| replaces(other, entry)));
                 old.extend(new);
             }
