@@ -25,6 +25,16 @@ impl Quote {
         Self { totals, is_priced: !prices.is_empty() }
     }
 
+    /// Lifts each total to that of `other`, where that is higher.
+    pub fn raise_to(&mut self, other: Self) {
+        self.is_priced |= other.is_priced;
+
+        for (currency, micro) in other.totals {
+            let total = self.totals.entry(currency).or_default();
+            *total = micro.max(*total);
+        }
+    }
+
     /// The ceiling in `currency`; `None` while the task has no price.
     pub fn total_micro(&self, currency: &str) -> Option<u64> {
         self.is_priced.then(|| self.totals.get(currency).copied().unwrap_or(0))

@@ -55,8 +55,14 @@ impl TaskService {
 
             // The elements that run again get a new quote.
             if count > 0 {
-                let quote = self.admit_for_estimate(owner.project, &spec).await?.record.quote.unwrap_or_default();
+                let mut quote = self.admit_for_estimate(owner.project, &spec).await?.record.quote.unwrap_or_default();
                 reservation = self.approve(&owner, kind, &spec, &quote, count).await?;
+
+                // An open array's other elements keep what they were promised, which a raise may have lifted.
+                let promised = self.deferred_admission(id)?.and_then(|admission| admission.quote);
+                if let Some(promised) = promised.filter(|_| task.ended_at.is_none()) {
+                    quote.raise_to(promised);
+                }
                 self.requote_deferred(id, quote).await?;
             }
 

@@ -217,11 +217,7 @@ impl TaskService {
             *quote = shown.quote(count);
         } else if let Some(offered) = new.plan.and_then(|plan| self.plans.offered_quote(plan)) {
             // The offer knows what a catalogue may not show.
-            for (currency, micro) in offered.totals {
-                let total = quote.totals.entry(currency).or_default();
-                *total = micro.max(*total);
-            }
-            quote.is_priced = true;
+            quote.raise_to(offered);
         }
 
         let reservation = match new.needs_approval {
