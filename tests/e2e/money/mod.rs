@@ -1,5 +1,6 @@
 //! Prices, budgets, receipts and settlement.
 
+mod admission;
 pub(crate) mod billing;
 mod bookings;
 pub(crate) mod budgets;
