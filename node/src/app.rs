@@ -4,6 +4,17 @@
 //! data folder + lock -> clock -> keys, membership -> records -> signer -> mesh (gate closed) -> registry
 //!   -> features (the first opens the gate) -> HTTP -> node.json                         SIGTERM: the reverse order
 //! ```
+//!
+//! `App` exists only during the start. It has what all features build on, and is passed to each function that
+//! `features` lists. A feature publishes its service by type with `provide`, and a later one takes it with `get`. The
+//! list is thus the order of dependencies, and a wrong order fails the start. HTTP handlers get the same services.
+//!
+//! The mesh needs handlers, and the drivers behind them need the mesh. `LateHandlers` breaks this cycle: the mesh
+//! starts with empty slots, which are filled as the drivers start. Background tasks run under one `Supervisor`, and a
+//! start that fails or is abandoned cancels them.
+//!
+//! `Node` is the result. It keeps what shutdown needs, including the lock of the data folder. `stop` first runs the
+//! `before_stop` hooks, while the API, the mesh and the drivers still work. Runs continue under their supervisors.
 
 mod abandoned_runs;
 mod compat;

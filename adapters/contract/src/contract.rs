@@ -1,7 +1,17 @@
 //! The northbound contract: the interface that every backend offers to the node, whatever its platform.
 //!
+//! An `Adapter` lists its pools with `inventory` and executes runs. `submit` takes a `RunRequest` and returns once the
+//! intent is on disk and the run is starting. The node then extends the run's lease with `renew`, may `cancel` it, and
+//! calls `remove` after its end. Optional methods have defaults, so a backend implements only what its platform
+//! supports.
+//!
+//! A `RunKey` names the run in all these calls. `status` returns its `RunStatus`, which has its `RunState`. `watch`
+//! sends changes as `RunEvent`s, but those may be late, duplicated or reordered, so `status` is authoritative.
+//!
 //! The node persists each run's intent and outcome. A backend must be able to recover all its state from its platform
-//! and Causeway's tags. Every call may be repeated: `submit` with the same [`RunKey`] returns the existing run.
+//! and Causeway's tags, because runs outlive both processes. After a lost response the node cannot know whether a call
+//! took effect, so every call may be repeated: `submit` with the same `RunKey` returns the existing run. An
+//! `AdapterError` states whether the same call may succeed later.
 
 pub use crate::attach::{AttachError, RunStream, Target};
 pub use crate::run_key::RunKey;

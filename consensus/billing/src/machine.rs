@@ -1,4 +1,16 @@
-//! The billing state machine of one node. It authenticates messages, and passes inputs to seller, buyer and settlement.
+//! The sans-IO billing state machine of one node. It authenticates messages, and passes inputs to its roles.
+//!
+//! `Billing` has three roles. The `Seller` meters the runs that this region provides, and repeats each receipt until it
+//! is countersigned. The `Buyer` checks receipts against its own record of each run. `Settlement` closes months with
+//! statements. All three change one `Book`, a write-back cache over the driver's `Store`. It derives ledger entries
+//! from the change of each row, so a repeated input posts nothing twice.
+//!
+//! Apply any number of inputs, such as `observe` and `receive`, then call `commit`. It signs the new receipts and due
+//! statements with the node's `Identity`, posts to the ledger, and returns a `Commit`. The driver must write its
+//! `writes` atomically and durably before the next input, and before it sends the `messages`. Otherwise a partner could
+//! hold a signature that this node forgets in a crash. Messages may be lost, and may be addressed to this node.
+//!
+//! Times are the node's wall clock, because meters outlive the process.
 
 use crate::allocation::{Allocations, Subject};
 use crate::book::Book;

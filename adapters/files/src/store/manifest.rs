@@ -1,5 +1,12 @@
 //! The encoding of a folder's entries. A manifest stays encoded in memory, at about 120 bytes for a small file.
 //!
+//! A `FolderManifest` lists `Entry`s in the order in which they are unpacked, and decodes them as it is iterated. An
+//! entry's `Content` refers to `Chunk`s by digest and holds no file data, so folders can share chunks. Small files
+//! share a pack chunk. `parse` validates untrusted bytes, and `push` leaves the manifest unchanged after an error.
+//!
+//! The folder's tar stream is generated from the manifest and its chunks. A stored folder is named by the digest of
+//! that stream, so the bytes of an entry's tar header must never change.
+//!
 //! ```text
 //! manifest  "\0CWTREE1", entries                    numbers are big-endian
 //! entry     path, mode: u32, mtime: u64, inherited: u8, has writer: u8, writer: u32, kind: u8, and by kind:
@@ -9,8 +16,8 @@
 //! ```
 //!
 //! An entry's attributes are where release 0.4.0 ignores them. The 23 bits above the permissions in `mode` hold
-//! `ATTRIBUTES_BASE + microseconds * 8 + flags`. The last three digits of the nanoseconds are in `writer` if the entry has
-//! no writer, and are lost otherwise.
+//! `ATTRIBUTES_BASE + microseconds * 8 + flags`. The last three digits of the nanoseconds are in `writer` if the entry
+//! has no writer, and are lost otherwise.
 
 use super::entry::BLOCK_BYTES;
 use super::{Content, Entry, decode_chunks, encode_chunks, invalid};

@@ -1,18 +1,22 @@
-//! Tells every region about every other's pools: content-addressed pages, and gossiped differences. Sans-IO.
+//! Distributes each region's pools to all others: content-addressed pages, and gossiped differences. Sans-IO.
 //!
-//! A region's [`Supply`] is its [`Catalogue`] of static facts and the status of each pool. The catalogue and a *baseline*
-//! of the statuses are cut into pages, which a manifest lists by hash.
+//! A region's `Supply` is its `Catalogue` of static facts and the status of each pool. Its `Publisher` cuts the
+//! catalogue and a *baseline* of the statuses into pages, which a manifest lists by hash. Pool names decide where pages
+//! end, so adding a pool leaves the other pages unchanged, and peers need not fetch them again.
 //!
 //! ```text
 //! Publisher                                                Subscriber
-//!   report {manifest's hash, statuses unlike the baseline}  ->      gossip; may be lost
+//!   Report {manifest's hash, statuses unlike the baseline}  ->      gossip; may be lost
 //!                                                           <-  hashes of the pages that it has
 //!   latest report, manifest, the other pages                ->      if the hash is new, or after silence
 //! ```
 //!
-//! A report does not depend on earlier ones. Once the statuses stop changing they become the baseline, so an idle report
-//! has about 50 bytes for any number of pools. Every row and message can carry [extensions](crate::extension). The driver
-//! authenticates the sender of each message.
+//! One `Subscriber` keeps the pages of all other regions, and turns them and the reports into `Update`s for the
+//! negotiator. After each input, drain `poll_update` and `poll_fetch`, then re-arm `poll_timeout`.
+//!
+//! A `Report` does not depend on earlier ones, so the next one replaces a lost one. Once the statuses stop changing
+//! they become the baseline, so an idle report has about 50 bytes for any number of pools. Every row and message can
+//! carry `Extensions`. The driver authenticates the sender of each message.
 
 pub(crate) mod coming;
 mod publisher;

@@ -1,8 +1,17 @@
 //! Tagged fields that follow the unchanged bincode of a released message or row.
 //!
+//! Bincode is positional, so adding a field to a released type would break older peers and stored rows. New facts go
+//! into a tail instead. A `Tag<T>`, listed in `tags`, gives a field its number and type. `Extensions` is a set of
+//! fields, which stay encoded until `get` is called, so a node can store and forward those that it does not know.
+//! `Extended<T>` pairs a released value with its set. It must be the outermost encoded value, because the end of the
+//! input marks an absent tail.
+//!
+//! A tag is critical if a reader that ignored it would act wrongly. An unknown critical field makes the whole value
+//! fail to decode. Callers can replace a field but not remove it, so an older peer's empty set is never taken for a
+//! removal.
+//!
 //! The tail is a count of one byte, then for each field its number, its critical flag and its length-prefixed value, in
-//! ascending order. Without fields there is no tail. A reader keeps the fields that it does not know, and declines the
-//! whole value if one of those is critical. `docs/internals/formats.md` shows how to add one.
+//! ascending order. Without fields there is no tail. `docs/internals/formats.md` shows how to add one.
 
 pub mod tags;
 #[cfg(test)]

@@ -1,4 +1,16 @@
-//! The state machine that combines a node's origin, provider and custodian roles.
+//! The sans-IO state machine that combines a node's origin, provider and custodian roles.
+//!
+//! `Negotiator` owns an `Origin`, which places tasks, a `Provider`, which leases this region's capacity, and a
+//! `CustodyBridge` around the `Custodian`, which replicates tasks. It routes each `Input` to the roles that need it.
+//! Origin and provider negotiate by messages even within one node, so local and remote runs follow the same protocol.
+//!
+//! The roles queue their effects in one `Outbox`. The driver drains it with `poll_output`, in order. An action that
+//! depends on a write names it in `after`, and the driver delays that action until the write is synced. A crash
+//! therefore cannot lose a lease or a promise that a peer relies on.
+//!
+//! One role's progress can unblock another, so every input ends with `settle`. It applies the results of custody, lets
+//! the provider review its capacity, starts rounds for ready tasks, and passes the origin's new steps to the custodian.
+//! Those steps are thus replicated without waiting for another input. `Negotiator` documents the order of calls.
 
 use super::action::Action;
 use super::cause::{Canceller, Cause};

@@ -1,14 +1,20 @@
 //! The identifier registry: a replicated state machine over an ordered byte map.
 //!
 //! It records the members, the identifiers and their owners, the active dictionary release and the federation's policy.
-//! It is deterministic: [`RegistryState::apply`] depends only on the state and the entry, never on a clock, the node's
-//! loaded dictionary, a disk or floating point, and produces the same bytes on every replica. Responses are part of the
-//! replica hash, including the strings in refusals, so rewording one requires a new ring version.
 //!
 //! ```text
-//! signed command -> validation (signature, dictionary) -> Raft -> apply(entry) -> Response, changes -> indexes,
-//! history
+//! signed Command -> validation (signature, dictionary) -> Raft -> apply(Entry) -> Response, changes to the map
 //! ```
+//!
+//! An `Entry` is a body and the leader's timestamp, so every replica applies it with the same time. `RegistryState` has
+//! no fields: `apply` reads and writes a `KvWrite`, which holds the records, their indexes and history, and the
+//! registry-wide `Summary`. The same code thus runs on RocksDB in a node and on a `BTreeMap` in simulations. Queries
+//! use a `RegistryReader`, which is one consistent view. A window of sequence numbers for each signing key detects a
+//! repeated command and returns its first outcome, which makes retries safe.
+//!
+//! `apply` is deterministic. It depends only on the state and the entry, never on a clock, the node's loaded
+//! dictionary, a disk or floating point, and produces the same bytes on every replica. Responses are part of the
+//! replica hash, including the strings in refusals, so rewording one requires a new ring version.
 
 pub mod command;
 mod compat;

@@ -4,8 +4,17 @@
 //! all connected -> stage -> all ready -> run -> any finding: stop all -> all ended or lost -> verdict
 //! ```
 //!
-//! Its orders are levels, not events: after each input, a driver reads them and brings its ranks into line. Inputs may
-//! be repeated. Times are in ms, on a clock that continues across restarts.
+//! A `Coordinator` serves one run. Its driver passes in facts: a `RankReport` about one rank, the platform's
+//! `JobState`, renewals and a cancellation. Failures are collected as findings, and `verdict` names the first cause
+//! among them, because one rank's failure usually makes the others fail too. The `Verdict` is final at `Stage::Over`.
+//!
+//! Its orders are levels, not events. After each input, the driver reads the two barriers (`is_gathered`, `may_start`)
+//! and each rank's `stop_order`, and applies them. An order that did not reach a rank can thus be read again, and
+//! inputs may be repeated. Call `handle_timeout` about once a second while `is_waiting`.
+//!
+//! The driver stores the `Journal` whenever it changes. It has what ranks cannot report again, such as the barriers
+//! that were passed, the order of findings and the lost ranks. After a restart, every rank counts as silent until it
+//! reports. Times are in ms, on a clock that continues across restarts.
 
 mod journal;
 #[cfg(test)]

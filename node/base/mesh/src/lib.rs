@@ -5,8 +5,17 @@
 //!                    \--> swarm task: dial, close, gossip <-- gate: admits members; non-members may only join
 //! ```
 //!
-//! The mesh admits peers according to the roster, maintains connections, bounds every queue and frame, and chooses
-//! the path to each peer (`paths`). It does not interpret or retry frames, and does not guarantee delivery.
+//! `Mesh::start` takes the `Handlers` for inbound traffic and returns a `MeshHandle`, which drivers clone. Drivers need
+//! the handle before they can serve anything, so a handler can be a `Late` that is installed afterwards. All
+//! connections are denied until `set_roster` is called.
+//!
+//! A lane is a bounded queue and a long-lived stream for one peer and `StreamClass`, so one class does not queue behind
+//! another. Each bulk transfer has its own stream. An `Endpoint` declares a typed call, which one side passes to
+//! `serve` and the other to `call`. The mesh maintains the connections, and chooses the path to each peer (`paths`).
+//!
+//! It limits the size of frames, but does not interpret or retry them. `send` delivers at most once, in order within a
+//! lane, and fails instead of waiting if the queue is full. A request that timed out may still have been handled, so
+//! callers decide whether to retry.
 
 mod addresses;
 mod behaviour;

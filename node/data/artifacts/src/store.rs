@@ -1,5 +1,19 @@
-//! The on-disk store. An artifact's file, which is its content or its layout, is encrypted into a temporary file, synced,
-//! and then renamed, so a file at its final path is always complete.
+//! The on-disk store of artifacts, which are named by their `ContentDigest`.
+//!
+//! An `ArtifactStore` is a handle. Clones share one `Inner`, but each has its own floor of free space: `for_results`
+//! lowers it, because storing a run's results is what allows its folder to be deleted.
+//!
+//! An artifact is either one encrypted file, or a layout that lists chunks. `Objects` keeps each chunk once, on the
+//! disk or in an engine, and the `Catalog` summarises the layouts. Either file is encrypted into a temporary file,
+//! synced, and then renamed, so a file at its final path is always complete. A corrupt artifact is marked, and the next
+//! upload or fetch replaces it.
+//!
+//! A `Pin` names the artifacts that its `PinOwner` needs, and the members that may fetch them. `pin` is durable on
+//! return. After `unpin`, the collector later deletes what has no other pin. `touch` restarts an artifact's grace
+//! period under the lock that the collector holds to delete, so an artifact that is being reused cannot vanish before
+//! its pin.
+//!
+//! `open` loads the pins and layouts, removes drafts, and keeps the transfers that can be resumed.
 
 use crate::chunked::partial::{JOURNAL, Journals};
 use crate::eviction::Evictor;

@@ -1,5 +1,16 @@
-//! The executor's event loop: one task that owns the state of all runs in this region and spawns slow operations in the
-//! background. It dispatches commands and results to `starting`, `renewal` and `ending`.
+//! The executor's event loop: one task that owns the state of all runs in this region.
+//!
+//! `RunExecutor` has a `Job` for each run, whose `Phase` goes from `Staging` to `Over`. Three kinds of input change it:
+//!
+//! - A `RunCommand` from the negotiation driver, which is dispatched to `starting`, `renewal` or `ending`.
+//! - A `BackendEvent`. Events may be lost, so runs are also polled periodically and after a gap.
+//! - A `Done`, the result of a slow operation such as staging or submitting. Those run in the background, so that one
+//!   run's transfer or platform cannot delay another's lease renewal.
+//!
+//! A result or event may arrive after the run has moved on, so late and duplicate states are checked against the phase
+//! and ignored. `RunReport`s wait in order until the driver's queue has space, and the loop goes on meanwhile.
+//!
+//! Stopping the executor leaves runs in their backends. After a restart, `RunCommand::Reattach` finds them again.
 
 use crate::activity::ACTIVITY_POLL_INTERVAL;
 use crate::backends::Backends;

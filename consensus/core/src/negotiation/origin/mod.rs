@@ -1,14 +1,26 @@
 //! The origin role: accepts tasks, ranks and asks regions, binds one provider per fence, monitors its lease and records
 //! the end.
 //!
-//! This file has the queues and timers. `intake` and `ending` start and finish tasks, `placing` sends asks, `offers`
-//! compares replies, `binding` binds a provider, `running` tracks bound runs and `planning` makes plans. `projects`
-//! counts each project's use, `limiting` enforces its quota, and `fair_queue` shares capacity between projects.
-//! `enlisting` lists waiting tasks at providers, and `prediction` predicts their run times.
-//! `spending` applies their hard budgets, `ceiling` tasks' quotes, and `sizing` chooses default amounts. `outage` waits for unreachable runs, and
-//! `overdue` keeps them until they are replaced. `flexibility` chooses between spot and guaranteed capacity, `starts`
-//! compares starting times, and `deferral` holds tasks back until theirs.
-//! `retrying` decides whether a task runs again, `fallback` from which checkpoint, and `returning` brings it back to its servers.
+//! `Origin` has a `Task` for each unfinished task, whose `Phase` holds the data of its current step:
+//!
+//! ```text
+//! Waiting -> Ready -> Placing (a Round) -> Binding -> Bound -> Collecting -> Ending
+//! ```
+//!
+//! `Binding` and `Ending` wait for the custodians, so that a custodian which adopts the task finds the same run or end.
+//! Ready and waiting tasks are in two `FairQueue`s, ordered by their project's load. `pump` starts rounds for ready
+//! tasks, at most `placing_max` at a time. A round ranks regions by the `Directory`, whose capacity is only a hint: the
+//! provider decides. If a region gains capacity, `wake` rechecks only the head of the waiting queue.
+//!
+//! This file has the queues and timers. The submodules are:
+//!
+//! - Lifecycle: `intake`, `placing`, `offers`, `binding`, `running` and `ending`. `planning` makes plans.
+//! - Limits: `projects` counts use, `limiting` enforces quotas, `spending` hard budgets, and `ceiling` tasks' quotes.
+//! - Waiting: `enlisting` lists tasks at providers, `prediction` predicts run times, and `deferral` delays starts.
+//! - Choices: `sizing` of default amounts, `flexibility` between spot and guaranteed capacity, `starts` between times.
+//! - Failures: `outage` waits for unreachable runs, and `overdue` keeps them until they are replaced. `retrying`
+//!   decides whether a task runs again, `fallback` from which checkpoint, and `returning` brings it back to its
+//!   servers.
 
 mod alternatives;
 mod binding;

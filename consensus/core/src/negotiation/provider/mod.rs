@@ -1,13 +1,23 @@
-//! The provider role: answers asks from the capacity table, commits, runs tasks under leases and reports each end until
-//! it is acknowledged. It never overcommits held or reserved capacity, and answers every valid ask.
+//! The provider role: responds to asks from the capacity table, runs tasks under leases and reports each end until it
+//! is acknowledged. It never overcommits held or reserved capacity, and responds to every valid ask.
 //!
-//! This file has the state and its maintenance. `fitting` checks admission, `asked` answers asks and awards, `leased`
-//! commits and ends leases, `renewing` renews them, `shared` tracks other users of a platform, `account` tracks each
-//! origin, `eviction` ends runs for the operator, and `signal` applies price and carbon updates.
-//! `pricing` applies tariffs, `partners` enforces each origin's quota, and `calendar` orders the waiting tasks.
-//! `platform` declines what a pool's platform would not start, and `absence` keeps runs through outages.
-//! `reclaim` chooses the spot runs that give way, `preemption` stops them, `outlook` applies series of prices and carbon
-//! intensity, and `domains` keeps gangs within one network. `setbacks` keeps a task away from the hosts that failed it.
+//! `Provider` allocates from one `CapacityTable`. An offer is backed by a `Hold`, which expires and is not stored:
+//! after a restart the award is checked again. An accepted attempt has a `Lease`. Its `LeaseRecord` is stored before
+//! the acceptance is sent, because the origin binds the task on that promise. Both are keyed by `Attempt`, a task and a
+//! fence, so a message about an earlier placement does not apply to a later one.
+//!
+//! Messages may be repeated or late. A hold keeps its offer, and the `AnswerCache` keeps declines and releases, so a
+//! repeated ask gets the same response and cannot revive a released attempt. The `Calendar` orders the waiting tasks.
+//!
+//! This file has the state and its maintenance. The submodules are:
+//!
+//! - Leases: `asked` handles asks and awards, `leased` commits and ends leases, and `renewing` renews them. `absence`
+//!   keeps runs through outages, and `eviction` ends them for the operator.
+//! - Admission: `fitting` checks it, `account` tracks each origin, and `partners` enforces its quota. `shared` tracks a
+//!   platform's other users, and `platform` declines what it would not start.
+//! - Servers: `domains` keeps gangs within one network, and `setbacks` avoids the hosts that failed a task. `reclaim`
+//!   chooses the spot runs that give way, and `preemption` stops them.
+//! - Prices and carbon intensity: `pricing` applies tariffs, `signal` updates, and `outlook` series.
 
 pub(super) mod absence;
 mod account;

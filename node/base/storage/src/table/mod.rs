@@ -1,9 +1,18 @@
-//! Typed tables over the record store. A feature declares each as a constant; one [`RecordBatch`] changes any of them
-//! atomically.
+//! Typed tables over the record store.
+//!
+//! A `Table<K, V>` holds no data. It is a constant, declared by a feature, that joins a table id from `tables` with the
+//! encodings of its `Key` and its rows. Each call takes the shared `Records` or a `RecordBatch`, so one batch can
+//! change the tables of several features atomically. `Rows` iterates in the order of the keys' bytes.
+//!
+//! `put` and `delete` only add to a batch, which the caller commits. `store` and `remove` write one row at once, and
+//! return a future that resolves when it is on disk. Await that before acknowledging the change.
+//!
+//! New tables are `versioned`: a version byte, then JSON, so a new field with a default needs no new version.
+//! `migrating` converts other versions as they are read. A stored row keeps its version until it is next written.
 //!
 //! A row that cannot be decoded is *damaged*. It stays on disk, it is reported to the operator, and the read fails with
-//! [`StoreError::Damaged`]. It is never taken for an absent row, except by scans of a table that is declared with
-//! [`Table::skipping_damaged`].
+//! `StoreError::Damaged`. Taking it for an absent row could lose money, grant access or break fencing, so only scans of
+//! a table that is declared with `skipping_damaged` continue past it.
 
 pub(crate) mod declared;
 mod key;

@@ -1,5 +1,17 @@
-//! The driver's event loop. It owns the negotiator, feeds it a batch of inputs, and ends each tick with one write and
-//! one round of sends (group commit).
+//! The driver's event loop: feeds the negotiator a batch of inputs, and ends each tick with one write (group commit).
+//!
+//! `Driver` owns the `Negotiator`, and `Inputs` has the queues that feed it. Each item becomes a `LoopEvent`. Completed
+//! writes and events of existing work come before new asks, submissions and plans, so that overload does not end runs.
+//! Now and then the first queues are skipped, so that none starves. Due timers fire even if the queues are never empty.
+//!
+//! 1. After each input, `perform` drains the negotiator's actions. It collects records in `writing`, and delays the
+//!    messages and run orders that depend on an unsynced write.
+//! 2. `flush` ends the tick. It sends what is ready, and starts one write without waiting for it.
+//! 3. Once that is synced, `on_disk` publishes its records to the `TaskReadModel`, releases the delayed messages, and
+//!    reports `Input::Persisted` to the negotiator.
+//!
+//! With `UNSYNCED_MAX` writes in flight, new work stays in its queues. A failed write stops the node, because any
+//! further promise could be lost.
 
 use super::batches::{Batch, BatchSize};
 use super::control::{Control, SubmitRequest, Switch};

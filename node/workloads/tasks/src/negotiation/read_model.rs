@@ -1,7 +1,17 @@
 //! Read model of the tasks stored at this node. It shows only durable state.
 //!
-//! Open tasks and the most recently ended ones are cached in memory; others are read from disk. Events of all tasks
-//! form one numbered stream. Numbering starts from the wall clock, so it keeps increasing across restarts.
+//! The negotiation driver and the services share one `TaskReadModel`, so reading a task does not go through the
+//! driver's queues. A `TaskEntry` combines the submitted `TaskRecord`, its `CustodyRecord`, and a `Summary` of its
+//! latest status. Open tasks and the most recently ended ones are cached in memory; others are read from `TaskRecords`.
+//! A `TaskIndex` by state serves lists and counts. Tasks that this node keeps as another origin's custodian have a
+//! separate index, so that they stay out of this origin's lists.
+//!
+//! The driver makes two calls for each write. Before it, `summarise` adds the new summaries to the same batch, so a
+//! crash cannot separate them from their records. After the sync, `show` publishes the records to readers. At startup,
+//! `restore_index` rebuilds the indexes from the stored summaries, and `restore` adds each open task.
+//!
+//! Events of all tasks form one numbered stream, which `watch` follows and `events_from` resumes from a bounded buffer.
+//! Numbering starts from the wall clock, so it keeps increasing across restarts unless the clock is set back.
 
 use super::index::TaskIndex;
 use super::labels::{Labels, provider_of};

@@ -1,11 +1,17 @@
 //! The calendar: which waiting task starts next, and which servers are kept for whom. EASY backfill, on each server.
 //!
-//! Tasks wait at their origins, which list the first of them here. `review` walks the list in order: a task that fits
-//! is called, and one that does not reserves the servers that will be free for it first. `room` lets another task onto
-//! a reserved server only if it ends before the reservation starts, or uses what that leaves over. `tenants` knows when
-//! runs end, and `forecast` estimates starts. `selling` sells servers on `terms`, and `bookings` keeps them for their buyers.
-//! `growth` counts the machines that elastic pools must start. `kept` keeps the servers of interrupted gangs.
-//! Predictions decide the order; only `max_runtime` backs a reservation.
+//! Tasks wait at their origins, which list the first of them here. `Calendar` has a `Listed` for each, with the `Way`s
+//! in which it can run. `review` visits them by `Tier` and `Turn`. A task that fits gets a `Call`, which keeps capacity
+//! allocated until its origin asks for it or the call expires. The first tasks that do not fit get a `Reservation` of
+//! the servers that will be free for them first, so that small tasks cannot starve a large one.
+//!
+//! `room` lets another task onto a reserved server only if it ends before the reservation starts, or uses what that
+//! leaves over. Predictions decide the order; only `max_runtime` backs a reservation. Listings, calls and reservations
+//! are not stored, because origins list their tasks again after a restart.
+//!
+//! `tenants` tracks when runs end, and `forecast` estimates starts. `selling` sells servers on `terms`, and `bookings`
+//! keeps them for their buyers. `growth` counts the machines that elastic pools must start. `kept` keeps the servers of
+//! interrupted gangs.
 //!
 //! Source: Lifka, "The ANL/IBM SP Scheduling System", 1995.
 
