@@ -2503,6 +2503,22 @@ export interface paths {
 		};
 		get: operations["tasks_purchase"];
 	};
+	"/v1/tasks/{id}/quote": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["tasks_quote"];
+	};
+	"/v1/tasks/{id}/raise": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["tasks_raise"];
+	};
 	"/v1/tasks/{id}/reports": {
 		parameters: {
 			query?: never;
@@ -2760,6 +2776,14 @@ export interface paths {
 		};
 		get: operations["volumes_get_snapshots"];
 		post: operations["volumes_take_snapshot"];
+	};
+	"/v1/volumes/{volume}/snapshots:estimate": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["volumes_estimate_snapshots"];
 	};
 	"/v1/volumes:estimate": {
 		parameters: {
@@ -3486,7 +3510,8 @@ export interface components {
 		Checkpoint: {
 			every?: components["schemas"]["DurationText"];
 			own_shards?: boolean;
-			path: string;
+			path?: string;
+			paths?: string[];
 		};
 		CheckpointTierView: {
 			age_s: number;
@@ -3624,6 +3649,7 @@ export interface components {
 			available_micro: number;
 			committed_micro: number;
 			later_micro: number;
+			time_zone?: string | null;
 		};
 		ComputeAmount: string;
 		ComputeClass: "GC" | "IC" | "SC" | "EC" | "HC";
@@ -4043,8 +4069,10 @@ export interface components {
 			env?: {
 				[key: string]: string;
 			};
+			extras?: string[];
 			file?: string | null;
 			gpus?: components["schemas"]["ChipRequest"] | null;
+			groups?: string[];
 			inputs?: string[];
 			max_runtime?: components["schemas"]["DurationText"] | null;
 			memory?: components["schemas"]["ByteSize"] | null;
@@ -4061,10 +4089,12 @@ export interface components {
 		EstimateView: {
 			costs: components["schemas"]["CostEstimate"][];
 			count: number;
+			expected?: components["schemas"]["CostEstimate"][];
 			kind: components["schemas"]["SpendKind"];
 			needs_approval: boolean;
 			priced: boolean;
 			refusal?: string | null;
+			task_costs?: components["schemas"]["CostEstimate"][] | null;
 		};
 		EventView: {
 			actor: string;
@@ -5281,6 +5311,7 @@ export interface components {
 				available_micro: number;
 				committed_micro: number;
 				later_micro: number;
+				time_zone?: string | null;
 			})[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -6899,6 +6930,7 @@ export interface components {
 		};
 		Pricing: {
 			credit_micro: number;
+			is_average?: boolean;
 			product: components["schemas"]["Product"];
 			quantity_nano: number;
 			unit: components["schemas"]["InvoiceUnit"];
@@ -7060,6 +7092,13 @@ export interface components {
 			running_tasks: components["schemas"]["LimitView"];
 			stored_bytes: components["schemas"]["LimitView"];
 			weight: number;
+		};
+		QuoteTotal: {
+			currency: string;
+			total_micro: number;
+		};
+		RaiseQuote: {
+			to?: components["schemas"]["QuoteTotal"] | null;
 		};
 		RankUsageView: {
 			chips: components["schemas"]["ChipUsageView"][];
@@ -7680,6 +7719,14 @@ export interface components {
 			start_in_ms?: number | null;
 			wall_ms?: number | null;
 		};
+		SnapshotPrice: {
+			first_egress: components["schemas"]["CostEstimate"][];
+			kept: number;
+			later_egress: components["schemas"]["CostEstimate"][];
+			priced: boolean;
+			rent: components["schemas"]["CostEstimate"][];
+			size_bytes: number;
+		};
 		SnapshotView: {
 			index: number;
 			path: string;
@@ -7703,6 +7750,7 @@ export interface components {
 			user?: string | null;
 		};
 		SpendingView: {
+			budget_time_zone?: string | null;
 			items: components["schemas"]["SpendingItem"][];
 			month: string;
 			next_page_token?: string | null;
@@ -7964,6 +8012,12 @@ export interface components {
 			role: string;
 			until?: string | null;
 		};
+		TaskQuoteView: {
+			enforced: boolean;
+			needed?: components["schemas"]["QuoteTotal"] | null;
+			priced: boolean;
+			totals: components["schemas"]["QuoteTotal"][];
+		};
 		TaskRow: components["schemas"]["TaskView"] & {
 			chip_milli: number;
 			chip_model?: string | null;
@@ -8016,6 +8070,7 @@ export interface components {
 			resources?: components["schemas"]["Resources"];
 			retry?: components["schemas"]["Retry"];
 			secrets?: string[];
+			shared_folder?: string | null;
 			stall_timeout?: components["schemas"]["DurationText"] | null;
 			start?: components["schemas"]["StartTime"] | null;
 			user?: components["schemas"]["ImageUser"] | null;
@@ -8305,6 +8360,7 @@ export interface components {
 		VolumeSnapshotsView: {
 			activity: components["schemas"]["VolumeActivity"];
 			next_at?: string | null;
+			price?: components["schemas"]["SnapshotPrice"] | null;
 			problem?: string | null;
 			settings: components["schemas"]["VolumeSnapshotSettings"];
 			snapshots: components["schemas"]["DatasetView"][];
@@ -20178,6 +20234,7 @@ export interface operations {
 				plan?: string;
 				resume?: string;
 				checkpoint?: string;
+				up_to?: string;
 				dry_run?: boolean;
 			};
 			header?: {
@@ -20837,6 +20894,72 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	tasks_quote: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TaskQuoteView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	tasks_raise: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				id: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["RaiseQuote"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["TaskQuoteView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	tasks_run_reports: {
@@ -22160,6 +22283,43 @@ export interface operations {
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
+		};
+	};
+	volumes_estimate_snapshots: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				volume: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["VolumeSnapshotSettings"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["SnapshotPrice"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
 		};
 	};
 	estimates_volume: {
