@@ -80,7 +80,7 @@ reasons! {
     ShapeTooLarge, "shape_too_large", 8, Submitter, false, "No server in the region is large enough, even when empty.", "Request fewer resources per task, or split the task.";
     BackendUnsupported, "backend_unsupported", 9, Provider, false, "The pool's backend cannot run this kind of task.", "Choose another pool or another way to run the task; `causeway adapter list -o wide` shows what each backend supports.";
     PolicyRefused, "policy_refused", 10, Provider, false, "The region's policy refuses this task.", "Contact the region's operator, or choose other regions.";
-    BudgetExceeded, "budget_exceeded", 11, Submitter, false, "A budget of the task or of its project does not allow the cost.", "Raise the budget, or add one in the price's currency.";
+    BudgetExceeded, "budget_exceeded", 11, Submitter, false, "A budget of the task or of its project does not allow the cost.", "Raise the budget or the quote that the detail names, or add a budget in the price's currency.";
     QuotaExceeded, "quota_exceeded", 12, Provider, true, "A quota has no room for the request.", "Wait for other tasks to end or stored data to expire, or ask the region's operator to raise the quota.";
     DeadlineTooSoon, "deadline_too_soon", 13, Submitter, false, "The task cannot start before its deadline.", "Set a later `deadline`.";
     PoolCordoned, "pool_cordoned", 20, Provider, true, "The pool accepts no new work.", "Wait, or ask its operator: it is cordoned or inactive, or its partner is suspended or expired.";

@@ -176,7 +176,10 @@ impl Ceiling {
 
         // The margin keeps rounding from bringing the warning back.
         let needed_micro = committed_micro.saturating_add(rest_micro).saturating_add(rest_micro / 20);
-        let cause = format!("pays for about {} more, and then the task is stopped", elapsed_in_words(covered_ms));
+
+        // A task shows its warning unchanged, so the time counts from its start and not from now.
+        let total_time = elapsed_in_words(run.paid_ms.saturating_add(covered_ms));
+        let cause = format!("pays for about {total_time} of running time in all, and then the task is stopped");
         Verdict::Warn(self.shortfall(Some(run.fence), run.currency, needed_micro, &cause))
     }
 

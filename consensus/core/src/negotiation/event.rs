@@ -144,6 +144,10 @@ impl TaskEvent {
             _ if self.is_progress() => shown,
             EventKind::Started | EventKind::Accepted => None,
             EventKind::Resumed if matches!(self.actor, Actor::Provider(_)) => None,
+            // A user has raised the task's quote.
+            EventKind::Resumed if matches!(self.actor, Actor::Principal(_)) => {
+                shown.filter(|reason| reason.code != cpi::reason::ReasonCode::BudgetExceeded)
+            }
             EventKind::Resumed => {
                 use cpi::reason::ReasonCode::{AdapterDown, PeerUnreachable};
                 shown.filter(|reason| !matches!(reason.code, PeerUnreachable | AdapterDown))

@@ -250,6 +250,9 @@ impl Origin {
             task.set_shortfall(None);
             if task.shown.take_if(|code| *code == ReasonCode::BudgetExceeded).is_some() {
                 let detail = "the results are paid for".to_owned();
+
+                // As in `warn_of_funds`, an event in the provider's name clears the reason that the task shows.
+                let actor = Actor::Provider(provider);
                 task.record_event(now, actor, EventKind::Resumed, state, None, Some(provider), None, detail);
                 out.persist(task.take_records());
             }

@@ -63,6 +63,27 @@ fn a_task_that_was_quoted_as_free_waits_across_a_restart_until_it_is_raised() {
 }
 
 #[test]
+fn a_raise_clears_the_warning_that_a_task_shows() {
+    use cpi::reason::{Reason, ReasonCode};
+
+    let raised = TaskEvent {
+        task: task_id(1),
+        seq: 5,
+        at: crate::time::Timestamp(0),
+        actor: Actor::Principal("ann".to_owned()),
+        kind: EventKind::Resumed,
+        state: TaskState::Running,
+        reason: None,
+        fence: None,
+        member: None,
+        target: None,
+        detail: String::new(),
+    };
+    assert!(raised.shows(Some(Reason::from(ReasonCode::BudgetExceeded))).is_none());
+    assert!(raised.shows(Some(Reason::from(ReasonCode::NoCapacityNow))).is_some());
+}
+
+#[test]
 fn the_first_run_sets_the_total_of_an_unpriced_task_and_an_extension_adds_to_it() {
     let mut net = Net::of(&[(1, 0)], NegotiationConfig::default());
     submit(&mut net, Quote::default());

@@ -121,7 +121,7 @@ fn quote(estimate: &EstimateView, request: &impl Serialize) -> String {
     }
 
     let mut lines = vec![first];
-    lines.extend(expected_text(estimate));
+    lines.extend(expected_text(estimate, task));
     if !rent.is_empty() {
         lines.push(format!("recurring: {} for its home, until it is deleted", costs_in_words(&rent)));
     }
@@ -142,7 +142,7 @@ fn without_rent(estimate: &EstimateView) -> (EstimateView, Vec<CostEstimate>) {
     (EstimateView { costs: totals, ..estimate.clone() }, rent)
 }
 
-fn expected_text(estimate: &EstimateView) -> Option<String> {
+fn expected_text(estimate: &EstimateView, task: &Value) -> Option<String> {
     let totals = estimate.expected.iter().filter(|cost| cost.total_micro > 0);
     let amounts: Vec<String> = totals.map(|cost| amount_in_words(cost.total_micro, &cost.currency)).collect();
     if amounts.is_empty() {
@@ -150,7 +150,42 @@ fn expected_text(estimate: &EstimateView) -> Option<String> {
     }
 
     let subject = if estimate.kind == SpendKind::Array { "each element" } else { "it" };
-    Some(format!("expected: {} if {subject} runs once until its time limit, at today's rates", amounts.join(" or ")))
+    let amounts = amounts.join(" or ");
+    let mut text = format!("expected: {amounts} if {subject} runs once until its time limit, at today's rates");
+    if is_far_above_expected(estimate) {
+        text.push_str(&format!("; the total also covers {}", further_costs(task)));
+    }
+    Some(text)
+}
+
+/// Whether a total, without any build, is more than 1.5 times the expected cost in its currency.
+fn is_far_above_expected(estimate: &EstimateView) -> bool {
+    let totals = estimate.task_costs.as_ref().unwrap_or(&estimate.costs);
+
+    totals.iter().any(|total| {
+        let expected = estimate.expected.iter().find(|cost| cost.currency == total.currency);
+        expected.is_some_and(|cost| total.total_micro > cost.total_micro.saturating_add(cost.total_micro / 2))
+    })
+}
+
+/// What a total counts beyond one run, as far as the task's document shows.
+fn further_costs(task: &Value) -> String {
+    let mut parts = vec!["the time to stop"];
+
+    if !crate::output::items(&task["retry"]["on_exit"]).is_empty() && task["retry"]["max_attempts"].as_u64() != Some(1)
+    {
+        parts.push("further attempts");
+    }
+    if !task["stall_timeout"].is_null() {
+        parts.push("restarts after stalls");
+    }
+    if !crate::output::items(&task["outputs"]).is_empty() {
+        parts.push("any egress of outputs");
+    }
+    if !task["checkpoint"].is_null() {
+        parts.push("any egress of checkpoints");
+    }
+    format!("{} and any coming rise in rates", parts.join(", "))
 }
 
 fn writes_dataset(task: &Value) -> bool {
@@ -197,6 +232,19 @@ mod tests {
             "cost: up to 1.20 CNY in total; the total is for each start, until its time limit\n\
              expected: 1.00 CNY if it runs once until its time limit, at today's rates\n\
              recurring: 3.00 CNY a day for its home, until it is deleted"
+        );
+    }
+
+    #[test]
+    fn a_total_far_above_the_expected_cost_is_explained() {
+        let mut estimate = estimate_of(SpendKind::Task, 1, vec![CostEstimate::total("CNY", 4_000_000)]);
+        estimate.expected = vec![CostEstimate::total("CNY", 1_000_000)];
+
+        assert_eq!(
+            quote(&estimate, &json!({ "retry": { "on_exit": [75] } })),
+            "cost: up to 4.00 CNY in total\n\
+             expected: 1.00 CNY if it runs once until its time limit, at today's rates; the total also covers the \
+             time to stop, further attempts and any coming rise in rates"
         );
     }
 

@@ -112,6 +112,7 @@ pub(crate) const STATUS: &[Column] = &[
     column("PROCESSOR", "usage.cpu_ms", Kind::Millis),
     column("MEMORY PEAK", "usage.memory_peak_bytes", Kind::Bytes),
     column("COST", "cost.summary", Kind::Text),
+    column("QUOTE", "quote_text", Kind::Text),
     column("METRICS", "metrics_text", Kind::Text),
     column("COMMIT", "commit_text", Kind::Text),
     column("RESULTS EXPIRE", "expiry_text", Kind::Text),

@@ -75,6 +75,7 @@ pub(super) async fn transfer_text(client: &TaskClient<'_>) -> Option<String> {
 /// Adds the cost to a task's JSON and, for a terminal, the other leading rows.
 pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
     add_cost(client, task).await;
+    add_quote(client, task).await;
     add_row(client, task).await;
     add_chips(client, task).await;
     if !is_shown(client.output) {
@@ -89,10 +90,7 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
     if may_transfer(&task.state) {
         task.json["transfer_text"] = json!(transfer_text(client).await);
     }
-    let (view, purchase, quote) =
-        tokio::join!(part(client, "/document"), part(client, "/purchase"), part(client, "/quote"));
-    let quote = serde_json::from_value(quote).unwrap_or_default();
-    task.json["quote_text"] = json!(super::raise::quote_text(&quote, task.array.is_some()));
+    let (view, purchase) = tokio::join!(part(client, "/document"), part(client, "/purchase"));
 
     let document = &view["document"];
     let command: Vec<String> = serde_json::from_value(document["command"].clone()).unwrap_or_default();
@@ -119,6 +117,16 @@ pub(super) async fn complete(client: &TaskClient<'_>, task: &mut Reply<TaskView>
     let spot = serde_json::from_value(purchase["spot"].clone()).ok();
     let spot = spot.map(|terms| format!(" (spot: {})", crate::spot::terms_text(&terms))).unwrap_or_default();
     task.json["price"] = json!(price.map(|price| format!("{price} an hour{spot}")));
+}
+
+/// For a table, adds the task's current quote. A free task has none, and an older node reports none.
+async fn add_quote(client: &TaskClient<'_>, task: &mut Reply<TaskView>) {
+    if !matches!(client.output.format, Format::Table | Format::Wide) {
+        return;
+    }
+
+    let quote = serde_json::from_value(part(client, "/quote").await).unwrap_or_default();
+    task.json["quote_text"] = json!(super::raise::quote_text(&quote, task.array.is_some()));
 }
 
 /// Adds the chips that the task's runs had, if any.

@@ -153,7 +153,10 @@ fn every_column_path_exists_in_the_api_schema() {
     check::<RentedMachine>(machines::show::QUOTE, &["size_text", "price", "lead_time"]);
     check::<MachineTerms>(machines::terms::COLUMNS, &[]);
     check::<tasks::TaskView>(task::COLUMNS, &[]);
-    check::<tasks::TaskView>(task::STATUS, &["cost.summary", "metrics_text", "commit_text", "expiry_text"]);
+    check::<tasks::TaskView>(
+        task::STATUS,
+        &["cost.summary", "quote_text", "metrics_text", "commit_text", "expiry_text"],
+    );
     check::<tasks::checkpoint::TaskCheckpointView>(task::checkpoint::COLUMNS, &[]);
     check::<node_api::secrets::SecretView>(crate::project_secret::COLUMNS, &[]);
     check::<node_api::services::ServiceView>(crate::service::COLUMNS, &[]);

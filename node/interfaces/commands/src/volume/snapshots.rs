@@ -195,7 +195,7 @@ fn price_text(price: &SnapshotPrice) -> String {
     let mut lines = Vec::new();
 
     if !price.first_egress.is_empty() {
-        lines.push(format!("cost: up to {} for the egress of the first snapshot", costs_in_words(&price.first_egress)));
+        lines.push(format!("cost: up to {} for the egress of the next snapshot", costs_in_words(&price.first_egress)));
     }
     if !price.rent.is_empty() {
         let rents: Vec<String> = price.rent.iter().map(CostEstimate::in_words).collect();
@@ -302,7 +302,7 @@ mod tests {
         let rent = vec![CostEstimate::hourly("CNY", 10_000)];
         let text = price_text(&SnapshotPrice { first_egress, rent, ..free });
 
-        assert!(text.starts_with("cost: up to 0.80 CNY in total for the egress of the first snapshot\n"), "{text}");
+        assert!(text.starts_with("cost: up to 0.80 CNY in total for the egress of the next snapshot\n"), "{text}");
         assert!(text.contains("recurring cost: up to 0.24 CNY a day of rent for 7 snapshots"), "{text}");
     }
 }

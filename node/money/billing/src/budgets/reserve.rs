@@ -155,11 +155,26 @@ impl StoredBudgets {
 }
 
 impl Budgets {
+    /// A used-up budget excludes every pool that charges, so a run has no price. Approvals would refuse it for that,
+    /// without naming the budget.
+    async fn check_unpriced(&self, spend: &Spend) -> Result<(), Reason> {
+        let Payer::Project(project) = &spend.payer else { return Ok(()) };
+        if spend.is_priced || spend.user.is_none() || !self.approvals.has_threshold(project) {
+            return Ok(());
+        }
+
+        // At a price of 0, only a project that has no money left in any currency is refused.
+        let project = project.to_string();
+        let refusal = self.negotiation.inspect(move |machine| machine.budget_refusal(&project, "", 0)).await;
+        refusal.ok().flatten().map_or(Ok(()), Err)
+    }
+
     /// Checks the payer's hard limits. With `keeps`, holds the commitments for as long as the result lives.
     async fn hold(&self, spend: &Spend, keeps: bool) -> Result<Option<Arc<()>>, Reason> {
         // A run is checked again as it starts, but nothing checks a copy once its provider has named a price.
         let lacks_price = !spend.is_priced && spend.kind == SpendKind::Dataset && spend.user.is_some();
         if spend.commitments.is_empty() && !lacks_price {
+            self.check_unpriced(spend).await?;
             return Ok(None);
         }
 

@@ -222,8 +222,9 @@ impl TaskService {
         let checkpoint = latest.map(|latest| Box::new(crate::checkpoints::view(&latest, &self.parts.members)));
         let element = self.element_view(task.record.task);
         let view = task_view(task, self.parts.mesh.me(), &self.parts.members);
+        let reason = view.reason.map(|reason| self.with_quote_advice(task.record.task, reason));
         TaskView {
-            reason: self.outage_reason(task).or(view.reason).or_else(|| self.stall_reason(task)),
+            reason: self.outage_reason(task).or(reason).or_else(|| self.stall_reason(task)),
             carbon: self.carbon(task),
             checkpoint,
             element,

@@ -6,9 +6,11 @@ use crate::negotiation::TaskEntry;
 use consensus_core::admission::{Admission, Quote};
 use consensus_core::negotiation::ceiling::{Ceiling, CeilingChange};
 use cpi::ids::TaskId;
+use cpi::reason::ReasonCode;
 use node_api::access::Owner;
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::spending::{SpendKind, amount_in_words};
+use node_api::tasks::ReasonView;
 use node_api::tasks::quote::{QuoteTotal, RaiseQuote, TaskQuoteView};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -91,6 +93,22 @@ impl TaskService {
         let admission = Admission::of_task(&task.record, &extensions);
 
         Ok(Ceiling::of(id, &admission, &extensions).map(|ceiling| (task, ceiling)))
+    }
+
+    /// Names the raise as the next step of a task that waits for a higher quote, or will be stopped by its quote.
+    pub(super) fn with_quote_advice(&self, id: TaskId, mut reason: ReasonView) -> ReasonView {
+        if reason.code != ReasonCode::BudgetExceeded.code() {
+            return reason;
+        }
+        let Ok(Some((task, ceiling))) = self.ceiling_of(id) else { return reason };
+
+        let is_too_low = ceiling.shortfall.as_ref().is_some_and(|shortfall| shortfall.needed_micro.is_some());
+        if is_too_low && task.custody.end.is_none() {
+            reason.sentence = "The task's quote does not cover the cost.".to_owned();
+            reason.next_step =
+                format!("Raise the quote with `causeway task raise {}`, or cancel the task.", ceiling.named);
+        }
+        reason
     }
 
     fn quotes_of(&self, id: TaskId) -> Result<Quotes, TaskError> {

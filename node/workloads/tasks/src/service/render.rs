@@ -113,7 +113,10 @@ fn with_budget(mut reason: ReasonView, task: &TaskEntry) -> ReasonView {
 
     if is_budget && reason.code == ReasonCode::Cancelled.code() {
         let id = super::names::short_id(task.record.task);
-        reason.next_step = format!("Once there is money for it, `causeway task retry {id}` continues the task.");
+        reason.next_step = format!(
+            "`causeway task retry {id}` continues the task, with a new quote. If a budget or a balance stopped it, \
+             raise that first."
+        );
     }
     reason
 }
