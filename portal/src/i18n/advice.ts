@@ -11,7 +11,10 @@ const ADVICE: Partial<Record<string, Pair>> = {
   adapter_down: ASK_OPERATOR,
   attempts_exhausted: ['The timeline shows why each attempt ended.', '时间线中记录了每次尝试结束的原因。'],
   backend_unsupported: ['Choose another pool, or run the task another way.', '请改用其他资源池或其他运行方式。'],
-  budget_exceeded: ['Raise the budget, or shorten the time limit.', '请提高预算或缩短运行时限。'],
+  budget_exceeded: [
+    'Raise the budget or the quote, or shorten the time limit.',
+    '请提高预算或报价上限，或缩短运行时限。',
+  ],
   busy: RETRIES,
   chip_unavailable: ['Request another model, or any chip of a kind.', '请改用其他型号，或只指定加速卡类别。'],
   chips_held: RETRIES,
