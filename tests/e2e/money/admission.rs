@@ -13,7 +13,7 @@ async fn the_total_that_was_shown_is_shared_by_an_arrays_elements_and_outlasts_a
     let first = client.post("/v1/tasks", document("sleep 600", "r0")).await.unwrap();
     let first = first["id"].as_str().unwrap();
 
-    let mut array = document("true", "r0");
+    let mut array = document("touch out", "r0");
     array["array"] = json!({ "indices": "0-1" });
     array["after_any"] = json!([first]);
 
