@@ -244,7 +244,7 @@ impl Origin {
 
         let unpaid = self.unpaid_results(task, fence);
         let Some(task) = self.tasks.get_mut(&id) else { return false };
-        let (actor, state) = (Actor::Origin(self.me), task.state);
+        let state = task.state;
         let Some(shortfall) = unpaid else {
             task.ceiling_watch.fetching = Some(fence);
             task.set_shortfall(None);
@@ -278,6 +278,7 @@ impl Origin {
         let needed = task.ceiling.as_ref().and_then(|ceiling| ceiling.shortfall.as_ref()).map(|it| it.needed_micro);
         if task.shown.replace(reason.code) != Some(reason.code) || needed < Some(shortfall.needed_micro) {
             task.set_shortfall(Some(shortfall));
+            let actor = Actor::Origin(self.me);
             task.record_event(now, actor, EventKind::Waiting, state, Some(reason), None, None, String::new());
             out.persist(task.take_records());
         }
