@@ -371,6 +371,7 @@ tables! {
     /// Arrays, and tasks that wait for other tasks.
     DEFERRED_TASKS = b'+';
     /// The kind and the quote with which each of those was admitted.
+    #[doc(hidden)]
     DEFERRED_ADMISSIONS = 0xdd;
     /// The environments that this origin's projects have built or are building.
     #[doc(hidden)]
