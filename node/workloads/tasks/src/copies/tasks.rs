@@ -151,6 +151,8 @@ pub(super) struct TaskFiles {
     own: CopyRepair,
     /// The tasks of which this node has failed to make a second copy.
     failed: Mutex<BTreeSet<TaskId>>,
+    /// The tasks whose outputs this node is copying. A copy is reported only when its bytes are counted.
+    copying: Mutex<BTreeSet<TaskId>>,
 }
 
 impl TaskFiles {
@@ -160,7 +162,14 @@ impl TaskFiles {
         let fetcher = Arc::new(checkpoints.fetcher().clone());
         let own = CopyRepair::new(me, Arc::clone(parts.negotiation.read_model()), fetcher, parts.results_ms);
 
-        let files = Arc::new(Self { me, service: Arc::clone(service), checkpoints, own, failed: Mutex::default() });
+        let files = Arc::new(Self {
+            me,
+            service: Arc::clone(service),
+            checkpoints,
+            own,
+            failed: Mutex::default(),
+            copying: Mutex::default(),
+        });
         parts.mesh.serve(HOLDING, Arc::clone(&files), |this, from, request| async move {
             this.holding(from, request).await.map_err(|error| error.to_string())?.ok_or_else(not_bound)
         });
@@ -196,8 +205,9 @@ impl TaskFiles {
 
         let is_deleted = self.service.parts.store.is_deleted(task);
         let checkpoint = self.checkpoints.record(task).map_err(io::Error::other)?.stored;
+        let has_all_outputs = !outputs_of(&custody).is_empty() && self.missing_outputs(&custody).is_empty();
         Ok(Some(Holding {
-            has_outputs: !is_deleted && !outputs_of(&custody).is_empty() && self.missing_outputs(&custody).is_empty(),
+            has_outputs: !is_deleted && has_all_outputs && !lock(&self.copying).contains(&task),
             checkpoint: checkpoint.filter(|_| !is_deleted),
             has_failed: lock(&self.failed).contains(&task) || self.is_excluded(task)?,
             received_bytes: self.records().copy_state(task)?.received_bytes,
@@ -272,7 +282,9 @@ impl TaskFiles {
             let holders = self.service.output_holders(custody, survey).await?;
             fewest = holders.len();
             if custody.origin != self.me && survey.is_turn_of(self.me, &holders) {
+                lock(&self.copying).insert(custody.task);
                 result = self.copy_outputs(custody, holders[0]).await;
+                lock(&self.copying).remove(&custody.task);
             }
         }
 
