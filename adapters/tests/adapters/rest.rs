@@ -260,6 +260,18 @@ async fn retry_after_is_honoured_and_slow_responses_time_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_throttled_sign_in_is_reported_as_busy() {
+    let site = Site::new().await;
+    site.orchard.set(Faults { lies: Some(("oauth/token".to_owned(), 429, Vec::new())), ..Faults::default() });
+    site.orchard.state().tokens.clear();
+    let error = error_of(site.adapter.list().await);
+    assert_eq!((error.reason.code, error.retryable), (ReasonCode::Busy, true), "{error}");
+
+    site.orchard.set(Faults::default());
+    site.adapter.list().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_are_typed() {
     let site = Site::new().await;
     let lie = |status, body: &str| {

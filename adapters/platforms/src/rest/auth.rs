@@ -223,6 +223,10 @@ async fn request_token(
         let excerpt = shown(&String::from_utf8_lossy(&body[..body.len().min(600)]));
         return Err(not_permitted(format!("sign-in: HTTP {}: {excerpt}", status.as_u16())).into());
     }
+    if status.as_u16() == 429 {
+        let error = AdapterError::passing(ReasonCode::Busy, "sign-in: HTTP 429");
+        return Err(Failure { error, retry: Retry::NotDone, after, unauthorized: None });
+    }
     if !status.is_success() {
         return Err(Failure { after, ..down(format!("HTTP {}", status.as_u16())) });
     }

@@ -134,7 +134,7 @@ impl Client {
             };
             // A retry that the deadline cuts short must not hide the error that caused it.
             if Instant::now() >= deadline
-                && failure.retry == Retry::Unsure
+                && failure.retry != Retry::Never
                 && let Some(error) = previous.take()
             {
                 failure.error = error;
