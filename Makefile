@@ -35,7 +35,7 @@ SEED    ?= 1
 # make sim-long: the number of seeds, starting at SEED
 SEEDS   ?= 2000
 # make backends: which of scripts/backends/*.sh to run (there is also slurm24); KEEP=1 leaves the platforms running
-BACKENDS ?= local rest slurm kubernetes kubelet openstack vmware containers
+BACKENDS ?= local rest slurm slurm-ssh kubernetes kubelet openstack vmware containers
 # make upgrade-test: the commit to upgrade from, or OLD=path/to/causeway for a program that is already built
 OLD_COMMIT ?= $(shell cat tests/released/last-release)
 # make marathon

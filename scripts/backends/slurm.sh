@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Slurm from Debian's packages: munge, slurmctld, eight slurmd (six with accelerators that are null devices) and slurmrestd, all
 # on loopback, and slurmdbd over MariaDB, without which Slurm has no quotas.
-# Jobs are executed for real, as root or as the user `daemon`. Nothing of it touches /etc/slurm. slurm24.sh sources it, with a newer release and no accounting.
+# Jobs are executed for real, as root or as the user `daemon`. Nothing of it touches /etc/slurm. slurm24.sh sources it, with a newer release and no accounting,
+# and slurm-ssh.sh, with sshd in place of slurmrestd.
 source "$(dirname "$0")/common.sh"
 
 port=${CAUSEWAY_SLURM_PORT:-26817}
 api=${api:-openapi/v0.0.38}
 accounting_api=${accounting_api-,openapi/dbv0.0.38}
 # The unprivileged user, which every Debian has. run/jwt is root's token, and run/user.jwt this user's.
-user=daemon
+user=${user:-daemon}
 export SLURM_CONF=$STATE/slurm.conf
 [ -z "${release:-}" ] || PATH=$STATE/bin:$PATH
 
@@ -18,6 +19,8 @@ do_install() {
   # mariadb-install-db needs my_print_defaults from the client package. Jobs download the runner with curl.
   apt_get munge slurm-wlm slurmrestd slurm-wlm-jwt-plugin slurmdbd mariadb-server-core mariadb-client-core curl
 }
+
+token_settings() { printf '%s\n' AuthAltTypes=auth/jwt "AuthAltParameters=jwt_key=$STATE/state/jwt.key"; }
 
 configure() {
   local host; host=$(hostname -s)
@@ -41,8 +44,7 @@ SlurmUser=root
 SlurmdUser=root
 AuthType=auth/munge
 AuthInfo=socket=$shared/munge.sock
-AuthAltTypes=auth/jwt
-AuthAltParameters=jwt_key=$STATE/state/jwt.key
+$(token_settings)
 CredType=cred/munge
 CommunicationParameters=NoInAddrAny,NoCtldInAddrAny
 SlurmctldPort=$port
@@ -108,8 +110,7 @@ CONF
   install -m 600 /dev/stdin "$shared/slurmdbd.conf" <<CONF
 AuthType=auth/munge
 AuthInfo=socket=$shared/munge.sock
-AuthAltTypes=auth/jwt
-AuthAltParameters=jwt_key=$STATE/state/jwt.key
+$(token_settings)
 CommunicationParameters=NoInAddrAny
 DbdHost=localhost
 DbdPort=$((port + 2))
@@ -135,22 +136,26 @@ CONF
 # Whether all nodes are idle.
 idle() { [ "$(sinfo -h -t idle -o %D 2>/dev/null)" = 8 ]; }
 
-do_up() {
-  do_down
-  rm -rf "$STATE/state" "$STATE/db"
-  configure
+start_cluster() {
   munged --force --socket="$shared/munge.sock" --key-file="$STATE/state/munge.key" --pid-file="$STATE/run/munged.pid" \
     --seed-file="$STATE/state/munge.seed" --log-file="$STATE/log/munged.log" || die "munged does not start"
   [ -n "${release:-}" ] || start_accounting
   slurmctld -c -f "$SLURM_CONF" || die "slurmctld does not start"
   local node
   for node in n{1..8}; do slurmd -N $node -f "$SLURM_CONF" || die "slurmd $node does not start"; done
+  until_true 30 idle || die "the nodes do not become idle; see $STATE/log"
+}
+
+do_up() {
+  do_down
+  rm -rf "$STATE/state" "$STATE/db"
+  configure
+  start_cluster
   # one socket that needs no token, and one port that does
   SLURMRESTD_SECURITY=disable_user_check setsid slurmrestd -f "$SLURM_CONF" -a rest_auth/local -s "$api" \
     "unix:$STATE/run/rest.sock" >"$STATE/log/restd-unix.log" 2>&1 </dev/null & echo $! >"$STATE/run/restd-unix.pid"
   SLURM_JWT=daemon SLURMRESTD_SECURITY=disable_user_check setsid slurmrestd -f "$SLURM_CONF" -a rest_auth/jwt -s "$api$accounting_api" \
     "127.0.0.1:$((port + 1))" >"$STATE/log/restd-tcp.log" 2>&1 </dev/null & echo $! >"$STATE/run/restd-tcp.pid"
-  until_true 30 idle || die "the nodes do not become idle; see $STATE/log"
   until_true 10 test -S "$STATE/run/rest.sock" || die "slurmrestd does not listen; see $STATE/log"
   (umask 077; scontrol token username=root lifespan=86400 | sed 's/^SLURM_JWT=//' >"$STATE/run/jwt")
   (umask 077; scontrol token username=$user lifespan=86400 | sed 's/^SLURM_JWT=//' >"$STATE/run/user.jwt")
@@ -166,8 +171,9 @@ do_test() {
 
 do_down() {
   local name
-  for name in restd-tcp restd-unix slurmd.n{1..8} slurmctld slurmdbd db munged; do stop_pid "$STATE/run/$name.pid"; done
+  for name in sshd restd-tcp restd-unix slurmd.n{1..8} slurmctld slurmdbd db munged; do stop_pid "$STATE/run/$name.pid"; done
   if [ -L "$STATE/shared" ]; then rm -rf "$(readlink "$STATE/shared")" "$STATE/shared" "$STATE/slurm.conf"; fi
 }
 
-verb "$@"
+# slurm-ssh.sh replaces some of these functions first.
+[ "$name" = slurm-ssh ] || verb "$@"

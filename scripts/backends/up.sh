@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs, starts and tests real control planes, then writes the matrix of cases into docs/reference/conformance.md.
 #   scripts/backends/up.sh NAME...        NAME is a script beside this one: slurm, kubernetes, openstack, vmware, containers,
-#                                         kubelet, slurm24, and local and rest, which need no platform
+#                                         kubelet, slurm24, slurm-ssh, and local and rest, which need no platform
 # Where slurm and kubernetes are both named, a ring of regions over both is tried as well (ring.sh).
 # With KEEP=1 what was started goes on; otherwise it is stopped again.
 set -uo pipefail
