@@ -28,6 +28,15 @@ pub const DIR_VARIABLE: &str = "CAUSEWAY_RUN_DIR";
 /// Variable for an HTTP proxy, `http://[USER:PASSWORD@]HOST:PORT`, through which a job reaches the gateway.
 pub const PROXY_VARIABLE: &str = "CAUSEWAY_PROXY";
 
+/// Variable for a relay on a login node, `http://HOST:PORT`. It is a proxy that leads only to the gateway, and takes
+/// precedence over [`PROXY_VARIABLE`] for that.
+#[doc(hidden)]
+pub const RELAY_VARIABLE: &str = "CAUSEWAY_RELAY";
+
+/// The line that `causeway-runner relay` prints once it listens.
+#[doc(hidden)]
+pub const RELAY_READY: &str = "causeway-runner: the relay listens";
+
 /// For a job on several servers: names the variable in which the platform passes each runner's zero-based rank.
 pub const RANK_VARIABLE: &str = "CAUSEWAY_RANK_VARIABLE";
 

@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Value};
 
-const KEYS: [&str; 2] = ["token_command", "token_file"];
+const KEYS: [&str; 4] = ["token_command", "token_file", "tokens", "commands"];
 /// Added to a stored configuration, and never sent to the plugin.
 const MARK: &str = "x-causeway-restricted";
 

@@ -1,5 +1,6 @@
 //! The `Adapter` implementation for Slurm.
 
+use super::accounts::Accounts;
 use super::answers::Job;
 use super::chips::Chips;
 use super::classes::Layout;
@@ -13,14 +14,12 @@ use super::images::ImageDigests;
 use super::jobs::Jobs;
 use super::limits::JobLimits;
 use super::nodes::Nodes;
-use super::rest::Rest;
 use super::script::Script;
 use super::shared::{self, SharedRun};
-use super::site::Site;
+use super::site::{JobOptions, Site};
 use super::submission::{JobSpec, chip_of};
 use super::table::is_live;
 use super::timing::{JobTime, grace_ms, has_checkpoint};
-use super::token::Tokens;
 use super::volumes;
 use adapter_contract::contract::{
     Adapter, AdapterDescription, AdapterError, AdapterHealth, LogChunk, LogStream, RunEvent, RunKey, RunRequest,
@@ -32,7 +31,7 @@ use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::{Capabilities, InventoryEvent, Reservation, ReserveRequest};
 use adapter_contract::run_key::name_of;
 use adapter_contract::sync::lock;
-use adapter_contract::ticket::{DIR_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RunnerTicket};
+use adapter_contract::ticket::{DIR_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RELAY_VARIABLE, RunnerTicket};
 use adapter_contract::volume::{VolumeAction, VolumeReport, VolumeRequest};
 use async_trait::async_trait;
 use cpi::reason::{Reason, ReasonCode};
@@ -48,6 +47,8 @@ use tokio::sync::{broadcast, mpsc};
 const FRESH_AGE: Duration = Duration::from_millis(150);
 /// Timeout for creating or releasing a reservation.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(7);
+/// The longest interval between polls meanwhile.
+const HOLD_POLL_MAX: Duration = Duration::from_secs(1);
 /// How long `open` waits for the first jobs, nodes and limits before it returns without them.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The interval between reads of the QOS and association limits.
@@ -68,9 +69,7 @@ const DEFAULT_OWNER: &str = "causeway";
 pub struct SlurmAdapter {
     config: SlurmConfig,
     site: Site,
-    /// The user that jobs run as.
-    user: String,
-    rest: Arc<Rest>,
+    accounts: Arc<Accounts>,
     converter: Arc<Converter>,
     jobs: Arc<Jobs>,
     nodes: Arc<Nodes>,
@@ -106,24 +105,22 @@ impl SlurmAdapter {
         config.owner = Some(owner.clone());
         let (converter, problems) = Converter::open(config.rules_dir.as_deref())?;
         let converter = Arc::new(converter);
-        let rest = Arc::new(Rest::new(&config, Tokens::new(&config, &site), Arc::clone(&converter))?);
-        rest.tokens.keep();
+        let accounts = Arc::new(Accounts::open(&config, &site, &converter)?);
+        accounts.keep_credentials();
         let chips = Chips::new(&site.chip_names, &pools)?;
         let layout = Layout { converter: Arc::clone(&converter), config: config.clone(), chips, declared: pools };
-        let user = health::job_user(&config, rest.tokens.is_used());
         let rule_notes = problems.iter().map(|problem| format!("{}: {}", problem.path.display(), problem.why));
         let adapter = Arc::new(Self {
-            jobs: Arc::new(Jobs::new(Arc::clone(&rest), Arc::clone(&converter), &owner, before)),
-            nodes: Arc::new(Nodes::new(Arc::clone(&rest), layout)),
-            gatherer: Arc::new(Gatherer::new(Arc::clone(&rest), Arc::clone(&converter), config.array_max)),
-            console: Console::new(&config, &user),
+            jobs: Arc::new(Jobs::new(Arc::clone(&accounts), Arc::clone(&converter), &owner, before)),
+            nodes: Arc::new(Nodes::new(Arc::clone(&accounts.main), layout)),
+            gatherer: Arc::new(Gatherer::new(Arc::clone(&accounts), Arc::clone(&converter), config.array_max)),
+            console: Console::new(&config),
             images: ImageDigests::default(),
             shared_runs: Mutex::default(),
             rule_notes: Arc::new(Mutex::new(rule_notes.collect())),
             config,
             site,
-            user,
-            rest,
+            accounts,
             converter,
         });
         adapter.start().await;
@@ -135,16 +132,16 @@ impl SlurmAdapter {
         let this = Arc::clone(self);
         let first = tokio::spawn(async move {
             // Errors are reported in the health. Negotiate first, so that the requests do not each do it.
-            let _ = this.rest.version().await;
+            let _ = this.accounts.main.version().await;
             let (jobs, nodes) = (this.jobs.poll(Duration::ZERO), this.nodes.cluster(Duration::ZERO));
             let reservations = this.nodes.refresh_reservations(Duration::ZERO);
-            let _ = tokio::join!(jobs, nodes, reservations, this.nodes.refresh_accounting(&this.user));
+            let _ = tokio::join!(jobs, nodes, reservations, this.nodes.refresh_accounting());
         });
         let _ = tokio::time::timeout(OPEN_TIMEOUT, first).await;
         self.repeat(|this| async move {
             let every = this.jobs.poller.background_pace(this.poll());
             if this.jobs.poll(every / 2).await.is_ok() && this.nodes.error().is_some() {
-                let _ = tokio::join!(this.nodes.cluster(every), this.nodes.refresh_accounting(&this.user));
+                let _ = tokio::join!(this.nodes.cluster(every), this.nodes.refresh_accounting());
             }
             every
         });
@@ -154,12 +151,16 @@ impl SlurmAdapter {
         });
         self.repeat(|this| async move {
             // Many sites do not let users read these limits. Slurm then reports them as pending reasons.
-            let _ = this.nodes.refresh_accounting(&this.user).await;
-            ACCOUNTING_INTERVAL
+            let _ = this.nodes.refresh_accounting().await;
+            ACCOUNTING_INTERVAL.max(this.accounts.main.poll_interval_min() * 40)
         });
         self.repeat(|this| async move {
             this.nodes.refresh_reservations(RESERVATIONS_INTERVAL / 2).await;
-            RESERVATIONS_INTERVAL
+            RESERVATIONS_INTERVAL.max(this.accounts.main.poll_interval_min() * 4)
+        });
+        self.repeat(|this| async move {
+            this.accounts.retry_lost_logins().await;
+            this.poll()
         });
         if self.config.rules_dir.is_some() {
             self.repeat(|this| async move {
@@ -187,14 +188,30 @@ impl SlurmAdapter {
         Duration::from_millis(self.config.poll_ms)
     }
 
+    fn options_of(&self, request: &RunRequest) -> JobOptions {
+        self.site.options(&request.pool, request.env.get(ORIGIN_VARIABLE).map(String::as_str))
+    }
+
+    /// The URL of the relay, if there is one and it may carry this ticket. The node takes a gateway on loopback for
+    /// private, and sends secrets through it without TLS.
+    fn relay_for(&self, ticket: &RunnerTicket) -> Result<Option<String>, AdapterError> {
+        let relay = self.site.relay_url();
+        if relay.is_some() && !ticket.url.starts_with("https://") && !self.config.insecure {
+            let why = "the relay would expose the runner gateway without TLS: give it a certificate in \
+                       [adapters.desk], or set insecure = true";
+            return Err(AdapterError::fatal(ReasonCode::BackendUnsupported, why));
+        }
+        Ok(relay)
+    }
+
     /// Validates a run and builds the input of the `submit` rule for its job.
     async fn source(&self, request: &RunRequest, ticket: &RunnerTicket) -> Result<serde_json::Value, AdapterError> {
         if request.command.first().is_none_or(String::is_empty) {
             return Err(AdapterError::fatal(ReasonCode::InvalidTask, "command: expected a program"));
         }
         let cluster = self.nodes.newest(self.poll() * 5).await?;
-        let api = self.rest.version().await?;
-        let mut options = self.site.options(&request.pool, request.env.get(ORIGIN_VARIABLE).map(String::as_str));
+        let api = self.accounts.main.version().await?;
+        let mut options = self.options_of(request);
         if request.env.contains_key(RESTORED_VARIABLE) && options.resume_qos.is_some() {
             options.qos = options.resume_qos.take();
         }
@@ -217,14 +234,17 @@ impl SlurmAdapter {
             needs_step: has_checkpoint(request) || grace_ms(request).is_some() || request.need.chip_milli > 0,
         };
         let shared_dir = shared::folder_of(self.site.volumes_dir.as_deref(), request);
+        let user = self.accounts.of(options.user.as_deref()).user();
+        let relay = self.relay_for(ticket)?;
         let variables = [
             (SHARED_DIR_VARIABLE, shared_dir.as_deref()),
             (DIR_VARIABLE, Some(self.config.run_dir.as_str())),
             ("PATH", Some(PATH)),
             // Login scripts expect it.
-            ("USER", options.preamble.as_ref().map(|_| self.user.as_str())),
+            ("USER", options.preamble.as_ref().map(|_| user.as_str())),
             (RANK_VARIABLE, (request.ranks > 1).then_some("SLURM_PROCID")),
             (PROXY_VARIABLE, self.site.proxy.as_deref()),
+            (RELAY_VARIABLE, relay.as_deref()),
         ];
         let variables = variables.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
         let fabric = self.site.fabric.of_pool(&request.pool).job_variables();
@@ -253,13 +273,44 @@ impl SlurmAdapter {
         let jobs = self.jobs.named(&name_of(key), Duration::ZERO).await?;
         if run.has_image || !jobs.values().any(|job| job.job_state == "COMPLETED") {
             let program = volumes::deletion(parent, &shared::folder(parent, key));
-            self.run_deletion(&shared::deletion_name(key), &run.pool, program).await?;
+            let options = self.site.options(&run.pool, run.origin.as_deref());
+            self.run_deletion(&shared::deletion_name(key), &run.pool, &options, program).await?;
         }
         Ok(())
     }
 
+    /// Has jobs delete a volume, and returns whether they have finished. The request does not say whose it is, so each
+    /// user gets a job that deletes it only if it owns it.
+    async fn delete_volume(&self, parent: &str, request: &VolumeRequest) -> Result<bool, AdapterError> {
+        let pool = request.pool.as_str();
+        let name = volumes::deletion_name(request.id);
+        let folder = volumes::folder(parent, request.id);
+        let program = volumes::deletion(parent, &folder);
+        if self.site.users().is_empty() {
+            return self.run_deletion(&name, pool, &self.site.options(pool, None), program).await;
+        }
+
+        let origins = self.site.origins.keys().map(|origin| Some(origin.as_str())).chain([None]);
+        let options = origins.map(|origin| self.site.options(pool, origin));
+        let by_user: BTreeMap<_, _> = options.map(|options| (options.user.clone(), options)).collect();
+        let mut deletions = Vec::new();
+        for (user, options) in by_user {
+            let name = user.map_or_else(|| name.clone(), |user| format!("{name}-{user}"));
+            let program = volumes::only_as_owner(&folder, program.clone());
+            deletions.push(async move { self.run_deletion(&name, pool, &options, program).await });
+        }
+        let results = futures::future::join_all(deletions).await;
+        results.into_iter().try_fold(true, |all, is_done| Ok(is_done? && all))
+    }
+
     /// Submits the job `name`, which deletes a folder, unless there is one. Returns whether one has finished.
-    async fn run_deletion(&self, name: &str, pool: &str, program: Vec<String>) -> Result<bool, AdapterError> {
+    async fn run_deletion(
+        &self,
+        name: &str,
+        pool: &str,
+        options: &JobOptions,
+        program: Vec<String>,
+    ) -> Result<bool, AdapterError> {
         let jobs = self.jobs.named(name, Duration::ZERO).await?;
         let is_done = jobs.values().any(|job| job.job_state == "COMPLETED");
         if is_done || jobs.values().any(is_live) {
@@ -268,8 +319,7 @@ impl SlurmAdapter {
         let cluster = self.nodes.newest(self.poll() * 5).await?;
         let classes = cluster.pools.iter().filter(|spec| spec.name == pool).flat_map(|spec| &spec.classes);
         let class = classes.min_by_key(|class| class.per_server.chip_milli).map_or("", |class| class.name.as_str());
-        let options = self.site.options(pool, None);
-        let limits = self.nodes.job_limits(&cluster, pool, &options);
+        let limits = self.nodes.job_limits(&cluster, pool, options);
         let job = JobSpec {
             tag: name,
             pool,
@@ -281,12 +331,13 @@ impl SlurmAdapter {
             limit_signal: self.site.limit_signal(&self.config),
             avoid: "",
             ranks: 1,
-            options: &options,
+            options,
             limits,
         };
-        let source = job.source(&self.config, &cluster, self.rest.version().await?)?;
+        let source = job.source(&self.config, &cluster, self.accounts.main.version().await?)?;
         let document = self.converter.submission(pool, &source)?;
-        self.jobs.submit(name, 0, self.rest.submit(&document), Duration::ZERO).await.map(|()| false)
+        let user = options.user.as_deref();
+        self.jobs.submit(name, user, 0, self.accounts.of(user).submit(&document), Duration::ZERO).await.map(|()| false)
     }
 
     /// Polls the jobs named `name` until `wanted` holds. Returns `false` on timeout.
@@ -300,7 +351,7 @@ impl SlurmAdapter {
             if Instant::now() >= deadline {
                 return Ok(false);
             }
-            tokio::time::sleep(FRESH_AGE).await;
+            tokio::time::sleep(self.accounts.main.poll_interval_min().clamp(FRESH_AGE, HOLD_POLL_MAX)).await;
         }
     }
 }
@@ -336,7 +387,7 @@ fn is_held(jobs: &BTreeMap<i64, Job>, earlier: &BTreeSet<i64>) -> bool {
 #[async_trait]
 impl Adapter for SlurmAdapter {
     fn describe(&self) -> AdapterDescription {
-        let api = self.rest.known_version().map(|api| format!(" (v0.0.{api})"));
+        let api = self.accounts.main.label().map(|label| format!(" ({label})"));
         AdapterDescription {
             backend: "slurm".to_owned(),
             version: format!("{}{}", env!("CARGO_PKG_VERSION"), api.unwrap_or_default()),
@@ -350,13 +401,13 @@ impl Adapter for SlurmAdapter {
 
     /// Uses the last poll, because a request to Slurm may take longer than a heartbeat allows.
     async fn health(&self) -> AdapterHealth {
-        self.rest.tokens.keep();
-        let error = self.jobs.poller.error().or_else(|| self.nodes.error());
+        self.accounts.keep_credentials();
+        let error = self.accounts.main.outage().or_else(|| self.jobs.poller.error()).or_else(|| self.nodes.error());
         let ready = error.is_none();
         let mut notes: Vec<String> = error.into_iter().map(|error| error.reason.detail).collect();
-        notes.extend(self.rest.tokens.notes());
+        notes.extend(self.accounts.notes());
         notes.extend(self.jobs.poller.notes());
-        notes.extend(health::warnings(&self.config, &self.site, &self.user));
+        notes.extend(health::warnings(&self.config, &self.site, &self.accounts.main.user()));
         notes.extend(self.nodes.notes());
         notes.extend(lock(&self.rule_notes).iter().cloned());
         AdapterHealth { ready, notes }
@@ -368,6 +419,10 @@ impl Adapter for SlurmAdapter {
             "slurm".clone_into(&mut pool.backend);
         }
         Ok(pools)
+    }
+
+    async fn dead_servers(&self) -> Result<BTreeMap<String, String>, AdapterError> {
+        Ok(self.nodes.newest(self.poll() * 5).await?.dead.clone())
     }
 
     /// A pool's limits are the loosest over all origins. A job that exceeds its own origin's is refused at submission.
@@ -402,7 +457,8 @@ impl Adapter for SlurmAdapter {
     async fn submit_by_runner(&self, mut request: RunRequest, ticket: RunnerTicket) -> Result<RunStatus, AdapterError> {
         self.images.pin(&self.site, &mut request).await;
         if has_shared_folder(&request) {
-            let run = SharedRun { pool: request.pool.clone(), has_image: request.image.is_some() };
+            let origin = request.env.get(ORIGIN_VARIABLE).cloned();
+            let run = SharedRun { pool: request.pool.clone(), origin, has_image: request.image.is_some() };
             lock(&self.shared_runs).insert(request.key, run);
         }
 
@@ -416,21 +472,23 @@ impl Adapter for SlurmAdapter {
         if self.jobs.named(&hold, age).await?.values().any(is_live) {
             self.jobs.cancel(&hold).await?;
         }
+        let options = self.options_of(&request);
+        let user = options.user.as_deref();
         let send = async {
             if request.ranks == 1
-                && let Some(sent) = self.gatherer.join(&request.pool, source).await
+                && let Some(sent) = self.gatherer.join(&request.pool, user, source).await
             {
                 return sent;
             }
-            self.rest.submit(&document).await
+            self.accounts.of(user).submit(&document).await
         };
-        self.jobs.submit(&name, signal_seconds, send, age).await?;
+        self.jobs.submit(&name, user, signal_seconds, send, age).await?;
         Ok(RunStatus { key: request.key, state: RunState::Starting })
     }
 
     async fn status(&self, key: RunKey) -> Result<Option<RunStatus>, AdapterError> {
         let mut status = self.jobs.run_status(&name_of(&key), self.jobs.poller.pace(FRESH_AGE)).await?;
-        self.console.explain(status.as_mut_slice()).await;
+        self.console.explain(status.as_mut_slice(), &self.accounts.main.user()).await;
         Ok(status.map(|status| RunStatus { key, state: status.state }))
     }
 
@@ -444,7 +502,7 @@ impl Adapter for SlurmAdapter {
 
     async fn list(&self) -> Result<Vec<RunStatus>, AdapterError> {
         let mut all = self.jobs.list(self.jobs.poller.pace(FRESH_AGE)).await?;
-        self.console.explain(&mut all).await;
+        self.console.explain(&mut all, &self.accounts.main.user()).await;
         Ok(all.into_iter().map(|status| RunStatus { key: status.key, state: status.state }).collect())
     }
 
@@ -499,8 +557,7 @@ impl Adapter for SlurmAdapter {
         (report.source, report.is_shared) = (volumes::folder(parent, request.id).into(), true);
         report.exists = true;
         if request.action == VolumeAction::Delete {
-            let program = volumes::deletion(parent, &volumes::folder(parent, request.id));
-            report.exists = !self.run_deletion(&volumes::deletion_name(request.id), &request.pool, program).await?;
+            report.exists = !self.delete_volume(parent, &request).await?;
         }
         Ok(report)
     }
@@ -531,12 +588,13 @@ impl Adapter for SlurmAdapter {
             options: &options,
             limits,
         };
-        let source = job.source(&self.config, &cluster, self.rest.version().await?)?;
+        let source = job.source(&self.config, &cluster, self.accounts.main.version().await?)?;
         let document = self.converter.submission(&request.pool, &source)?;
         // Slurm lists finished jobs for a while, and they may include an earlier hold for this run.
         let earlier = self.jobs.named(&name, Duration::ZERO).await?;
         let earlier: BTreeSet<i64> = earlier.values().filter(|job| !is_live(job)).map(|job| job.job_id).collect();
-        self.jobs.submit(&name, 0, self.rest.submit(&document), Duration::ZERO).await?;
+        let user = options.user.as_deref();
+        self.jobs.submit(&name, user, 0, self.accounts.of(user).submit(&document), Duration::ZERO).await?;
         let stands = self.until_hold(&name, |jobs| is_held(jobs, &earlier)).await?;
         if !stands {
             self.jobs.cancel(&name).await?;

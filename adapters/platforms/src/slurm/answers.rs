@@ -108,6 +108,9 @@ pub(super) struct Job {
     pub name: String,
     #[serde(default, deserialize_with = "text")]
     pub comment: String,
+    /// Empty if Slurm does not report it.
+    #[serde(default, deserialize_with = "text")]
+    pub user_name: String,
     #[serde(default, deserialize_with = "state")]
     pub job_state: String,
     #[serde(default, deserialize_with = "text")]
@@ -283,6 +286,18 @@ struct PartitionState {
 }
 
 impl Partition {
+    pub fn new(name: &str, state: &str, minutes_max: Option<i64>, nodes_max: Option<i64>, qos: Option<&str>) -> Self {
+        Self {
+            name: name.to_owned(),
+            state: vec![state.to_owned()],
+            partition: PartitionState::default(),
+            max_time_limit: minutes_max.into(),
+            maximum_nodes_per_job: nodes_max.into(),
+            maximums: Value::Null,
+            qos: qos.into(),
+        }
+    }
+
     /// `MaxTime`.
     pub fn minutes_max(&self) -> Option<u64> {
         limit(&self.max_time_limit).or_else(|| limit(&self.maximums["time"]))

@@ -13,7 +13,7 @@ pub(super) const ELEMENTS_MAX: usize = 24;
 /// Maximum size of the space-separated tags. A comment holds 1,024 bytes and starts with the owner.
 pub(super) const TAGS_BYTES_MAX: usize = 960;
 /// The job name of every array.
-const NAME: &str = "causeway-array";
+pub(super) const NAME: &str = "causeway-array";
 /// Variables whose value differs per element.
 const OWN: [&str; 2] = [RUN_VARIABLE, TOKEN_VARIABLE];
 

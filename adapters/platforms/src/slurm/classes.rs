@@ -48,6 +48,8 @@ pub(super) struct Cluster {
     /// Pools whose reservation is not active, with the reason.
     pub closed: BTreeMap<String, String>,
     pub notes: Vec<String>,
+    /// Slurm's reason, by the name of each node of the pools that has failed.
+    pub dead: BTreeMap<String, String>,
 }
 
 /// The settings that decide how nodes are arranged.
@@ -174,6 +176,7 @@ impl Layout {
         for node in nodes {
             let ConvertedNode { mut server, gres, notes } = self.converter.server(&pool.name, node, &self.chips)?;
             cluster.notes.extend(notes);
+            cluster.dead.extend(super::health::failure_of(node).map(|why| (node.name.clone(), why)));
             if server.total.storage_bytes == 0 {
                 server.total.storage_bytes = self.config.scratch_bytes;
                 server.free.storage_bytes = self.config.scratch_bytes;

@@ -116,7 +116,7 @@ impl SlurmConfig {
             "$schema": "https://json-schema.org/draft/2020-12/schema",
             "type": "object",
             "additionalProperties": false,
-            "required": ["url"],
+            "oneOf": [{ "required": ["url"] }, { "required": ["commands"] }],
             "properties": {
                 "url": text("URL of slurmrestd: unix:/path, https://host:port, or http://host:port with insecure."),
                 "insecure": { "type": "boolean", "default": false, "description": "Allows plain HTTP, with a warning." },
@@ -134,7 +134,8 @@ impl SlurmConfig {
                     "description": "Maps a pool to the Slurm reservation that its jobs run in." },
                 "array_max": { "type": "integer", "minimum": 1, "maximum": ELEMENTS_MAX, "default": 1,
                     "description": "Maximum number of runs of the same shape, arriving within 50 ms, to submit as one job array. 1 disables arrays." },
-                "poll_ms": { "type": "integer", "minimum": 100, "maximum": 60000, "default": 1000 },
+                "poll_ms": { "type": "integer", "minimum": 100, "maximum": 60000, "default": 1000,
+                    "description": "Interval between polls of jobs and nodes. The default with commands is 15000." },
                 "scratch_bytes": { "type": "integer", "minimum": 0, "default": 68_719_476_736_u64,
                     "description": "The space in run_dir of a node without TmpDisk." },
                 "cpu_model": text("Dictionary code of the processors, for discovered classes."),

@@ -22,22 +22,21 @@ const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) struct Console {
     pattern: String,
-    user: String,
     /// Held while reading, so that a hung file system blocks only one thread.
     reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Console {
-    pub fn new(config: &SlurmConfig, user: &str) -> Self {
-        Self { pattern: config.job_output.clone(), user: user.to_owned(), reading: Arc::default() }
+    pub fn new(config: &SlurmConfig) -> Self {
+        Self { pattern: config.job_output.clone(), reading: Arc::default() }
     }
 
     /// Appends the tail of each failed job's output to its reason, if the file is readable.
-    pub async fn explain(&self, jobs: &mut [JobStatus]) {
+    pub async fn explain(&self, jobs: &mut [JobStatus], user: &str) {
         let (mut reasons, mut paths) = (Vec::new(), Vec::new());
         for job in jobs {
             if let RunState::Ended(RunEnd { reason: Some(reason), .. }) = &mut job.state
-                && let Some(path) = self.path(job.job_id)
+                && let Some(path) = self.path(job.job_id, user)
             {
                 reasons.push(reason);
                 paths.push(path);
@@ -64,7 +63,7 @@ impl Console {
 
     /// The path of a job's output file. Returns `None` if jobs share the file or the pattern has a placeholder that
     /// only Slurm can expand.
-    fn path(&self, job_id: i64) -> Option<String> {
+    fn path(&self, job_id: i64, user: &str) -> Option<String> {
         let (mut path, mut own, mut pattern) = (String::new(), false, self.pattern.chars());
         while let Some(c) = pattern.next() {
             if c != '%' {
@@ -73,7 +72,7 @@ impl Console {
             }
             match pattern.next()? {
                 '%' => path.push('%'),
-                'u' => path.push_str(&self.user),
+                'u' => path.push_str(user),
                 'j' => {
                     path.push_str(&job_id.to_string());
                     own = true;
@@ -112,8 +111,7 @@ mod tests {
 
     #[test]
     fn path_is_known_only_for_per_job_files() {
-        let path =
-            |pattern: &str| Console { pattern: pattern.into(), user: "me".into(), reading: Arc::default() }.path(7);
+        let path = |pattern: &str| Console { pattern: pattern.into(), reading: Arc::default() }.path(7, "me");
         assert_eq!(path("/%u/%%-%j").as_deref(), Some("/me/%-7"));
         assert_eq!(["/dev/null", "/%%j", "/%j-%N", "/%j%"].map(path), [None, None, None, None]);
     }

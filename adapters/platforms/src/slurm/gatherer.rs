@@ -1,11 +1,12 @@
 //! Batches concurrent submissions of the same shape into one job array. No caller gets a response before Slurm has
 //! responded, so a crash here loses nothing that was acknowledged.
 
+use super::accounts::Accounts;
 use super::answers::Handle;
 use super::array;
 use super::array::{Element, TAGS_BYTES_MAX};
 use super::convert::Converter;
-use super::rest::{Rest, SubmitOutcome};
+use super::transport::SubmitOutcome;
 use adapter_contract::sync::lock;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -19,29 +20,37 @@ const WINDOW: Duration = Duration::from_millis(50);
 /// A run and its caller's reply channel. If the channel is dropped, the caller submits the run on its own.
 type Waiting = (Element, oneshot::Sender<SubmitOutcome>);
 
+/// What the runs of one array have in common.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Batch {
+    pool: String,
+    user: Option<String>,
+    shape: String,
+}
+
 pub(super) struct Gatherer {
-    rest: Arc<Rest>,
+    accounts: Arc<Accounts>,
     converter: Arc<Converter>,
     elements_max: usize,
-    /// The submissions of the current [`WINDOW`], by pool and shape.
-    waiting: Mutex<BTreeMap<(String, String), Vec<Waiting>>>,
+    /// The submissions of the current [`WINDOW`].
+    waiting: Mutex<BTreeMap<Batch, Vec<Waiting>>>,
 }
 
 impl Gatherer {
-    pub fn new(rest: Arc<Rest>, converter: Arc<Converter>, elements_max: usize) -> Self {
-        Self { rest, converter, elements_max, waiting: Mutex::default() }
+    pub fn new(accounts: Arc<Accounts>, converter: Arc<Converter>, elements_max: usize) -> Self {
+        Self { accounts, converter, elements_max, waiting: Mutex::default() }
     }
 
     /// Submits a run as part of an array. Returns `None` if it must be submitted on its own: arrays are disabled, no
     /// other run arrived, or Slurm rejected the array.
-    pub async fn join(self: &Arc<Self>, pool: &str, mut source: Value) -> Option<SubmitOutcome> {
+    pub async fn join(self: &Arc<Self>, pool: &str, user: Option<&str>, mut source: Value) -> Option<SubmitOutcome> {
         if self.elements_max < 2 {
             return None;
         }
         // The array is sent outside any call, so store this call's token.
-        self.rest.tokens.keep();
+        self.accounts.keep_credentials();
         let element = Element::take(&mut source)?;
-        let key = (pool.to_owned(), source.to_string());
+        let key = Batch { pool: pool.to_owned(), user: user.map(str::to_owned), shape: source.to_string() };
         let (caller, response) = oneshot::channel();
         {
             let mut waiting = lock(&self.waiting);
@@ -55,7 +64,7 @@ impl Gatherer {
         response.await.ok()
     }
 
-    async fn gather(self: Arc<Self>, key: (String, String), shape: Value) {
+    async fn gather(self: Arc<Self>, key: Batch, shape: Value) {
         tokio::time::sleep(WINDOW).await;
         let mut alike = lock(&self.waiting).remove(&key).unwrap_or_default();
         alike.retain(|(_, caller)| !caller.is_closed());
@@ -64,16 +73,16 @@ impl Gatherer {
         let mut arrays = Vec::new();
         while alike.len() > 1 {
             let runs = alike.drain(..each.min(alike.len())).collect();
-            arrays.push(self.send(&key.0, shape.clone(), runs));
+            arrays.push(self.send(&key, shape.clone(), runs));
         }
         drop(alike);
         futures::future::join_all(arrays).await;
     }
 
-    async fn send(&self, pool: &str, shape: Value, runs: Vec<Waiting>) {
+    async fn send(&self, batch: &Batch, shape: Value, runs: Vec<Waiting>) {
         let (elements, callers): (Vec<_>, Vec<_>) = runs.into_iter().unzip();
-        let sent = match self.converter.submission(pool, &array::source(shape, &elements)) {
-            Ok(document) => self.rest.submit(&document).await,
+        let sent = match self.converter.submission(&batch.pool, &array::source(shape, &elements)) {
+            Ok(document) => self.accounts.of(batch.user.as_deref()).submit(&document).await,
             Err(unmapped) => Ok(Err(unmapped)),
         };
         // A quota may still admit some of the runs, or the cluster may not allow arrays.

@@ -1,12 +1,13 @@
 //! Submits, cancels and reports Causeway's jobs by tag, and broadcasts changes between polls.
 
+use super::accounts::Accounts;
 use super::answers::{Handle, Job};
 use super::convert::{Converter, JobStatus};
 use super::known::Known;
 use super::listing::COMMENT_PREFIX;
 use super::poller::Poller;
-use super::rest::{Rest, SubmitOutcome};
 use super::table::{authoritative_job, is_cancellable, is_live};
+use super::transport::SubmitOutcome;
 use adapter_contract::contract::{AdapterError, RunEvent, RunKey, RunState};
 use adapter_contract::sync::lock;
 use cpi::reason::ReasonCode;
@@ -23,7 +24,7 @@ const CANCELS_MAX: usize = 10_000;
 const UNANSWERED_MAX: usize = 10_000;
 
 pub(super) struct Jobs {
-    rest: Arc<Rest>,
+    accounts: Arc<Accounts>,
     converter: Arc<Converter>,
     comment: String,
     pub poller: Poller,
@@ -39,11 +40,11 @@ pub(super) struct Jobs {
 
 impl Jobs {
     /// Tracks the jobs of `owner`. Jobs of the default owner `before` are found by name but not listed.
-    pub fn new(rest: Arc<Rest>, converter: Arc<Converter>, owner: &str, before: Option<&str>) -> Self {
+    pub fn new(accounts: Arc<Accounts>, converter: Arc<Converter>, owner: &str, before: Option<&str>) -> Self {
         let comment = |owner: &str| format!("{COMMENT_PREFIX}{owner}");
         Self {
-            poller: Poller::new(Arc::clone(&rest), std::iter::once(owner).chain(before).map(comment).collect()),
-            rest,
+            poller: Poller::new(Arc::clone(&accounts), std::iter::once(owner).chain(before).map(comment).collect()),
+            accounts,
             converter,
             comment: comment(owner),
             cancelled: Mutex::default(),
@@ -80,6 +81,7 @@ impl Jobs {
     pub async fn submit(
         &self,
         name: &str,
+        user: Option<&str>,
         signal_seconds: u64,
         send: impl Future<Output = SubmitOutcome>,
         age: Duration,
@@ -108,6 +110,7 @@ impl Jobs {
                     array_task_id: element,
                     name: name.to_owned(),
                     comment: self.comment.clone(),
+                    user_name: self.accounts.of(user).user(),
                     job_state: "PENDING".to_owned(),
                     signal_seconds: i64::try_from(signal_seconds).unwrap_or(0),
                     ..Job::default()
@@ -143,15 +146,15 @@ impl Jobs {
             cancelled.insert(name.to_owned(), Instant::now());
         }
         for job in self.named(name, Duration::ZERO).await?.values().filter(|job| is_live(job)) {
-            self.delete(job.handle()).await?;
+            self.delete(job).await?;
         }
         Ok(())
     }
 
-    async fn delete(&self, job: Handle) -> Result<(), AdapterError> {
-        self.rest.delete(job).await?;
+    async fn delete(&self, job: &Job) -> Result<(), AdapterError> {
+        self.accounts.delete(job).await?;
         // Otherwise each poll would cancel the job again until its turn comes.
-        if self.poller.polls_by_id() { self.poller.fetch(job.number).await } else { Ok(()) }
+        if self.poller.polls_by_id() { self.poller.fetch(job.handle().number).await } else { Ok(()) }
     }
 
     /// Hides the jobs of a removed run, which Slurm still lists for a while. Later polls cancel those that stay alive.
@@ -196,13 +199,15 @@ impl Jobs {
                 let own = of_name.values().filter(|job| kept == 0 || job.comment == self.comment);
                 let live = own.filter(|job| is_cancellable(job)).enumerate();
                 let unwanted = live.filter(|(index, job)| *index >= kept || job.verdict.is_some());
-                surplus.extend(unwanted.map(|(_, job)| job.handle()));
+                surplus.extend(unwanted.map(|(_, job)| job.clone()));
             }
         }
         for job in surplus {
-            eprintln!("cancelling job {job}: it is a duplicate, or its run is over");
-            if let Err(error) = self.delete(job).await
+            eprintln!("cancelling job {}: it is a duplicate, or its run is over", job.handle());
+            if let Err(error) = self.delete(&job).await
                 && error.reason.code == ReasonCode::AdapterDown
+                // The lost login of one origin's user must not hide the others' changes.
+                && self.accounts.of(Some(job.user_name.as_str())).outage().is_none()
             {
                 return Err(error);
             }
@@ -232,8 +237,8 @@ mod tests {
         for (owner, before, listed, found) in
             [("test", None, 1, true), ("me", None, 0, false), ("me", Some("test"), 0, true)]
         {
-            let (server, rest, converter) = StandIn::open().await;
-            let jobs = Jobs::new(rest, converter, owner, before);
+            let (server, accounts, converter) = StandIn::open().await;
+            let jobs = Jobs::new(accounts, converter, owner, before);
             let (list, ()) = tokio::join!(jobs.list(Duration::ZERO), server.answer(1, &[MockBehaviour::Answers]));
             assert_eq!(list.unwrap().len(), listed, "{owner} {before:?}");
             assert_eq!(
@@ -246,13 +251,13 @@ mod tests {
 
     #[tokio::test]
     async fn unanswered_submission_is_looked_up_before_resubmitting() {
-        let (server, rest, converter) = StandIn::open().await;
-        let jobs = Jobs::new(rest, converter, "test", None);
+        let (server, accounts, converter) = StandIn::open().await;
+        let jobs = Jobs::new(accounts, converter, "test", None);
         let document = serde_json::json!({});
         for asked in [3, 6] {
             // Three requests: a poll, the submission and a poll for its outcome. The retry polls despite
             // `Duration::MAX`.
-            let submitted = jobs.submit("lost", 0, jobs.rest.submit(&document), Duration::MAX);
+            let submitted = jobs.submit("lost", None, 0, jobs.accounts.main.submit(&document), Duration::MAX);
             let behaviours = [MockBehaviour::Answers, MockBehaviour::Refuses, MockBehaviour::Answers];
             let (submitted, ()) = tokio::join!(submitted, server.answer(0, &behaviours));
             assert_eq!(submitted.unwrap_err().reason.code, ReasonCode::AdapterDown);

@@ -99,7 +99,9 @@ impl Accounting {
             None => one.is_default == true || one.is_default == 1,
         };
         let of_partition = |name: &str| {
-            let matching = self.associations.iter().filter(has_account).filter(|one| one.partition == name);
+            // The associations are the main account's.
+            let own = self.associations.iter().filter(|_| options.user.is_none());
+            let matching = own.filter(has_account).filter(|one| one.partition == name);
             // One slurmdbd may serve several clusters, and old releases do not say which one this is.
             matching.map(|one| self.combine(partition, Some(one), options)).reduce(JobLimits::looser)
         };

@@ -1,8 +1,8 @@
-//! The `slurm` backend, which uses `slurmrestd`. Partitions are pools, and each job executes `causeway-runner`.
+//! The `slurm` backend. Partitions are pools, and each job executes `causeway-runner`.
 //!
 //! ```text
-//!  SlurmAdapter -- Jobs (by tag) -- Poller -- Table ----------- Rest (HTTP; Tokens) --- slurmrestd
-//!       |--------- Nodes (servers, classes, chips, limits) -----'
+//!  SlurmAdapter -- Jobs (by tag) -- Poller -- Table -- Accounts -- Transport -+- Rest --- slurmrestd
+//!       |--------- Nodes (servers, classes, chips, limits) --------'      `- Commands --- ssh --- sbatch, squeue
 //!       |--------- JobSpec and Script: what a job requests, and what it executes
 //!       |--------- Gatherer: batches runs of the same shape into a job array
 //!       |--------- Console: reads the output of a job whose runner did not report
@@ -13,12 +13,14 @@
 //! are defined in `configs/rules/slurm.toml`; the code handles only what rules cannot express. Because a controller may
 //! lose or resurrect jobs, they are identified by tag, never by job ID alone.
 
+mod accounts;
 mod adapter;
 mod answers;
 mod array;
 mod backend;
 mod chips;
 mod classes;
+mod commands;
 mod config;
 mod console;
 mod convert;
@@ -46,6 +48,7 @@ mod submission;
 mod table;
 mod timing;
 mod token;
+mod transport;
 mod verdict;
 mod volumes;
 

@@ -4,8 +4,8 @@ use super::answers::Reservation;
 use super::classes::{Cluster, Layout, changes};
 use super::limits::{Accounting, JobLimits};
 use super::maintenance::Maintenance;
-use super::rest::Rest;
 use super::site::JobOptions;
+use super::transport::Transport;
 use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::resources::InventoryEvent;
 use adapter_contract::sync::lock;
@@ -22,7 +22,7 @@ const STALE_MAX: Duration = Duration::from_secs(10);
 const RESERVATIONS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Nodes {
-    rest: Arc<Rest>,
+    transport: Arc<dyn Transport>,
     layout: Layout,
     /// Held during a refresh. Other callers that need fresh data wait for its result.
     refresh_lock: tokio::sync::Mutex<()>,
@@ -37,10 +37,10 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    pub fn new(rest: Arc<Rest>, layout: Layout) -> Self {
+    pub fn new(transport: Arc<dyn Transport>, layout: Layout) -> Self {
         let (snapshot, failure, accounting, reservations, reservations_asked) = Default::default();
         Self {
-            rest,
+            transport,
             layout,
             refresh_lock: tokio::sync::Mutex::default(),
             snapshot,
@@ -51,9 +51,9 @@ impl Nodes {
         }
     }
 
-    /// Reads the limits that slurmdbd has for `user`. After a failure, the last ones stay in use.
-    pub async fn refresh_accounting(&self, user: &str) -> Result<(), AdapterError> {
-        let accounting = self.rest.accounting(user).await?;
+    /// Reads the limits that slurmdbd has for the main account. After a failure, the last ones stay in use.
+    pub async fn refresh_accounting(&self) -> Result<(), AdapterError> {
+        let accounting = self.transport.accounting().await?;
         *lock(&self.accounting) = accounting;
         Ok(())
     }
@@ -67,7 +67,7 @@ impl Nodes {
             }
             *asked = Some(Instant::now());
         }
-        if let Ok(Ok(reservations)) = tokio::time::timeout(RESERVATIONS_TIMEOUT, self.rest.reservations()).await {
+        if let Ok(Ok(reservations)) = tokio::time::timeout(RESERVATIONS_TIMEOUT, self.transport.reservations()).await {
             *lock(&self.reservations) = reservations;
         }
     }
@@ -148,14 +148,15 @@ impl Nodes {
     }
 
     async fn fetch(&self) -> Result<Cluster, AdapterError> {
-        let both = || async { tokio::try_join!(self.rest.nodes(), self.rest.partitions()) };
+        let both = || async { tokio::try_join!(self.transport.nodes(), self.transport.partitions()) };
         let has_reservations = !self.layout.config.reservations.is_empty();
-        let reservations = async { if has_reservations { self.rest.reservations().await } else { Ok(Vec::new()) } };
+        let reservations =
+            async { if has_reservations { self.transport.reservations().await } else { Ok(Vec::new()) } };
         let (lists, reservations) = tokio::join!(both(), reservations);
         let mut lists = lists?;
         // Not every release says that `PrivateData` is the cause, so check that the controller serves other requests.
         if lists.0.is_err() || lists.1.is_err() {
-            self.rest.probe().await?;
+            self.transport.probe().await?;
             lists = both().await?;
         }
         match lists {
@@ -215,10 +216,10 @@ mod tests {
 
     #[tokio::test]
     async fn cached_inventory_is_served_at_once_and_refreshed_in_the_background() {
-        let (server, rest, converter) = StandIn::open().await;
+        let (server, accounts, converter) = StandIn::open().await;
         let config = crate::slurm::SlurmConfig::read(serde_json::json!({ "url": "unix:/none" })).unwrap();
         let layout = Layout { converter, config, chips: Default::default(), declared: Vec::new() };
-        let nodes = Arc::new(Nodes::new(rest, layout));
+        let nodes = Arc::new(Nodes::new(Arc::clone(&accounts.main), layout));
         // Respond to the node and partition requests twice; after that Slurm hangs.
         server.answer(0, &[MockBehaviour::Answers; 4]).await;
         let first = nodes.newest(Duration::ZERO).await.unwrap();

@@ -1,11 +1,13 @@
 //! Keeps the job [`Table`] current. Concurrent callers share one poll.
 //!
-//! Slurm can list only all jobs of all users. On a small cluster each poll does that. On a large one, polls request a few
-//! known jobs by ID, and a rare list in the background finds the rest.
+//! slurmrestd can list only all jobs of all users. On a small cluster each poll does that. On a large one, polls request a few
+//! known jobs by ID, and a rare list in the background finds the rest. Slurm's commands list only Causeway's users, so
+//! with them each poll is a list.
 
+use super::accounts::Accounts;
 use super::answers::Job;
 use super::array;
-use super::rest::{REQUEST_TIMEOUT, Rest};
+use super::rest::REQUEST_TIMEOUT;
 use super::table::{Table, is_live};
 use adapter_contract::contract::AdapterError;
 use adapter_contract::sync::lock;
@@ -45,7 +47,7 @@ struct State {
 }
 
 pub(super) struct Poller {
-    rest: Arc<Rest>,
+    accounts: Arc<Accounts>,
     /// The comments of the jobs to track.
     comments: Vec<String>,
     /// Held during a poll. Other callers that need fresh data wait for its result.
@@ -64,8 +66,8 @@ fn background_interval(poll: Duration, took: Duration) -> Duration {
 }
 
 impl Poller {
-    pub fn new(rest: Arc<Rest>, comments: Vec<String>) -> Self {
-        Self { rest, comments, poll_lock: Default::default(), state: Mutex::default(), table: Mutex::default() }
+    pub fn new(accounts: Arc<Accounts>, comments: Vec<String>) -> Self {
+        Self { accounts, comments, poll_lock: Default::default(), state: Mutex::default(), table: Mutex::default() }
     }
 
     pub fn table(&self) -> MutexGuard<'_, Table> {
@@ -85,6 +87,7 @@ impl Poller {
     /// own state.
     pub fn pace(&self, poll: Duration) -> Duration {
         let state = lock(&self.state);
+        let poll = poll.max(self.accounts.main.poll_interval_min());
         poll.max(state.took * POLL_SHARE).max(state.next_list.map_or(Duration::ZERO, |_| ID_POLL_INTERVAL))
     }
 
@@ -112,6 +115,13 @@ impl Poller {
         lock(&self.state).began.is_some_and(|began| asked.saturating_duration_since(began) <= age)
     }
 
+    /// The failure of a poll within `age`, if the transport limits the rate of polls.
+    fn recent_error(&self, age: Duration) -> Option<AdapterError> {
+        let state = lock(&self.state);
+        let (ended, outcome) = state.ended.as_ref()?;
+        outcome.clone().err().filter(|_| ended.elapsed() < age.min(self.accounts.main.poll_interval_min()))
+    }
+
     /// The outcome of a poll that was in flight at `asked`. A success satisfies any non-zero `age`. A failure to reach
     /// Slurm is shared too, because another poll would take as long to fail.
     fn shared_outcome(&self, asked: Instant, age: Duration) -> Option<Result<(), AdapterError>> {
@@ -129,6 +139,9 @@ impl Poller {
         if self.error().is_none() && self.is_fresh(asked, age) {
             return Ok(());
         }
+        if let Some(error) = self.recent_error(age) {
+            return Err(error);
+        }
         let _guard = self.poll_lock.lock().await;
         // Another caller may have polled while this one waited.
         if self.error().is_none() && self.is_fresh(asked, age) {
@@ -143,7 +156,7 @@ impl Poller {
         state.ended = Some((Instant::now(), outcome.clone()));
         if outcome.is_ok() {
             (state.began, state.took) = (Some(began), began.elapsed());
-        } else if began.elapsed() >= REQUEST_TIMEOUT {
+        } else if began.elapsed() >= REQUEST_TIMEOUT && self.accounts.main.lists_all_users() {
             state.next_list.get_or_insert(began);
         }
         outcome
@@ -164,7 +177,7 @@ impl Poller {
     async fn poll_by_id(&self) -> Result<(), AdapterError> {
         let numbers = self.table().stalest(IDS_PER_POLL);
         if numbers.is_empty() {
-            self.rest.probe().await?;
+            self.accounts.main.probe().await?;
         }
         futures::future::try_join_all(numbers.into_iter().map(|number| self.fetch(number))).await?;
         if self.has_listed() { Ok(()) } else { Err(not_listed()) }
@@ -173,17 +186,18 @@ impl Poller {
     /// Updates the records of one job or array.
     pub async fn fetch(&self, number: i64) -> Result<(), AdapterError> {
         let began = Instant::now();
-        let jobs = self.rest.job(number).await?;
+        let jobs = self.accounts.job(number).await?;
         self.apply(Some(number), began, jobs);
         Ok(())
     }
 
     async fn list(&self, timeout: Duration) -> Result<(), AdapterError> {
         let began = Instant::now();
-        let listing = self.rest.jobs(timeout).await?;
+        let listing = self.accounts.jobs(timeout).await?;
         self.apply(None, began, listing.jobs);
         let took = began.elapsed();
         let is_large = listing.records > LISTED_RECORDS_MAX || took >= REQUEST_TIMEOUT;
+        let is_large = is_large && self.accounts.main.lists_all_users();
         let mut state = lock(&self.state);
         (state.has_listed, state.list_error) = (true, None);
         state.next_list = is_large.then(|| Instant::now() + BACKGROUND_INTERVAL.max(took * BACKGROUND_SHARE));
@@ -221,8 +235,8 @@ mod tests {
 
     #[tokio::test]
     async fn callers_share_an_in_flight_poll_and_its_failure() {
-        let (server, rest, _) = StandIn::open().await;
-        let poller = Poller::new(rest, vec!["causeway:test".to_owned()]);
+        let (server, accounts, _) = StandIn::open().await;
+        let poller = Poller::new(accounts, vec!["causeway:test".to_owned()]);
         // Any finished poll is too old for this age, so only an in-flight poll can be shared.
         let (age, now) = (Duration::from_nanos(1), Duration::ZERO);
         let (one, other, ()) =

@@ -5,11 +5,14 @@ use super::answers::{
 };
 use super::config::SlurmConfig;
 use super::convert::Converter;
+use super::health::job_user;
 use super::limits::Accounting;
 use super::listing::{self, Listing};
 use super::token::Tokens;
+use super::transport::{Reply, SubmitOutcome, Transport};
 use adapter_contract::contract::AdapterError;
 use adapter_contract::sync::lock;
+use async_trait::async_trait;
 use cpi::reason::ReasonCode;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde::Deserialize;
@@ -35,12 +38,6 @@ fn choose(offered: &std::collections::BTreeSet<u32>) -> Option<u32> {
     tried.or_else(|| offered.iter().find(|api| **api > TESTED_VERSIONS[0])).copied()
 }
 
-/// The outcome of a submission: a job, or Slurm's rejection. The outer error means that the outcome is unknown.
-pub(super) type SubmitOutcome = Reply<Handle>;
-
-/// A response's content, or the error that Slurm returned. The outer error means that there was no usable response.
-pub(super) type Reply<T> = Result<Result<T, AdapterError>, AdapterError>;
-
 #[derive(Clone, Copy)]
 struct Api {
     /// The version, such as `38` for v0.0.38.
@@ -55,7 +52,7 @@ pub(super) struct Rest {
     /// `None` until it is negotiated.
     api: Mutex<Option<Api>>,
     user: String,
-    pub tokens: Tokens,
+    tokens: Tokens,
     converter: Arc<Converter>,
 }
 
@@ -120,17 +117,8 @@ impl Rest {
             builder = builder.tls_certs_only(authorities.map_err(|error| wrong(format!("ca_file: {error}")))?);
         }
         let http = builder.build().map_err(|error| wrong(format!("url: {}", chain(&error))))?;
-        Ok(Self { http, base, api: Mutex::default(), user: config.user.clone(), tokens, converter })
-    }
-
-    /// The API version, such as `38` for v0.0.38, if it has been negotiated.
-    pub fn known_version(&self) -> Option<u32> {
-        lock(&self.api).map(|api| api.version)
-    }
-
-    /// The API version, negotiated first if necessary.
-    pub async fn version(&self) -> Result<u32, AdapterError> {
-        Ok(self.api().await?.version)
+        let user = job_user(config, tokens.is_used());
+        Ok(Self { http, base, api: Mutex::default(), user, tokens, converter })
     }
 
     async fn api(&self) -> Result<Api, AdapterError> {
@@ -262,51 +250,74 @@ impl Rest {
         self.check(status, &envelope)?;
         listing.ok_or_else(|| down("the response has no job list"))
     }
+}
 
-    /// Causeway's jobs among those of all users.
-    pub async fn jobs(&self, timeout: Duration) -> Result<Listing, AdapterError> {
+#[async_trait]
+impl Transport for Rest {
+    fn label(&self) -> Option<String> {
+        lock(&self.api).map(|api| format!("v0.0.{}", api.version))
+    }
+
+    fn user(&self) -> String {
+        self.user.clone()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.tokens.notes()
+    }
+
+    fn keep_credentials(&self) {
+        self.tokens.keep();
+    }
+
+    fn lists_all_users(&self) -> bool {
+        true
+    }
+
+    async fn version(&self) -> Result<u32, AdapterError> {
+        Ok(self.api().await?.version)
+    }
+
+    async fn jobs(&self, timeout: Duration) -> Result<Listing, AdapterError> {
         self.listing("/jobs", timeout).await
     }
 
-    /// The records of one job or array; none if it does not exist or is not Causeway's.
-    pub async fn job(&self, number: i64) -> Result<Vec<Job>, AdapterError> {
+    async fn job(&self, number: i64) -> Result<Vec<Job>, AdapterError> {
         Ok(self.listing(&format!("/job/{number}"), REQUEST_TIMEOUT).await?.jobs)
     }
 
-    /// Checks that the controller responds and accepts the token. Asking for changes since tomorrow costs it nothing.
-    pub async fn probe(&self) -> Result<(), AdapterError> {
+    /// Asking for changes since tomorrow costs the controller nothing.
+    async fn probe(&self) -> Result<(), AdapterError> {
         let tomorrow = jiff::Timestamp::now().as_second() + 86_400;
         self.listing(&format!("/jobs?update_time={tomorrow}"), REQUEST_TIMEOUT).await.map(drop)
     }
 
-    pub async fn nodes(&self) -> Reply<Vec<Node>> {
+    async fn nodes(&self) -> Reply<Vec<Node>> {
         Ok(self.get::<Nodes>("/nodes").await?.map(|reply| reply.nodes))
     }
 
-    pub async fn partitions(&self) -> Reply<Vec<Partition>> {
+    async fn partitions(&self) -> Reply<Vec<Partition>> {
         Ok(self.get::<Partitions>("/partitions").await?.map(|reply| reply.partitions))
     }
 
-    pub async fn reservations(&self) -> Result<Vec<Reservation>, AdapterError> {
+    async fn reservations(&self) -> Result<Vec<Reservation>, AdapterError> {
         Ok(self.get::<Reservations>("/reservations").await??.reservations)
     }
 
-    /// All QOS and the associations of `user`. Empty if slurmrestd does not offer them.
-    pub async fn accounting(&self, user: &str) -> Result<Accounting, AdapterError> {
+    async fn accounting(&self) -> Result<Accounting, AdapterError> {
         let api = self.api().await?;
         if !api.has_accounting {
             return Ok(Accounting::default());
         }
         let url = |path: &str| format!("{}/slurmdb/v0.0.{}/{path}", self.base, api.version);
         let mut of_user = reqwest::Url::parse(&url("associations")).map_err(down)?;
-        of_user.query_pairs_mut().append_pair("user", user);
+        of_user.query_pairs_mut().append_pair("user", &self.user);
         let qos = self.call::<Accounting>(self.http.get(url("qos"))).await??.qos;
         let associations = self.call::<Accounting>(self.http.get(of_user)).await?;
         Ok(Accounting { qos, associations: associations.map(|reply| reply.associations).unwrap_or_default() })
     }
 
-    /// Submits a job or a job array.
-    pub async fn submit(&self, document: &serde_json::Value) -> SubmitOutcome {
+    async fn submit(&self, document: &serde_json::Value) -> SubmitOutcome {
         let response = self.send(self.request(Method::POST, "/job/submit").await?.json(document)).await?;
         let status = response.status();
         let bytes = body_of(response).await?;
@@ -323,8 +334,7 @@ impl Rest {
         }
     }
 
-    /// Cancels a job. Succeeds if the job does not exist or has already ended.
-    pub async fn delete(&self, job: Handle) -> Result<(), AdapterError> {
+    async fn delete(&self, job: Handle) -> Result<(), AdapterError> {
         match self.call::<Nothing>(self.request(Method::DELETE, &format!("/job/{job}")).await?).await? {
             Ok(Nothing {}) => Ok(()),
             Err(refused) if refused.reason.detail.contains("Invalid job id") => Ok(()),

@@ -8,7 +8,7 @@ use super::site::{ImageRuntime, Site};
 use adapter_contract::bootstrap::fetch_runner_function;
 use adapter_contract::contract::{AdapterError, RunRequest};
 use adapter_contract::internal::{FABRIC_FILES, pinned_image};
-use adapter_contract::ticket::RUN_VARIABLE;
+use adapter_contract::ticket::{PROXY_VARIABLE, RELAY_VARIABLE, RUN_VARIABLE};
 use cpi::reason::ReasonCode;
 
 /// Where the runner is mounted in a container.
@@ -82,6 +82,11 @@ impl Script<'_> {
             format!("{on_exit}\nset -e\n{code}\nset +e\ncauseway_ready=1\n")
         });
         script.push_str(&super::volumes::create(&self.volumes()));
+        if !self.site.users().is_empty() {
+            // What a task writes outside its folder, as in /tmp, stays hidden from other origins too.
+            script.push_str("umask 077\n");
+            script.push_str(&super::volumes::check_owner(&self.volumes()));
+        }
         script.push_str(&super::shared::sweep(self.site.volumes_dir.as_deref(), self.request));
         script.push_str(&super::npus::export(self.chip, &quote(&self.config.srun)));
         if self.needs_step && self.request.ranks <= 1 {
@@ -115,6 +120,9 @@ impl Script<'_> {
         let template = format!(r#"{}/causeway-runner."${RUN_VARIABLE}".XXXXXXXXXX"#, quote(&self.config.run_dir));
         let fetch = r#"mkdir -p -m 700 "$1" && [ -O "$1" ] && causeway_fetch_runner "$1/runner""#;
         let mut fetch = format!("{}{fetch}", fetch_runner_function());
+        if self.site.relay_url().is_some() {
+            fetch = format!("{PROXY_VARIABLE}=${RELAY_VARIABLE}\n{fetch}");
+        }
         if self.request.ranks > 1 {
             fetch = format!(r#"{SWEEP_FUNCTION}{fetch} && causeway_sweep "$1""#);
         }

@@ -10,6 +10,7 @@ use adapter_contract::internal::{SHARED_ABANDONED_DAYS, SHARED_PREFIX, has_share
 #[derive(Clone)]
 pub(super) struct SharedRun {
     pub pool: String,
+    pub origin: Option<String>,
     /// In a container the folder is a mount point, which the runner can only empty.
     pub has_image: bool,
 }

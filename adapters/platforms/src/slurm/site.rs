@@ -3,15 +3,20 @@
 //! They are keys of the same `config` table as those of [`SlurmConfig`], which cannot gain fields because outside
 //! programs construct it.
 
+use super::commands::CommandSettings;
 use super::config::{DOWNLOAD, SlurmConfig};
+use super::token::TokenSource;
 use adapter_contract::chips::ChipNames;
 use adapter_contract::contract::AdapterError;
 use adapter_contract::internal::Fabric;
 use cpi::reason::ReasonCode;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+
+/// The default of `poll_ms` with `commands`. Sites ask that their commands are not called every few seconds.
+const COMMAND_POLL_MS: u64 = 15_000;
 
 /// How jobs run a task's image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -44,6 +49,8 @@ pub(super) struct JobOptions {
     pub exclusive: Option<bool>,
     pub max_time_minutes: Option<u64>,
     pub preamble: Option<String>,
+    /// The Unix user, if it is not the main account. Never set at the top level.
+    pub user: Option<String>,
 }
 
 /// See [`Site::schema`].
@@ -53,6 +60,9 @@ pub(super) struct Site {
     pub allow_root: bool,
     pub token_file: Option<PathBuf>,
     pub token_command: Option<Vec<String>>,
+    pub tokens: BTreeMap<String, TokenSource>,
+    pub commands: Option<CommandSettings>,
+    pub private_jobs: bool,
     pub chip_names: ChipNames,
     pub proxy: Option<String>,
     pub images: Option<ImageRuntime>,
@@ -120,6 +130,7 @@ impl JobOptions {
             exclusive: self.exclusive.or(fallback.exclusive),
             max_time_minutes: self.max_time_minutes.or(fallback.max_time_minutes),
             preamble: self.preamble.or(fallback.preamble),
+            user: self.user.or(fallback.user),
         }
     }
 }
@@ -130,6 +141,9 @@ impl Default for Site {
             allow_root: false,
             token_file: None,
             token_command: None,
+            tokens: BTreeMap::new(),
+            commands: None,
+            private_jobs: false,
             chip_names: ChipNames::new(),
             proxy: None,
             images: None,
@@ -153,8 +167,9 @@ impl Site {
     pub fn schema() -> Value {
         let words = |what: &str| json!({ "type": "array", "items": { "type": "string" }, "description": what });
         let overrides = |what: &str| {
-            let options =
-                json!({ "type": "object", "additionalProperties": false, "properties": JobOptions::schema() });
+            let mut keys = JobOptions::schema();
+            keys["user"] = text("Unix user of each job.");
+            let options = json!({ "type": "object", "additionalProperties": false, "properties": keys });
             json!({ "type": "object", "additionalProperties": options, "description": what })
         };
         json!({
@@ -162,6 +177,11 @@ impl Site {
             "token_file": { "type": "string", "x-privileged": true, "description": "File with the token, read for each request." },
             "token_command": { "type": "array", "items": { "type": "string" }, "x-privileged": true,
                 "description": "Program and arguments that print a token or SLURM_JWT=TOKEN. Run again before the token expires." },
+            "tokens": { "type": "object", "x-privileged": true, "additionalProperties": { "type": "object" },
+                "description": "By the user of an origin or pool: one of credential, file and command. Without it, the main token must be SlurmUser's." },
+            "commands": CommandSettings::schema(),
+            "private_jobs": { "type": "boolean", "default": false,
+                "description": "Lists jobs as each user, for slurmrestd on a cluster with PrivateData=jobs." },
             "chip_names": { "type": "object",
                 "additionalProperties": { "type": "object", "additionalProperties": { "type": "string" } },
                 "description": "By pool or \"*\": the chip model that a GRES type, a node feature or a GRES name means." },
@@ -189,6 +209,13 @@ impl Site {
     pub fn read(mut table: Value) -> Result<(SlurmConfig, Self), AdapterError> {
         let mut site: Self = take(&mut table, &Self::schema())?;
         site.defaults = take(&mut table, &JobOptions::schema())?;
+        if let Some(keys) = table.as_object_mut().filter(|_| site.commands.is_some()) {
+            if keys.insert("url".to_owned(), json!("")).is_some() {
+                return Err(invalid("set only one of url and commands"));
+            }
+            keys.entry("poll_ms").or_insert(json!(COMMAND_POLL_MS));
+        }
+
         let config = SlurmConfig::read(table)?;
         site.validate(&config)?;
         Ok((config, site))
@@ -200,6 +227,7 @@ impl Site {
         if sources.into_iter().filter(|is_set| *is_set).count() > 1 {
             return Err(invalid("set only one of credential, token_file and token_command"));
         }
+        self.validate_accounts(config, sources.contains(&true))?;
         if self.token_command.as_ref().is_some_and(|argv| argv.first().is_none_or(String::is_empty)) {
             return Err(invalid("token_command: expected a program and its arguments"));
         }
@@ -227,6 +255,44 @@ impl Site {
             }
         }
         Ok(())
+    }
+
+    fn validate_accounts(&self, config: &SlurmConfig, has_token: bool) -> Result<(), AdapterError> {
+        if let Some(commands) = &self.commands {
+            commands.check().map_err(|why| invalid(format!("commands.{why}")))?;
+            if has_token || !self.tokens.is_empty() || config.ca_file.is_some() {
+                return Err(invalid("commands needs no token and no ca_file: remove them"));
+            }
+        }
+
+        let users = self.users();
+        for user in &users {
+            let is_plain = user.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte));
+            if !is_plain || user.is_empty() || user.starts_with('-') {
+                return Err(invalid(format!("user {user:?}: expected the name of a Unix user")));
+            }
+            if matches!(*user, "root" | "0") && !self.allow_root {
+                return Err(invalid(format!("user {user:?}: expected an unprivileged user, or allow_root = true")));
+            }
+            // slurmrestd would run the job as the node's user.
+            if self.commands.is_none() && !has_token && !self.tokens.contains_key(*user) {
+                return Err(invalid(format!("user {user:?} needs a token: set tokens.{user}")));
+            }
+        }
+        match self.tokens.keys().find(|user| !users.contains(user.as_str())) {
+            Some(user) => Err(invalid(format!("tokens.{user}: no entry of origins or pools has this user"))),
+            None => Ok(()),
+        }
+    }
+
+    /// The Unix users of origins and pools.
+    pub fn users(&self) -> BTreeSet<&str> {
+        self.pools.values().chain(self.origins.values()).filter_map(|options| options.user.as_deref()).collect()
+    }
+
+    /// The URL of the relay on the login node, if jobs use one.
+    pub fn relay_url(&self) -> Option<String> {
+        Some(format!("http://{}", self.commands.as_ref()?.relay.as_ref()?.address))
     }
 
     /// A downloaded runner is of the node's release, but an installed one may be older.
@@ -271,6 +337,11 @@ mod tests {
             (json!({ "pools": { "p": { "acount": "a" } } }), "acount"),
             (json!({ "origins": { "r": { "max_time_minutes": 0 } } }), "max_time_minutes"),
             (json!({ "preambel": "" }), "preambel"),
+            (json!({ "commands": {} }), "only one of url and commands"),
+            (json!({ "origins": { "r": { "user": "guest" } } }), "set tokens.guest"),
+            (json!({ "credential": "a", "origins": { "r": { "user": "-oX" } } }), "a Unix user"),
+            (json!({ "credential": "a", "origins": { "r": { "user": "root" } } }), "allow_root"),
+            (json!({ "tokens": { "gest": { "file": "/t" } } }), "tokens.gest"),
         ] {
             table["url"] = json!("unix:/s");
             let error = Site::read(table).unwrap_err().to_string();

@@ -1,9 +1,8 @@
 //! A mock slurmrestd for concurrency tests. It responds to a request only when the test allows it.
 
+use super::accounts::Accounts;
 use super::convert::Converter;
-use super::rest::Rest;
 use super::site::Site;
-use super::token::Tokens;
 use adapter_contract::contract::RunRequest;
 use adapter_contract::run_key::key_of;
 use serde_json::json;
@@ -45,7 +44,7 @@ struct Shared {
 
 impl StandIn {
     /// Starts the mock and returns it with a connected client.
-    pub async fn open() -> (Self, Arc<Rest>, Arc<Converter>) {
+    pub async fn open() -> (Self, Arc<Accounts>, Arc<Converter>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let (count, asked) = watch::channel(0);
@@ -58,8 +57,8 @@ impl StandIn {
         });
         let (config, site) = Site::read(json!({ "url": url, "insecure": true })).unwrap();
         let converter = Arc::new(Converter::open(None).unwrap().0);
-        let rest = Rest::new(&config, Tokens::new(&config, &site), Arc::clone(&converter)).unwrap();
-        (Self { asked, behaviours }, Arc::new(rest), converter)
+        let accounts = Accounts::open(&config, &site, &converter).unwrap();
+        (Self { asked, behaviours }, Arc::new(accounts), converter)
     }
 
     /// The number of requests so far, excluding those for the OpenAPI document.

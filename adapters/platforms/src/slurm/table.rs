@@ -1,6 +1,6 @@
 //! The last known state of Causeway's jobs. Responses may arrive out of order, so each job keeps its newest record.
 
-use super::answers::{Handle, Job};
+use super::answers::Job;
 use super::verdict;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -78,6 +78,9 @@ impl Table {
                 // The verdict outlasts the cancellation that follows it.
                 (job.verdict, job.signal_seconds) = (known.job.verdict.clone(), known.job.signal_seconds);
                 removed = known.removed;
+                if job.user_name.is_empty() {
+                    job.user_name.clone_from(&known.job.user_name);
+                }
             }
             job.verdict = job.verdict.take().or_else(|| verdict::of(&job));
             of_name.insert(number, Record { job, as_of: began, removed });
@@ -108,12 +111,12 @@ impl Table {
     }
 
     /// The jobs of removed runs that Slurm has shown alive since.
-    pub fn leftovers(&self) -> Vec<Handle> {
+    pub fn leftovers(&self) -> Vec<Job> {
         let is_left = |record: &&Record| {
             let grace = if record.job.job_state == "RUNNING" { EXIT_GRACE } else { Duration::ZERO };
             is_cancellable(&record.job) && record.removed.is_some_and(|at| record.as_of > at + grace)
         };
-        self.records.values().flat_map(BTreeMap::values).filter(is_left).map(|record| record.job.handle()).collect()
+        self.records.values().flat_map(BTreeMap::values).filter(is_left).map(|record| record.job.clone()).collect()
     }
 
     /// The IDs of at most `count` live jobs or arrays, those with the oldest records first.

@@ -24,7 +24,10 @@ const LIFETIME_DEFAULT: Duration = Duration::from_secs(450);
 /// How long before a vault token expires the health asks for a new one.
 const WARNING: SignedDuration = SignedDuration::from_hours(24);
 
-enum Source {
+#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum TokenSource {
+    #[serde(rename = "credential")]
     Vault(String),
     File(PathBuf),
     Command(Vec<String>),
@@ -40,7 +43,7 @@ struct State {
 }
 
 pub(super) struct Tokens {
-    source: Option<Source>,
+    source: Option<TokenSource>,
     state: Mutex<State>,
     /// Held while the command runs.
     running: tokio::sync::Mutex<()>,
@@ -93,9 +96,13 @@ async fn run(argv: &[String]) -> std::io::Result<Secret> {
 
 impl Tokens {
     pub fn new(config: &SlurmConfig, site: &Site) -> Self {
-        let source = (config.credential.clone().map(Source::Vault))
-            .or_else(|| site.token_file.clone().map(Source::File))
-            .or_else(|| site.token_command.clone().map(Source::Command));
+        let source = (config.credential.clone().map(TokenSource::Vault))
+            .or_else(|| site.token_file.clone().map(TokenSource::File))
+            .or_else(|| site.token_command.clone().map(TokenSource::Command));
+        Self::from_source(source)
+    }
+
+    pub fn from_source(source: Option<TokenSource>) -> Self {
         Self { source, state: Mutex::default(), running: tokio::sync::Mutex::default() }
     }
 
@@ -106,7 +113,7 @@ impl Tokens {
 
     /// Stores the vault token that came with the current call, for requests outside any call.
     pub fn keep(&self) {
-        if let Some(Source::Vault(name)) = &self.source
+        if let Some(TokenSource::Vault(name)) = &self.source
             && let Some(given) = credential(name)
         {
             lock(&self.state).token = parse(given.expose());
@@ -117,12 +124,12 @@ impl Tokens {
     pub async fn current(&self) -> Result<Option<Secret>, AdapterError> {
         let token = match &self.source {
             None => return Ok(None),
-            Some(Source::Vault(name)) => {
+            Some(TokenSource::Vault(name)) => {
                 self.keep();
                 let token = lock(&self.state).token.clone();
                 token.ok_or_else(|| unavailable(format!("the credential {name:?} is missing or is not a token")))?
             }
-            Some(Source::File(path)) => {
+            Some(TokenSource::File(path)) => {
                 let failed = |why: String| unavailable(format!("token_file {}: {why}", path.display()));
                 let read = async { read_bounded(tokio::fs::File::open(path).await?).await };
                 let bytes = read.await.map_err(|error| failed(error.to_string()))?;
@@ -130,7 +137,7 @@ impl Tokens {
                 lock(&self.state).token = Some(token.clone());
                 token
             }
-            Some(Source::Command(argv)) => self.renewed(argv).await?,
+            Some(TokenSource::Command(argv)) => self.renewed(argv).await?,
         };
         Ok(Some(token))
     }
@@ -175,12 +182,12 @@ impl Tokens {
     pub fn notes(&self) -> Vec<String> {
         let (state, now) = (lock(&self.state), Timestamp::now());
         let note = state.token.as_ref().and_then(expiry).and_then(|at| match &self.source {
-            Some(Source::Vault(name)) if at <= now => {
+            Some(TokenSource::Vault(name)) if at <= now => {
                 Some(format!("the token expired at {at}: replace it with `causeway vault put {name}`"))
             }
             _ if at <= now => Some(format!("the token expired at {at}")),
-            Some(Source::Command(_)) if state.failure.is_none() => None,
-            Some(Source::Vault(name)) if at.duration_since(now) < WARNING => Some(format!(
+            Some(TokenSource::Command(_)) if state.failure.is_none() => None,
+            Some(TokenSource::Vault(name)) if at.duration_since(now) < WARNING => Some(format!(
                 "the token expires soon, at {at}: replace it with `causeway vault put {name}`, or set token_command"
             )),
             _ => Some(format!("the token expires at {at}")),

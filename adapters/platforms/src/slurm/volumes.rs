@@ -23,6 +23,18 @@ pub(super) fn create(folders: &[String]) -> String {
     folders.iter().map(create).collect()
 }
 
+/// Shell code that ends the job unless its user owns `folders`. Another origin's user may have created one first.
+pub(super) fn check_owner(folders: &[String]) -> String {
+    let check = |folder| format!("[ -O {folder} ] || {{ echo {folder} belongs to another user >&2; exit 126; }}\n");
+    folders.iter().map(check).collect()
+}
+
+/// Makes `program` succeed without running if another user owns `folder`.
+pub(super) fn only_as_owner(folder: &str, program: Vec<String>) -> Vec<String> {
+    let script = r#"[ ! -d "$0" ] || [ -O "$0" ] || exit 0; exec "$@""#;
+    ["/bin/sh", "-c", script, folder].map(str::to_owned).into_iter().chain(program).collect()
+}
+
 /// The name of the job that deletes a volume. It is not a valid tag, so the job is never mistaken for a run.
 pub(super) fn deletion_name(id: TaskId) -> String {
     format!("delete-volume-{id}")
@@ -48,9 +60,10 @@ mod tests {
         let parent = dir.path().join("it's $HOME").display().to_string();
         let mut request = request();
         request.env.insert(VOLUME_IDS_VARIABLE.to_owned(), id.to_string());
-        let script = create(&folders_of(Some(&parent), &request));
+        let folders = folders_of(Some(&parent), &request);
+        let script = create(&folders) + &check_owner(&folders);
         let creates = || Command::new("/bin/sh").args(["-c", &script]).output().unwrap().status.success();
-        let program = deletion(&parent, &folder(&parent, id));
+        let program = only_as_owner(&folder(&parent, id), deletion(&parent, &folder(&parent, id)));
         let deletes = || Command::new("/bin/sh").args(&program[1..]).status().unwrap().success();
         assert!(!creates() && !deletes(), "the file system is not mounted");
 

@@ -15,6 +15,7 @@ mod phase;
 mod platform;
 mod processes;
 mod rank_report;
+mod relay;
 mod shared;
 mod spool;
 mod store;
@@ -24,8 +25,8 @@ mod volumes;
 
 use adapter_builtin::internal::{NetworkHolder, OwnMounts};
 use adapter_contract::ticket::{
-    CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RUN_VARIABLE, TOKEN_VARIABLE,
-    URL_VARIABLE, VOLUMES_VARIABLE,
+    CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RELAY_VARIABLE, RUN_VARIABLE,
+    TOKEN_VARIABLE, URL_VARIABLE, VOLUMES_VARIABLE,
 };
 use adapter_dial::Proxy;
 use adapter_protocol::failover::KnownNodes;
@@ -101,6 +102,9 @@ pub fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|verb| verb == NetworkHolder::VERB) {
         return NetworkHolder::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
+    if std::env::args_os().nth(1).is_some_and(|verb| verb == "relay") {
+        return relay::main();
+    }
 
     crate::choose_crypto();
     let mut setting = match setting() {
@@ -156,8 +160,10 @@ fn setting() -> Result<Setting, String> {
         Ok(name) => Some(need(&name)?.parse().map_err(|_| format!("{name}: expected a rank number"))?),
         Err(_) => None,
     };
-    let proxy = std::env::var(PROXY_VARIABLE).ok().filter(|url| !url.trim().is_empty());
-    let proxy = proxy.map(|url| Proxy::parse(PROXY_VARIABLE, &url));
+    let proxy = [RELAY_VARIABLE, PROXY_VARIABLE].into_iter().find_map(|name| {
+        let url = std::env::var(name).ok().filter(|url| !url.trim().is_empty())?;
+        Some(Proxy::parse(name, &url))
+    });
     let instance = data_encoding::HEXLOWER.encode(&rand::random::<[u8; 16]>());
     let base =
         std::env::var_os(DIR_VARIABLE).filter(|dir| !dir.is_empty()).map_or_else(std::env::temp_dir, PathBuf::from);

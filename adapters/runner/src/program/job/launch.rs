@@ -11,8 +11,8 @@ use adapter_builtin::command::port::Port;
 use adapter_builtin::command::variables::{Variables, add_defaults, add_task};
 use adapter_contract::job::RunOptions;
 use adapter_contract::ticket::{
-    CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RUN_VARIABLE, TOKEN_VARIABLE,
-    URL_VARIABLE, VOLUMES_VARIABLE,
+    CA_VARIABLE, DIR_VARIABLE, OTHER_URLS_VARIABLE, PROXY_VARIABLE, RANK_VARIABLE, RELAY_VARIABLE, RUN_VARIABLE,
+    TOKEN_VARIABLE, URL_VARIABLE, VOLUMES_VARIABLE,
 };
 use adapter_contract::vault::Secret;
 use adapter_contract::volume::HOME_VARIABLE;
@@ -31,13 +31,14 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The runner's own variables, which the command does not inherit.
-const PRIVATE: [&str; 10] = [
+const PRIVATE: [&str; 11] = [
     adapter_contract::internal::SHARED_DIR_VARIABLE,
     URL_VARIABLE,
     OTHER_URLS_VARIABLE,
     TOKEN_VARIABLE,
     CA_VARIABLE,
     PROXY_VARIABLE,
+    RELAY_VARIABLE,
     RUN_VARIABLE,
     DIR_VARIABLE,
     VOLUMES_VARIABLE,
