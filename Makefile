@@ -38,7 +38,7 @@ SEEDS   ?= 2000
 BACKENDS ?= local rest slurm slurm-ssh kubernetes kubelet openstack vmware containers
 # make upgrade-test: the commit to upgrade from, or OLD=path/to/causeway for a program that is already built
 OLD_COMMIT ?= $(shell cat tests/released/last-release)
-# make marathon
+# make marathon: there is also the site slurm-ssh
 MARATHON_SITES ?= workers slurm
 MARATHON_SEEDS ?= 1 2 3
 # make trial-libraries: LIBRARIES selects programs, as in LIBRARIES="optuna megatron"
@@ -150,13 +150,13 @@ e2e: build ## end-to-end tests: TEST=part_of_a_name
 
 LINTED_SCRIPTS := $(wildcard node/interfaces/commands/src/task/import/shell/*.sh) adapters/contract/src/chips/open.sh \
 	$(wildcard adapters/entry/src/ranks/*.sh adapters/entry/src/*.sh node/workloads/workspaces/src/*.sh node/workloads/streams/src/apps/*.sh node/base/api/src/*.sh tests/e2e/jobs/entering/*.sh tests/e2e/jobs/serving/*.sh tests/e2e/jobs/gateway/*.sh) \
-	.ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/restic.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
+	$(wildcard configs/checks/*.sh) .ci/run scripts/rocksdb.sh scripts/seaweedfs.sh scripts/restic.sh scripts/package.sh scripts/old-release.sh scripts/npm.sh \
 	scripts/python.sh scripts/promtool.sh scripts/rotel.sh scripts/registry.sh scripts/nginx.sh scripts/squid.sh scripts/sshd.sh examples/run.sh examples/serve/run.sh examples/elastic/node.sh packaging/postinst packaging/prerm \
 	packaging/postrm scripts/package-programs.sh scripts/wheel.sh scripts/toolchain.sh $(wildcard tests/packages/host/*.sh) \
 	scripts/image.sh scripts/helm.sh packaging/causeway-pod tests/packages/helm/run.sh tests/packages/windows/run.sh \
 	$(wildcard scripts/backends/kubelet/*.sh) node/workloads/tasks/src/service/environments/build.sh \
 	scripts/fuzz.sh scripts/fuzz-rustc.sh scripts/nextest.sh scripts/rustc.sh scripts/ring.sh scripts/ci/busy.sh scripts/deny.sh scripts/syft.sh
-LINTED_PYTHON := node/workloads/tasks/src/service/environments/build tests/marathon tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py scripts/compare-environments.py tests/counterparts/chat tests/packages/helm
+LINTED_PYTHON := node/workloads/tasks/src/service/environments/build tests/marathon tests/machines scripts/backends/kubelet sdk/python tests/e2e/jobs/entering tests/e2e/jobs/serving tests/e2e/jobs/gateway tests/src/bench tests/src/bin/soak examples scripts/api scripts/ci scripts/cargo.py scripts/licenses scripts/record-release.py scripts/bench-timings.py scripts/bench-environment.py scripts/compare-environments.py tests/counterparts/chat tests/packages/helm adapters/tests/adapters/local_sandbox
 
 quick: $(PORTAL) ## formatting, the repository's rules and the manual's links, without compiling the product
 	@scripts/setup.sh lint
@@ -364,6 +364,11 @@ marathon: build $(PYTORCH)/bin/torchrun ## torchrun through 20 disruptions, on w
 		$(MARATHON) --site $$site --seed $$seed --program torchrun --pytorch "$(PYTORCH)" $$(test $$site != workers || echo --recovery 60) || exit; \
 	done; done
 
+.PHONY: trial-slurm-ssh
+trial-slurm-ssh: build ## Slurm through an ordinary account: conformance, ten minutes without SSH, a user for each origin, the relay (needs root)
+	@$(MAKE) backends BACKENDS=slurm-ssh
+	python3 -B tests/marathon/run_slurm_ssh.py --programs $(BIN) $(CASES)
+
 .PHONY: trial-libraries
 trial-libraries: build $(LIBRARIES_ENV)/bin/snakemake ## kill Transformers, Orbax, Optuna and Snakemake, and share a folder, on workers and on Slurm (needs root and micromamba; docs/internals/trials.md)
 	@scripts/setup.sh test
@@ -372,8 +377,8 @@ trial-libraries: build $(LIBRARIES_ENV)/bin/snakemake ## kill Transformers, Orba
 	done
 
 $(LIBRARIES_ENV)/bin/snakemake:
-	micromamba create --yes --quiet --prefix "$(LIBRARIES_ENV)" --override-channels --channel conda-forge python=3.12 pip pytorch-cpu
-	"$(LIBRARIES_ENV)/bin/python" -m pip install --quiet transformers accelerate jax orbax-checkpoint optuna megatron-core snakemake
+	micromamba create --yes --quiet --prefix "$(LIBRARIES_ENV)" --override-channels --channel conda-forge python=3.12 pip pytorch-cpu=2.13.0
+	"$(LIBRARIES_ENV)/bin/python" -m pip install --quiet --requirement tests/marathon/libraries/requirements.txt
 
 wheel: ## a wheel with the Python SDK and a client-only `causeway`, in dist/ (TARGET and other options: scripts/wheel.sh)
 	@CARGO="$(CARGO)" scripts/wheel.sh

@@ -30,6 +30,7 @@ mod client;
 mod config;
 pub mod conformance;
 mod container;
+mod copies;
 mod credentials;
 mod dictionary;
 mod engine;
@@ -74,4 +75,6 @@ pub use workers::{WORKER_POOL, WORKERS_MAX};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::authority::use_clock;
+    pub use crate::copies::{CopyEvidence, CopyGuard, Lineage, RefusedCopy};
+    pub use crate::workers::WorkerSettings;
 }

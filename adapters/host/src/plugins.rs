@@ -91,6 +91,7 @@ pub struct PluginHost {
     pub(super) units: Units,
     /// How many of the units are workers.
     pub(super) workers: Arc<std::sync::atomic::AtomicUsize>,
+    pub(super) worker_settings: crate::workers::WorkerSettings,
     pub(super) listener: Option<PluginListener>,
     stop: CancellationToken,
     gateway: std::sync::Mutex<Option<Arc<RunnerGateway>>>,
@@ -128,6 +129,7 @@ impl PluginHost {
             sockets,
             units: Units::default(),
             workers: Arc::default(),
+            worker_settings: Default::default(),
             listener: None,
             stop: CancellationToken::new(),
             gateway: std::sync::Mutex::default(),

@@ -3,12 +3,15 @@
 use crate::authority::Authority;
 use crate::client::{Client, or_default};
 use crate::config::{Launch, Limits, PluginSpec};
+use crate::copies::{CopyGuard, Lineage};
 use crate::enrolment::{Enrolment, worker_plugin};
 use crate::plugins::{PluginHost, UnknownPlugin};
 use crate::remote::PluginAdapter;
 use adapter_contract::contract::{Adapter as _, RunEvent, RunKey};
 use adapter_contract::sync::lock;
+use adapter_machine::internal::SandboxOptions;
 use adapter_protocol::wire::proto;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::{broadcast, mpsc};
@@ -21,19 +24,56 @@ pub const WORKER_POOL: &str = "worker";
 /// The most runs in one `RenewRuns` call.
 const RENEWALS_MAX: usize = 1024;
 
+/// What a node sends to its workers as their plugin configuration. Workers before 0.5.0 ignore it, and a worker's own
+/// configuration takes precedence.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WorkerSettings {
+    /// Whether the system calls of runs are filtered.
+    pub filter_syscalls: bool,
+    /// Whether the `outbound` network rejects private addresses.
+    pub close_private_addresses: bool,
+    /// What stays reachable then, besides the worker's own exceptions. It is text, so that a later form can be skipped.
+    pub private_exceptions: Vec<String>,
+}
+
+impl From<SandboxOptions> for WorkerSettings {
+    fn from(of_node: SandboxOptions) -> Self {
+        Self {
+            filter_syscalls: of_node.filter_syscalls,
+            close_private_addresses: of_node.close_private_addresses,
+            private_exceptions: of_node.private_exceptions.into_iter().map(String::from).collect(),
+        }
+    }
+}
+
 impl PluginHost {
+    /// Applies to workers that are added afterwards. A worker reads its settings once after it starts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_worker_settings(mut self, settings: WorkerSettings) -> Self {
+        self.worker_settings = settings;
+        self
+    }
+
     /// Accepts connections from the worker `name`. Its run events go to `events`.
     pub fn add_worker(&self, name: &str, events: broadcast::Sender<RunEvent>) -> PluginAdapter {
+        self.add_known_worker(name, Lineage::default(), events)
+    }
+
+    /// Like [`Self::add_worker`], and refuses the copies of its folder that `lineage` gives away.
+    #[doc(hidden)]
+    pub fn add_known_worker(&self, name: &str, lineage: Lineage, events: broadcast::Sender<RunEvent>) -> PluginAdapter {
         let spec = PluginSpec {
             name: worker_plugin(name),
             launch: Launch::Dialled,
-            // A worker has its own configuration.
-            config: serde_json::json!({}),
+            config: serde_json::json!(self.worker_settings),
             credentials: Vec::new(),
             replicas: 1,
             limits: Limits::default(),
         };
         let adapter = self.new_plugin(spec, Vec::new(), None, events);
+        adapter.copies().set_lineage(lineage);
         if lock(&self.units).insert(worker_plugin(name), Arc::clone(&adapter.unit)).is_none() {
             self.workers.fetch_add(1, Ordering::Relaxed);
         }
@@ -67,6 +107,12 @@ impl PluginHost {
 }
 
 impl PluginAdapter {
+    /// What tells a worker from the copies of its folder.
+    #[doc(hidden)]
+    pub fn copies(&self) -> &CopyGuard {
+        &self.unit.copies
+    }
+
     /// Renews the leases of a worker's runs to `until`, with one call if it is able to. Returns those that it renewed.
     pub async fn renew_on_worker(&self, keys: &[RunKey], until: Instant) -> Vec<RunKey> {
         let ttl_ms = || (until.saturating_duration_since(Instant::now()).as_millis() as u64).max(1);

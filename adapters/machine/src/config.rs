@@ -3,6 +3,7 @@
 use crate::accelerators::AcceleratorOptions;
 use crate::images::ImageOptions;
 use crate::network::Network;
+use crate::sandbox::SandboxOptions;
 use cpi::resource::PoolSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -91,6 +92,9 @@ pub struct LocalOptions {
     /// A folder that all workers of a pool have in common, for tasks' shared folders.
     #[doc(hidden)]
     pub shared_dir: Option<PathBuf>,
+    /// The system call filter, and what the `outbound` network closes.
+    #[doc(hidden)]
+    pub sandbox: SandboxOptions,
 }
 
 impl LocalOptions {

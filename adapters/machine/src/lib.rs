@@ -10,6 +10,7 @@ mod images;
 mod links;
 mod network;
 mod program;
+mod sandbox;
 mod schedule;
 mod warning;
 
@@ -26,6 +27,7 @@ pub mod internal {
     pub use crate::links::{Links, RdmaPort};
     pub use crate::network::{NFT, Network, SLIRP, program};
     pub use crate::program::{copy_and_hash, hash};
+    pub use crate::sandbox::{Destination, InvalidDestination, SandboxOptions};
     pub use crate::schedule::Schedule;
     pub use crate::warning::Warning;
 }

@@ -69,6 +69,28 @@ impl Network {
         })
     }
 
+    /// Returns a warning if the runs of `pool` would reach nothing, because this machine or its resolver has only IPv6.
+    #[doc(hidden)]
+    pub fn check_ipv4(self, pool: &str) -> Option<Warning> {
+        if self != Self::Outbound {
+            return None;
+        }
+
+        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+        let cause = if is_ipv6_only(&read("/proc/net/route"), &read("/proc/net/if_inet6")) {
+            "this machine has IPv6 and no IPv4 default route, so runs reach no other network"
+        } else if resolves_only_over_ipv6(&read("/etc/resolv.conf")) {
+            "/etc/resolv.conf names only IPv6 servers, so runs resolve no names"
+        } else {
+            return None;
+        };
+
+        Some(Warning::new(
+            format!("pool {pool} has network = \"outbound\", which carries only IPv4: {cause}"),
+            "give the machine an IPv4 route and resolver (a CLAT is enough); or set network = \"host\" or \"none\"",
+        ))
+    }
+
     /// The warning that `pool` is open to other regions, and has the machine's network only because none was chosen.
     pub fn unchosen(pool: &str) -> Warning {
         Warning::new(
@@ -83,6 +105,23 @@ impl Network {
         let problem = format!("pool {pool} has network = \"{}\" and refuses runs: {}", self.as_str(), cause.problem);
         Warning::new(problem, &cause.fix)
     }
+}
+
+/// Whether there is a global IPv6 address but no IPv4 default route. A container bridge has IPv4 even then.
+fn is_ipv6_only(ipv4_routes: &str, ipv6_addresses: &str) -> bool {
+    const MASK_COLUMN: usize = 7;
+    const SCOPE_COLUMN: usize = 3;
+    let has_row =
+        |table: &str, column, value| table.lines().any(|row| row.split_whitespace().nth(column) == Some(value));
+
+    has_row(ipv6_addresses, SCOPE_COLUMN, "00") && !has_row(ipv4_routes, MASK_COLUMN, "00000000")
+}
+
+fn resolves_only_over_ipv6(resolv_conf: &str) -> bool {
+    let servers = resolv_conf.lines().filter_map(|line| line.strip_prefix("nameserver")?.split_whitespace().next());
+    let servers: Vec<_> = servers.collect();
+
+    !servers.is_empty() && servers.iter().all(|server| server.contains(':'))
 }
 
 /// Finds a program in the system's folders.
@@ -105,6 +144,21 @@ fn missing_programs(dirs: &[&Path]) -> Option<Warning> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_machine_or_resolver_with_only_ipv6_is_recognised() {
+        let bridge = "docker0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0\n";
+        let default = "eth0\t00000000\t0100000A\t0003\t0\t0\t0\t00000000\t0\t0\t0\n";
+        let link_local = "fe800000000000000000000000000001 02 40 20 80     eth0\n";
+        let global = "20010db8000000000000000000000001 02 40 00 80     eth0\n";
+        assert!(is_ipv6_only(bridge, global));
+        assert!(!is_ipv6_only(default, global));
+        assert!(!is_ipv6_only(bridge, link_local));
+
+        assert!(resolves_only_over_ipv6("nameserver 2001:db8::53\n# nameserver 10.0.0.53\n"));
+        assert!(!resolves_only_over_ipv6("nameserver 2001:db8::53\nnameserver 10.0.0.53\n"));
+        assert!(!resolves_only_over_ipv6(""));
+    }
 
     #[test]
     fn missing_programs_are_named_with_their_packages() {

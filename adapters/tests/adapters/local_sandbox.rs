@@ -35,6 +35,7 @@ macro_rules! for_both_users {
 mod environment;
 mod jobs;
 mod starts;
+mod tightened;
 
 for_both_users!(
     a_run_reaches_no_file_socket_or_process_of_the_node,

@@ -200,7 +200,10 @@ impl Placement {
         backends.offer(Models::features(&config.models));
         backends.add_folder_source(Arc::new(node_volumes::Mounts::new(parts.records.clone())));
         let (dictionary, owner) = (Arc::clone(&parts.dictionary), owner_of(parts.federation, *me));
-        let plugins = Plugins::open(&parts.config, parts.records.clone(), dictionary, backends.clone(), owner).await?;
+        let for_workers = config.local_sandbox().into();
+        let plugins =
+            Plugins::open_with(&parts.config, parts.records.clone(), dictionary, backends.clone(), owner, for_workers)
+                .await?;
         plugins.require_chips_by_config(config.pool_names(|pool| pool.require_chips));
         plugins.set_software_by_config(config.pool_software());
         backends.set_mirrors(config.environments.variables());
@@ -210,6 +213,7 @@ impl Placement {
         let manual = node_orders::backend::Manual::install(orders.clone(), &plugins);
         plugins.set_supervisor(parts.supervisor_exe.clone()).await;
         plugins.set_local_devices(config.adapters.local.devices.clone()).await;
+        plugins.set_local_sandbox(config.local_sandbox()).await;
         node_intake::restore(&parts.records, &plugins).await.map_err(|error| match error {
             RestoreError::Backend(StoredPoolsError::Local(error)) => StartPlacementError::Local(error),
             error => StartPlacementError::Pools(error),

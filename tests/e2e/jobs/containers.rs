@@ -33,7 +33,8 @@ async fn an_image_without_an_ssh_server_is_entered_and_serves_as_a_replica() {
     let (engine, image) =
         (podman(folder.path(), &[&registry.address]).unwrap(), format!("{}/busybox:1", registry.address));
     push(folder.path(), &image).unwrap();
-    let pools = vec![Some(format!("{}[adapters.local]\nimage_engine = {engine:?}\n", pool(&[("", 0)])))];
+    let local = format!("[adapters.local]\nfilter_syscalls = true\nimage_engine = {engine:?}\n");
+    let pools = vec![Some(pool(&[("", 0)]) + &local)];
     let extra = "[gateway]\nlisten = '127.0.0.1:0'".to_owned();
     let ring = Ring::start(RingOptions { nodes: 1, pools, extra, ..RingOptions::default() }).await.unwrap();
     super::entering::scenario(&ring, "image", &[("IMAGE", image.as_str())]);
@@ -118,8 +119,11 @@ async fn images_run_with_the_limits_devices_and_lifetime_of_processes() {
     push(dir, &image).unwrap();
     std::fs::write(dir.join("libcuda.so.1"), "driver\n").unwrap();
     shell(dir, "cc -shared -Wl,-soname,libnvidia-ml.so.1 -o libnvidia-ml.so.1 -x c /dev/null").unwrap();
-    let extra =
-        format!("[adapters.local]\nimage_engine = {engine:?}\nimage_registries = {registries:?}\n{}", nvidia(dir));
+    let extra = format!(
+        "[adapters.local]\nfilter_syscalls = true\nimage_engine = {engine:?}\n\
+        image_registries = {registries:?}\n{}",
+        nvidia(dir)
+    );
     let pools = vec![Some(pool(&[("", 0)]).replacen('\n', "\nnetwork = 'none'\nallow_root = true\n", 1))];
     let mut ring = Ring::start(RingOptions { nodes: 1, extra, pools, ..RingOptions::default() }).await.unwrap();
     let client = ring.client(0).unwrap();

@@ -115,7 +115,9 @@ pub(crate) async fn succeeded(ring: &Ring, id: &str) -> Value {
 
 pub(crate) async fn one_node() -> (Ring, Port) {
     let port = Port::take().unwrap();
-    let extra = format!("[adapters.remote]\nlisten = \"127.0.0.1:{}\"", port.number);
+    // Workers filter system calls, as after `causeway setup`.
+    let extra =
+        format!("[adapters.local]\nfilter_syscalls = true\n[adapters.remote]\nlisten = '127.0.0.1:{}'", port.number);
     // The ring waits for a pool. This one stays empty.
     let pool = "[[pools]]\nname = 'spare'\nbackend = 'workers'\nclass = 'GC'\nfirmness = 'held'\nidentifiers = []\nclasses = []";
     let options = RingOptions { nodes: 1, extra, pools: vec![Some(pool.to_owned())], ..RingOptions::default() };
@@ -173,6 +175,46 @@ async fn two_machines_form_one_pool_and_their_runs_survive_restarts() {
     release(&ring, &c).await;
     succeeded(&ring, &id).await;
     expect(&ring, "c:ready:0", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_a_workers_folder_is_refused_until_it_is_readmitted() {
+    let (mut ring, _port) = one_node().await;
+    let mut original = Machine::join(&ring, "a", &invite(&ring));
+    expect(&ring, "a:ready:0", 1).await;
+    let id = start(&ring, "job", b"job").await;
+    ring.wait_until("the run has started", || async { original.runs().len() == 1 }).await;
+    ring.wait_until("the worker has a count", || async { original.folder.join("lineage.json").exists() }).await;
+
+    let (folder, log) = (ring.folder().join("copy"), ring.folder().join("copy.log"));
+    std::fs::create_dir(&folder).unwrap();
+    for file in ["worker.toml", "ca.pem", "cert.pem", "key.pem", "lineage.json"] {
+        std::fs::copy(original.folder.join(file), folder.join(file)).unwrap();
+    }
+    let start_copy =
+        |ring: &Ring| cli(ring, "worker run --dir copy").stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
+    let mut copy = Machine::of(start_copy(&ring), folder);
+    ring.wait_for(0, "/v1/alerts?kind=worker_copied", e2e::ring::contains("a copy of worker a")).await;
+    assert!(refusal(cli(&ring, "worker readmit a")).contains("is connected"));
+
+    // The copy is the first to reach the restarted node.
+    copy.kill();
+    original.kill();
+    ring.kill_and_restart(0).await.unwrap();
+    copy.process = start_copy(&ring);
+    let is_refused = || std::fs::read_to_string(&log).unwrap().contains("is a copy of worker a");
+    ring.wait_until("the copy is refused again", || async { is_refused() }).await;
+    original.start(&ring);
+    release(&ring, &original).await;
+    assert_eq!(succeeded(&ring, &id).await["runs"], 1);
+
+    expect(&ring, "a:ready:0", 1).await;
+    copy.kill();
+    original.kill();
+    expect(&ring, "a:offline:0", 0).await;
+    ok(&ring, "worker readmit a");
+    copy.start(&ring);
+    expect(&ring, "a:ready:0", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

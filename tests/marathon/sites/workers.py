@@ -85,6 +85,10 @@ class Workers(Site):
     def wait_until_ready(self, machine: Machine) -> None:
         name = machine.name
         wait_for(f"worker {name}", lambda: self.provider.json("worker", "show", name)["state"] == "ready")
+        wait_for(
+            f"the system call filter of worker {name}",
+            lambda: "system calls are filtered (seccomp)" in self.provider.json("worker", "show", name)["notes"],
+        )
 
     @contextmanager
     def die(self, host: str) -> Iterator[None]:

@@ -54,6 +54,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("rocksdb", &["consensus/store/"]),
     ("bincode", &["consensus/core/src/codec.rs", "tests/golden/"]),
     ("landlock", &["adapters/builtin/src/local/"]),
+    ("seccompiler", &["adapters/builtin/src/local/"]),
     (
         "axum",
         &[

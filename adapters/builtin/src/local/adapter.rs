@@ -241,13 +241,14 @@ impl LocalAdapter {
             warnings.extend(hello.host_network_gap.clone());
         }
         for pool in lock(&self.inner.pools).iter().filter(|pool| !networks.contains_key(&pool.name)) {
-            warnings.extend(options.expects_networks.then(|| Network::unchosen(&pool.name)));
+            let refusal = options.sandbox.refusal_without_network(&pool.name);
+            warnings.extend(refusal.or_else(|| options.expects_networks.then(|| Network::unchosen(&pool.name))));
         }
         for (pool, network) in networks.iter().filter(|(_, network)| **network != Network::Host) {
             warnings.extend(match hello.gaps.first() {
                 // The lack of namespaces is listed first.
                 Some(gap) if !hello.namespaces => Some(network.refusal(pool, gap)),
-                _ => network.check(pool),
+                _ => network.check(pool).or_else(|| network.check_ipv4(pool)),
             });
         }
         let mut notes: Vec<_> = hello.notes.iter().cloned().chain(warnings.iter().map(Warning::to_string)).collect();
@@ -488,11 +489,13 @@ impl Adapter for LocalAdapter {
         let key = request.key;
         let name = folder::name_of(&key);
         if self.inner.state_of(&name).is_none() {
+            let began = std::time::Instant::now();
+            self.inner.check.yield_to_run().await?;
             if request.need.chip_milli > 0 {
-                let began = std::time::Instant::now();
                 let _ = tokio::time::timeout(CHIP_CHECK_WAIT, self.inner.accelerators.recheck()).await;
-                request.lease_ttl_ms = request.lease_ttl_ms.saturating_sub(began.elapsed().as_millis() as u64).max(1);
             }
+            request.lease_ttl_ms = request.lease_ttl_ms.saturating_sub(began.elapsed().as_millis() as u64).max(1);
+
             if shutdown::is_announced(&self.inner.config.runs_dir) {
                 return Err(AdapterError::fatal(ReasonCode::PoolCordoned, "the machine is shutting down"));
             }
@@ -502,9 +505,8 @@ impl Adapter for LocalAdapter {
             if let Some(known) = runs.get(&name) {
                 return Ok(RunStatus { key, state: known.state.clone() });
             }
-            if let Some(why) = self.inner.check.refusal() {
-                return Err(AdapterError::fatal(ReasonCode::PoolCordoned, why));
-            }
+            self.inner.check.admit_run()?;
+            self.inner.launcher.check_network_is_chosen(&request.pool)?;
             let active = runs.values().filter(|known| !matches!(known.state, RunState::Ended(_)));
             let taken = active.flat_map(|known| &known.shares);
             let network = own_network::network_of(pool_network, &request);

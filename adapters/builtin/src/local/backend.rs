@@ -2,7 +2,7 @@
 
 use super::{ChipsFile, ImageOptions, LocalAdapter, LocalConfig, LocalOptions, Network, UidRange};
 use adapter_contract::contract::{Adapter, AdapterError};
-use adapter_machine::internal::PluginMounts;
+use adapter_machine::internal::{Destination, PluginMounts, SandboxOptions};
 use adapter_protocol::plugin::Backend;
 use async_trait::async_trait;
 use cpi::reason::ReasonCode;
@@ -35,6 +35,12 @@ struct Config {
     log_bytes_max: Option<u64>,
     processes_max: Option<u32>,
     network: Option<Network>,
+    #[serde(default)]
+    filter_syscalls: bool,
+    #[serde(default)]
+    close_private_addresses: bool,
+    #[serde(default)]
+    private_exceptions: Vec<Destination>,
     #[serde(default)]
     allow_root: bool,
     detect_chips: Option<bool>,
@@ -94,6 +100,12 @@ impl Backend for LocalBackend {
                 "log_bytes_max": { "type": "integer", "minimum": 1 },
                 "network": { "enum": ["host", "none", "outbound"], "default": "host",
                     "description": "What the runs of all pools can reach." },
+                "filter_syscalls": { "type": "boolean", "default": false,
+                    "description": "Whether the system calls of runs are filtered, as in a container." },
+                "close_private_addresses": { "type": "boolean", "default": false,
+                    "description": "Whether the outbound network also rejects private addresses." },
+                "private_exceptions": { "type": "array", "items": { "type": "string" },
+                    "description": "What stays reachable then, each as HOST, HOST:PORT or an IPv4 range." },
                 "detect_chips": { "type": "boolean", "default": true,
                     "description": "Whether to detect accelerators and assign them to runs." },
                 "chip_models": { "type": "array", "items": { "type": "string", "pattern": "=" },
@@ -140,6 +152,15 @@ impl LocalBackend {
         let networks = local.pools.iter().filter_map(|pool| Some((pool.name.clone(), config.network?))).collect();
         let mut options = LocalOptions::default();
         options.networks = networks;
+        if config.close_private_addresses && config.network.is_none() {
+            let why = "close_private_addresses needs network = \"outbound\"; network = \"host\" exempts this machine";
+            return Err(wrong(why.to_owned()));
+        }
+        options.sandbox = SandboxOptions {
+            filter_syscalls: config.filter_syscalls,
+            close_private_addresses: config.close_private_addresses,
+            private_exceptions: config.private_exceptions.into_iter().chain(Destination::own_proxies()).collect(),
+        };
         options.plugin_mounts = Some(PluginMounts { mountable: config.mountable, cache_bytes: config.cache_bytes });
         if let Some(path) = config.shared_dir.as_ref().filter(|path| !path.is_absolute()) {
             return Err(wrong(format!("shared_dir: {} is not an absolute path", path.display())));

@@ -3,7 +3,9 @@
 use super::Network;
 use super::folder::Notice;
 use super::supervisor::{LaunchHello, LaunchSettings};
+use adapter_contract::contract::AdapterError;
 use adapter_machine::internal::{LocalConfig, LocalOptions};
+use cpi::reason::ReasonCode;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -37,6 +39,15 @@ impl Launcher {
     pub fn network_of(&self, pool: &str) -> Network {
         let networks = self.networks.lock().unwrap_or_else(PoisonError::into_inner);
         networks.get(pool).copied().unwrap_or_default()
+    }
+
+    /// Refuses a run that would reach private addresses only because its pool has no `network`.
+    pub fn check_network_is_chosen(&self, pool: &str) -> Result<(), AdapterError> {
+        let is_chosen = self.networks.lock().unwrap_or_else(PoisonError::into_inner).contains_key(pool);
+        match self.options.sandbox.refusal_without_network(pool) {
+            Some(refusal) if !is_chosen => Err(AdapterError::fatal(ReasonCode::AdapterDown, refusal.problem)),
+            _ => Ok(()),
+        }
     }
 
     /// Starts a launcher and returns its report on how runs are isolated on this machine.

@@ -45,14 +45,14 @@ mod uids;
 mod volumes;
 
 pub use adapter::{LocalAdapter, OpenLocalError};
-#[doc(hidden)]
-pub use adapter_machine::internal::ChipsFile;
 #[doc(hidden)] // for the fuzz targets
 pub use adapter_machine::internal::cdi_device_names;
 pub use adapter_machine::internal::{
     AcceleratorOptions, ChipReader, ChipReading, DeviceOptions, ImageOptions, LocalConfig, LocalOptions, Network,
     UidRange, Warning,
 };
+#[doc(hidden)]
+pub use adapter_machine::internal::{ChipsFile, Destination, SandboxOptions};
 pub use backend::LocalBackend;
 #[doc(hidden)] // for the fuzz targets
 pub use container::unpack_image;

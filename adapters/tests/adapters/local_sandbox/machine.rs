@@ -2,6 +2,7 @@
 //! any port and change its user. Its only neighbour is a second network namespace.
 
 use crate::common::{self, request};
+use adapter_builtin::local::SandboxOptions;
 use adapters::contract::{Adapter as _, LogStream, RunKey, RunRequest};
 use adapters::local::{LocalAdapter, LocalConfig, LocalOptions, Network};
 use nix::mount::{MsFlags, mount};
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub const OWN_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
-/// It listens on TCP port 7000.
+/// It listens on TCP port 7000, also at 10.9.0.2 to 10.9.0.5. This machine is 10.9.0.1 there.
 pub const OTHER_MACHINE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 2);
 /// Set to a temporary folder when the test program runs inside the namespaces.
 const INSIDE: &str = "CAUSEWAY_TEST_MACHINE";
@@ -97,11 +98,13 @@ impl Machine {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
             ip(&format!("link add other type veth peer name own netns {}", std::process::id()));
             ip(&format!("address add {OTHER_MACHINE}/24 dev other"));
+            (2..=5).for_each(|host| ip(&format!("address add 10.9.0.{host}/24 dev other")));
             ip("link set other up");
             TcpListener::bind("0.0.0.0:7000").unwrap()
         });
         let _other_machine = other.join().unwrap();
         ip(&format!("address add {OWN_ADDRESS}/24 dev own"));
+        ip("address add 10.9.0.1/24 dev own");
         ip("link set own up");
         ip("link set lo up");
         Self { user, home, data, supervisor, _other_machine }
@@ -109,6 +112,16 @@ impl Machine {
 
     /// Becomes the node's user, and opens a backend with a new runs folder and this network for its pool.
     pub async fn open(&self, network: Network, adjust: impl FnOnce(&mut LocalConfig)) -> LocalAdapter {
+        self.open_with(network, SandboxOptions::default(), adjust).await
+    }
+
+    /// Like [`Self::open`], with a tighter sandbox.
+    pub async fn open_with(
+        &self,
+        network: Network,
+        sandbox: SandboxOptions,
+        adjust: impl FnOnce(&mut LocalConfig),
+    ) -> LocalAdapter {
         if self.user == User::Unprivileged && geteuid().is_root() {
             nix::unistd::setgroups(&[]).unwrap();
             nix::unistd::setgid(Gid::from_raw(UNPRIVILEGED)).unwrap();
@@ -122,6 +135,7 @@ impl Machine {
         adjust(&mut config);
         let mut options = LocalOptions::default();
         options.networks.insert("pool".to_owned(), network);
+        options.sandbox = sandbox;
         options.hidden_paths.push(self.data.clone());
         LocalAdapter::with_options(config, options).await.unwrap()
     }

@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::pool::Pool;
 use crate::section::section;
 use adapter_contract::internal::Limits;
-use adapter_machine::internal::{DeviceOptions, LocalConfig as LocalBackend, UidRange};
+use adapter_machine::internal::{Destination, DeviceOptions, LocalConfig as LocalBackend, UidRange};
 use cpi::ids::ContentDigest;
 use cpi::resource::PoolSpec;
 use serde::{Deserialize, Serialize};
@@ -52,6 +52,14 @@ section! {
         /// If true, and this machine cannot enforce the isolation or the CPU, memory and storage limits of runs, `local`
         /// pools decline other regions' tasks and still run this region's. `causeway doctor` names what is missing.
         pub require_isolation: bool = false,
+        /// Whether the system calls of runs are filtered, as in a container. See docs/operate/security.md.
+        /// Workers take this key and the next two when they start, unless their own `[local]` differs.
+        pub filter_syscalls: bool = false,
+        /// Whether `network = "outbound"` also rejects private addresses, except those of the resolver, the mirrors,
+        /// the proxy and the store. A `local` pool or a worker that sets no `network` then refuses runs.
+        pub close_private_addresses: bool = false,
+        /// What else stays reachable then, as in `["git.example.org:443", "10.1.2.0/24"]`.
+        pub private_exceptions: Vec<Destination> = Vec::new(),
         /// First user id for runs if the node runs as root; each concurrent run gets its own. 0 picks a range that no
         /// other node on this machine has claimed. Nothing else may use these ids: runs are killed by user id.
         pub uid_base: u32 = 0,

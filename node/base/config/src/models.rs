@@ -23,6 +23,13 @@ impl ModelsSection {
         let url = if hub == Hub::ModelScope { &self.modelscope_endpoint } else { &self.hf_endpoint };
         (url != OFF).then_some(url.as_str())
     }
+
+    /// The endpoints that the operator has put in place of the public hubs.
+    pub(crate) fn mirrors(&self) -> impl Iterator<Item = &str> {
+        let public = Self::default();
+        let replaced = move |hub: &Hub| self.endpoint(*hub) != public.endpoint(*hub);
+        [Hub::HuggingFace, Hub::ModelScope].into_iter().filter(replaced).filter_map(|hub| self.endpoint(hub))
+    }
 }
 
 impl Check {

@@ -1,9 +1,9 @@
-//! The `network` key of `[[pools]]`.
+//! The `network` key of `[[pools]]`, and the other settings of the `local` backend's sandbox.
 
 use crate::Network;
 use crate::config::Config;
 use crate::validate::Check;
-use adapter_machine::internal::LocalOptions;
+use adapter_machine::internal::{Destination, LocalOptions, SandboxOptions};
 use std::collections::BTreeMap;
 
 impl Check {
@@ -45,14 +45,43 @@ impl Config {
         options.images.auth_file.clone_from(&local.image_auth_file);
         options.images.registries.clone_from(&local.image_registries);
         options.images.cache_bytes = local.image_cache_bytes;
+        options.sandbox = self.local_sandbox();
         options
+    }
+
+    /// The system call filter and the closed addresses of the node's own machine, which its workers take too.
+    pub fn local_sandbox(&self) -> SandboxOptions {
+        let local = &self.adapters.local;
+        SandboxOptions {
+            filter_syscalls: local.filter_syscalls,
+            close_private_addresses: local.close_private_addresses,
+            private_exceptions: [self.site_services(), local.private_exceptions.clone()].concat(),
+        }
+    }
+
+    /// The region's mirrors, proxy and store, which runs may reach even where private addresses are closed.
+    fn site_services(&self) -> Vec<Destination> {
+        let packages = &self.environments;
+        let urls = [
+            &packages.pypi_mirror,
+            &packages.conda_mirror,
+            &packages.python_mirror,
+            &packages.proxy,
+            &self.storage.endpoint,
+        ];
+
+        // The others are empty or "off".
+        let urls = urls.into_iter().map(String::as_str).filter(|url| url.contains("://"));
+        let urls = urls.chain(self.models.mirrors());
+        urls.filter_map(Destination::of_url).chain(Destination::own_proxies()).collect()
     }
 
     /// Returns a warning for each pool whose network needs a program or device that this machine lacks. The node
     /// starts anyway, and the pool refuses runs. With `require_isolation`, also warns of a pool that sets no network.
     pub fn network_warnings(&self) -> Vec<String> {
         let networks = self.pool_networks();
-        let warnings = networks.iter().filter_map(|(pool, network)| network.check(pool));
+        let warnings =
+            networks.iter().filter_map(|(pool, network)| network.check(pool).or_else(|| network.check_ipv4(pool)));
         let isolated =
             self.pools.iter().filter(|pool| pool.backend == "local" && self.adapters.local.require_isolation);
         let unchosen = isolated.filter(|pool| pool.network.is_none());
@@ -85,6 +114,22 @@ mod tests {
         assert_eq!(loaded.config.local_options().networks, [("b".to_owned(), Network::Outbound)].into());
         assert_eq!(load(&crate::print(&loaded, Detail::Plain)).unwrap().config, loaded.config);
         assert_eq!(load(&loaded.config.to_toml()).unwrap().config, loaded.config);
+    }
+
+    #[test]
+    fn mirrors_proxy_and_store_are_exceptions_to_closed_addresses() {
+        let text = "[adapters.local]\nclose_private_addresses = true\nprivate_exceptions = ['10.1.2.0/24']\n\
+            [environments]\npypi_mirror = 'https://pypi.site/simple'\nconda_mirror = 'off'\nproxy = 'http://proxy:3128'\n\
+            [storage]\nendpoint = 'http://10.0.0.7:9000'\n[models]\nhf_endpoint = 'https://hf.site'\n";
+        let config: crate::config::Config = toml::from_str(text).unwrap();
+        let exceptions = Vec::from_iter(config.local_sandbox().private_exceptions.into_iter().map(String::from));
+
+        // The proxies of the test's own environment lie in between.
+        assert_eq!(exceptions[..4], ["pypi.site:443", "proxy:3128", "10.0.0.7:9000", "hf.site:443"]);
+        assert_eq!(exceptions.last().unwrap(), "10.1.2.0/24");
+
+        let error = load("[adapters.local]\nprivate_exceptions = ['10.1.2.0/33']").unwrap_err().to_string();
+        assert!(error.contains("is not HOST, HOST:PORT or an IPv4 range"), "{error}");
     }
 
     #[test]

@@ -338,6 +338,9 @@ async fn check_node(findings: &mut Findings, context: &Context, node: Option<&No
     if let Ok(adapters) = client.list_as::<AdapterView>("/v1/adapters", Vec::new(), true).await {
         adapters.items.iter().for_each(|adapter| check_adapter(findings, adapter));
     }
+    if let Ok(page) = client.list_as::<node_api::workers::WorkerView>("/v1/workers", Vec::new(), true).await {
+        isolation::report_workers(findings, page.items.iter().map(|worker| (&*worker.name, &*worker.notes)));
+    }
     if let Ok(page) = client.list_as::<node_api::hosts::HostView>("/v1/hosts", Vec::new(), true).await {
         hosts::check(findings, &page.items);
     }

@@ -213,7 +213,10 @@ impl Answers {
         let chips = self.chips.as_ref().map(|(name, count)| format!("{count} x {name}, ")).unwrap_or_default();
         let network = match &self.network {
             Ok(Network::Host) => "runs share this machine's network".to_owned(),
-            Ok(_) => "runs can reach other machines, but not this one (network = \"outbound\")".to_owned(),
+            Ok(network) => match network.check_ipv4("general") {
+                Some(warning) => warning.to_string(),
+                None => "runs can reach other machines, but not this one (network = \"outbound\")".to_owned(),
+            },
             Err(why) => format!("cannot choose network = \"outbound\": {why}\n{}", Network::unchosen("general")),
         };
         format!(

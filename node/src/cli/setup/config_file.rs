@@ -154,6 +154,10 @@ automatic = true
 # Decline other regions' tasks if this machine cannot isolate them or enforce their limits.
 [adapters.local]
 require_isolation = true
+# Filter the system calls of runs as a container engine does, here and on workers.
+filter_syscalls = true
+# Keep runs with network = "outbound" from the site's private addresses, except its mirrors, proxy and store.
+# close_private_addresses = true
 
 # Offer declared chips only if runs can open their devices.
 [adapters.local.devices]

@@ -8,6 +8,10 @@ for rank in 0 1; do
 done
 fails 3 'no rank 2' causeway exec gang --rank 2 -- true
 
+# The workers filter system calls as their node says, also those of commands that enter a run.
+fails 1 'not permitted' causeway exec gang -- unshare --user true
+fails 1 'not permitted' causeway exec gang -- causeway-ssh rank1 unshare --user true
+
 # Another key does not log in.
 port=$(causeway exec gang -- sh -c 'causeway-ssh -G rank1 | sed -n "s/^port //p"')
 ssh-keygen -q -t ed25519 -N '' -f key

@@ -98,6 +98,7 @@ impl Child<'_> {
         if self.image.is_some() && self.record.request.env.contains_key(USER_VARIABLE) {
             root::enter().step("user: root")?;
         }
+        self.sandbox.filter_syscalls().step("system call filter")?;
         // Changing the user id clears this setting, so set it afterwards.
         prctl::set_pdeathsig(Signal::SIGKILL).step("death signal")?;
         if unistd::getppid() != self.supervisor {

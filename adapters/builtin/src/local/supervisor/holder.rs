@@ -16,6 +16,7 @@ use crate::local::Network;
 use crate::local::pids::Descent;
 use adapter_contract::attach::{AttachError, RunStream, Target};
 use adapter_entry::{Entry, Listeners};
+use adapter_machine::internal::SandboxOptions;
 use adapter_stream::Carrier;
 use nix::mount::{MsFlags, mount};
 use nix::sched::CloneFlags;
@@ -150,7 +151,7 @@ fn enter() -> io::Result<Uplink> {
         enter_user_namespace(Uid::from_raw(0), Gid::from_raw(0))?;
     }
 
-    let mut uplink = Uplink::fork()?;
+    let mut uplink = Uplink::fork(&SandboxOptions::default())?;
     create(CloneFlags::CLONE_NEWNET, "a network")?;
     sys::raise_loopback()?;
     uplink.connect()?;

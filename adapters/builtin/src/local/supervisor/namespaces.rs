@@ -14,6 +14,7 @@ use super::uplink::Uplink;
 use super::{block, sys};
 use crate::local::Network;
 use crate::local::pids::Descent;
+use adapter_machine::internal::SandboxOptions;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
@@ -32,14 +33,14 @@ pub(super) struct Namespaces {
 
 impl Namespaces {
     /// Moves this process into new namespaces. Without root, its later children are in a new PID namespace.
-    pub fn enter(network: Network) -> io::Result<Self> {
+    pub fn enter(network: Network, options: &SandboxOptions) -> io::Result<Self> {
         let root = geteuid().is_root();
         if !root {
             enter_user_namespace(Uid::from_raw(0), Gid::from_raw(0))?;
         }
         let mut entered = Self::default();
         if network == Network::Outbound {
-            entered.uplink = Some(Uplink::fork()?);
+            entered.uplink = Some(Uplink::fork(options)?);
         }
         create(CloneFlags::CLONE_NEWIPC, "an IPC")?;
         if network != Network::Host {

@@ -36,7 +36,7 @@ pub(super) fn enter() -> io::Result<()> {
     // apt would switch to the user `_apt` for downloads. An image without apt lacks the folder.
     let config = File::create_new("/etc/apt/apt.conf.d/99causeway");
     let _ = config.and_then(|mut file| file.write_all(b"APT::Sandbox::User \"root\";\n"));
-    sys::filter_calls(&mut ignore_chown())
+    sys::filter_calls(&ignore_chown())
 }
 
 fn ignore_chown() -> Vec<sock_filter> {

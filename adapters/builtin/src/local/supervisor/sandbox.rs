@@ -2,15 +2,17 @@
 //!
 //! There are three layers: namespaces with a root that contains nothing else (see `namespaces` and `view`); a separate
 //! user id (needs root); and Landlock. Each keeps a run from reading the node's secrets, and at least one is required.
+//! The operator can add a system call filter (see `filter`), which protects the kernel.
 
 use super::child::Child;
 use super::etc::{ETC, Etc};
+use super::filter::Filter;
 use super::namespaces::{Namespaces, enter_user_namespace};
 use super::view::{self, Own, Template, View};
 use super::{LaunchSettings, environment, idmap, image, layers, sys};
 use crate::local::group::RunGroup;
 use crate::local::{Network, Warning, folder, shared};
-use adapter_machine::internal::Grant;
+use adapter_machine::internal::{Grant, SandboxOptions};
 use landlock::{
     ABI, Access as _, AccessFs, BitFlags, CompatLevel, Compatible as _, PathBeneath, PathFd, Ruleset, RulesetAttr as _,
     RulesetCreatedAttr as _, RulesetStatus, Scope,
@@ -73,6 +75,9 @@ pub(super) struct Sandbox {
     /// Whether runs get their own `/proc`, or why they get no namespaces at all.
     namespaces: Result<bool, String>,
     isolates: bool,
+    options: SandboxOptions,
+    /// The system call filter if it is turned on, or why this machine cannot apply it.
+    filter: Result<Option<Filter>, String>,
     /// Why runs cannot own the files of their image, if they cannot.
     pub shared_images: Option<String>,
     /// Whether a run could enter a clone of the first template.
@@ -109,6 +114,8 @@ impl Sandbox {
         // Without root, a run has the node's user id, which owns the images.
         let needs_mapping = root && namespaces.is_ok() && settings.options.images.engine != "off";
         let shared_images = needs_mapping.then(|| in_child(|| idmap::probe(runs_dir))).and_then(Result::err);
+        let options = settings.options.sandbox.clone();
+        let filter = options.filter_syscalls.then(probe_filter).transpose();
         Self {
             read_paths: settings.read_paths.clone(),
             hidden_paths,
@@ -116,7 +123,9 @@ impl Sandbox {
             ids,
             landlock,
             namespaces,
-            isolates,
+            isolates: isolates && filter.is_ok(),
+            options,
+            filter,
             shared_images,
             clones_views: false,
             template: None,
@@ -192,12 +201,33 @@ impl Sandbox {
             (!self.landlock && !is_abi_1, "no Landlock in this kernel"),
             (!self.landlock && is_abi_1, "no Landlock: this kernel's ABI 1 would refuse renames between folders"),
             (self.landlock && is_abi_1, no_renames.as_str()),
+            (matches!(self.filter, Ok(Some(_))), "system calls are filtered (seccomp)"),
             (!self.isolates, "runs are refused: this machine cannot provide the required isolation"),
         ];
         let shared = self.shared_images.iter().map(|why| {
             format!("runs can write their image's files but do not own them: no id-mapped overlays (Linux 5.19): {why}")
         });
-        notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()).chain(shared).collect()
+        let of_filter = self.filter_gap().or_else(|| self.options.filter_advice()).map(|warning| warning.to_string());
+
+        let notes = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned());
+        notes.chain(shared).chain(of_filter).collect()
+    }
+
+    /// Set if runs are refused because their system calls cannot be filtered.
+    fn filter_gap(&self) -> Option<Warning> {
+        let why = self.filter.as_ref().err()?;
+        Some(Warning::new(
+            format!("filter_syscalls is set, but this machine cannot filter system calls ({why})"),
+            "use a kernel with CONFIG_SECCOMP_FILTER, or set filter_syscalls = false",
+        ))
+    }
+
+    /// Irreversibly filters this process's system calls, if that is turned on. Create all namespaces first.
+    pub fn filter_syscalls(&self) -> io::Result<()> {
+        match &self.filter {
+            Ok(filter) => filter.iter().try_for_each(Filter::apply),
+            Err(why) => Err(io::Error::other(why.clone())),
+        }
     }
 
     /// Why runs get no namespaces, if they get none.
@@ -247,12 +277,16 @@ impl Sandbox {
 
     /// Moves the supervisor into its run's namespaces. Fails rather than give a run more than `network`.
     pub fn enter_namespaces(&self, network: Network) -> io::Result<Namespaces> {
+        if let Some(Warning { problem, .. }) = self.filter_gap() {
+            return Err(io::Error::other(problem));
+        }
+
         let gap = self.namespaces_gap();
         if network == Network::Host && gap.is_some() {
             return Ok(Namespaces::default());
         }
         match gap.or_else(|| network.missing()) {
-            None => Namespaces::enter(network),
+            None => Namespaces::enter(network, &self.options),
             Some(Warning { problem, .. }) => {
                 Err(io::Error::other(format!("the pool has network = \"{}\", but: {problem}", network.as_str())))
             }
@@ -423,7 +457,7 @@ fn has_scopes() -> bool {
 /// Takes the steps of a real run, with `folder` as the run's. Returns whether the run would get its own `/proc`.
 fn probe(folder: &Path, (uid, gid): (Uid, Gid)) -> Result<bool, String> {
     in_child(|| {
-        let mut namespaces = Namespaces::enter(Network::Host)?;
+        let mut namespaces = Namespaces::enter(Network::Host, &SandboxOptions::default())?;
         let entered = in_child(|| {
             let own = Own { work: folder.into(), tmp: folder.into(), var_tmp: folder.into(), ..Own::default() };
             let own_proc = View::plan(own, SYSTEM.iter().map(Path::new), &[]).enter()?;
@@ -437,6 +471,16 @@ fn probe(folder: &Path, (uid, gid): (Uid, Gid)) -> Result<bool, String> {
         }
         entered.map_err(io::Error::other)
     })
+}
+
+/// Compiles the system call filter, and tries it.
+fn probe_filter() -> Result<Filter, String> {
+    let filter = Filter::native().map_err(|error| error.to_string())?;
+    in_child(|| {
+        nix::sys::prctl::set_no_new_privs()?;
+        filter.apply()
+    })?;
+    Ok(filter)
 }
 
 /// Calls `step` in a child process, because entering a namespace cannot be undone.

@@ -184,11 +184,20 @@ pub(super) fn attach_mount(tree: &OwnedFd, target: &Path) -> io::Result<()> {
 }
 
 /// Irreversibly applies a seccomp filter to this process and its descendants.
-pub(super) fn filter_calls(filter: &mut [libc::sock_filter]) -> io::Result<()> {
-    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
-    let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
-    // SAFETY: the kernel copies `len` instructions, and checks them.
-    Errno::result(unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) })?;
+pub(super) fn filter_calls(filter: &[libc::sock_filter]) -> io::Result<()> {
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_ptr().cast_mut() };
+    let mode = libc::c_ulong::from(libc::SECCOMP_SET_MODE_FILTER);
+    let apply = |flags: libc::c_ulong| {
+        // SAFETY: the kernel only copies `len` instructions, and checks them.
+        Errno::result(unsafe { libc::syscall(libc::SYS_seccomp, mode, flags, &raw const program) })
+    };
+
+    // Without this flag, Linux 4.17 to 5.15 turns off speculation for a filtered process, which slows computing down.
+    // Older kernels reject the flag.
+    match apply(libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW) {
+        Err(Errno::EINVAL) => apply(0)?,
+        applied => applied?,
+    };
     Ok(())
 }
 

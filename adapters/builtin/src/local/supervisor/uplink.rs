@@ -1,12 +1,13 @@
 //! The `outbound` network: slirp4netns connects a run's network namespace to the machine's network, and a firewall in
-//! that namespace rejects the machine's own addresses.
+//! that namespace rejects the machine's own addresses, and optionally the site's private ones (see `private`).
 //!
 //! The run has no capability over its network namespace, so it can neither change the firewall nor send raw packets.
 //! A helper process loads the firewall before slirp4netns starts, and again whenever the machine's addresses change.
 //! If that fails, it disconnects the run. It also restarts a slirp4netns that dies.
 
+use super::private::PrivateRules;
 use super::sys;
-use adapter_machine::internal::{NFT, SLIRP, program};
+use adapter_machine::internal::{NFT, SLIRP, SandboxOptions, program};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{self, AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType};
@@ -28,6 +29,8 @@ const DNS: &str = "169.254.250.3";
 const CLOSED: &str = "0.0.0.0/8, 127.0.0.0/8, 169.254.0.0/16, 224.0.0.0/4, 255.255.255.255";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const RESTART_PAUSE_MS: u16 = 1000;
+/// How soon a new address of an excepted host is opened.
+const EXCEPTIONS_POLL_MS: u16 = 5000;
 
 /// The supervisor's handle to the helper process, which exits when this is dropped or the supervisor dies.
 pub(super) struct Uplink {
@@ -38,11 +41,11 @@ pub(super) struct Uplink {
 
 impl Uplink {
     /// Forks the helper. Call this while still in the machine's network namespace.
-    pub fn fork() -> io::Result<Self> {
+    pub fn fork(options: &SandboxOptions) -> io::Result<Self> {
         let (channel, mut theirs) = UnixStream::pair()?;
         let supervisor = nix::unistd::getpid();
         let Some(pid) = sys::fork()? else {
-            if let Err(error) = serve(&mut theirs, supervisor) {
+            if let Err(error) = serve(&mut theirs, supervisor, options) {
                 eprintln!("run-supervisor: a run has no outbound network: {error}");
                 let _ = writeln!(theirs, "{}", error.to_string().replace('\n', " "));
             }
@@ -85,21 +88,30 @@ pub(super) fn resolv_conf() -> String {
 }
 
 /// The helper process. Replies with an empty line once the network works.
-fn serve(channel: &mut UnixStream, supervisor: Pid) -> io::Result<()> {
+fn serve(channel: &mut UnixStream, supervisor: Pid, options: &SandboxOptions) -> io::Result<()> {
     sys::close_all_but(channel.as_raw_fd())?;
     channel.read_exact(&mut [0])?;
     let path = format!("/proc/{supervisor}/ns/net");
     let namespace = File::open(&path)?;
+    let mut private = PrivateRules::start(options)?;
+    let mut private_rules = || private.as_mut().map(PrivateRules::current).unwrap_or_default();
+
     // Subscribe first, so that no change is missed.
     let changes = route_changes()?;
     let mut own = own_addresses()?;
-    load_firewall(&namespace, &own)?;
+    let mut loaded = firewall(&own, &private_rules());
+    load_firewall(&namespace, &loaded)?;
+
     let mut slirp = Some(Slirp::start(&path)?);
     channel.write_all(b"\n")?;
     loop {
         let fds = [channel.as_fd(), changes.as_fd()].into_iter().chain(slirp.iter().map(|slirp| slirp.errors.as_fd()));
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
-        let timeout = if slirp.is_some() { PollTimeout::NONE } else { PollTimeout::from(RESTART_PAUSE_MS) };
+        let timeout = match slirp {
+            None => PollTimeout::from(RESTART_PAUSE_MS),
+            Some(_) if options.close_private_addresses => PollTimeout::from(EXCEPTIONS_POLL_MS),
+            Some(_) => PollTimeout::NONE,
+        };
         match poll(&mut fds, timeout) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
@@ -110,12 +122,15 @@ fn serve(channel: &mut UnixStream, supervisor: Pid) -> io::Result<()> {
         }
         if ready[1] {
             while socket::recv(changes.as_raw_fd(), &mut [0; 64], MsgFlags::MSG_DONTWAIT).is_ok() {}
-            let now = own_addresses()?;
-            if now != own {
-                load_firewall(&namespace, &now)?;
-                own = now;
-            }
+            own = own_addresses()?;
         }
+
+        let rules = firewall(&own, &private_rules());
+        if rules != loaded {
+            load_firewall(&namespace, &rules)?;
+            loaded = rules;
+        }
+
         if slirp.is_none() {
             slirp = Slirp::start(&path).ok();
         } else if ready[2] && slirp.take_if(|slirp| !slirp.discard_errors()).is_some() {
@@ -158,10 +173,10 @@ fn command(name: &str) -> io::Result<Command> {
     Ok(command)
 }
 
-/// Replaces the firewall of `namespace` atomically.
-fn load_firewall(namespace: &File, own: &BTreeSet<String>) -> io::Result<()> {
+/// The script that replaces the firewall. No exception in `private_rules` can open the machine's `own` addresses.
+fn firewall(own: &BTreeSet<String>, private_rules: &str) -> String {
     let closed = own.iter().fold(CLOSED.to_owned(), |list, prefix| list + ", " + prefix);
-    let rules = format!(
+    format!(
         "table inet causeway
         delete table inet causeway
         table inet causeway {{
@@ -171,11 +186,17 @@ fn load_firewall(namespace: &File, own: &BTreeSet<String>) -> io::Result<()> {
                 oif lo accept
                 ip daddr {DNS} udp dport 53 accept
                 ip daddr {DNS} tcp dport 53 accept
-                ip daddr != @closed accept
+                ip daddr @closed reject
+                {private_rules}
+                meta nfproto ipv4 accept
                 reject
             }}
         }}\n"
-    );
+    )
+}
+
+/// Replaces the firewall of `namespace` atomically.
+fn load_firewall(namespace: &File, rules: &str) -> io::Result<()> {
     let mut nft = command(NFT)?;
     sys::in_network(nft.args(["-f", "-"]), namespace.try_clone()?);
     let mut nft = nft.spawn()?;

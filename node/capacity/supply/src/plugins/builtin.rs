@@ -1,7 +1,7 @@
 //! The built-in backends. `local` starts with its first pool, because it claims user ids and starts a launcher.
 
 use adapter_builtin::fake::{FakeAdapter, FakeScript};
-use adapter_builtin::local::{ChipsFile, DeviceOptions, LocalAdapter, OpenLocalError};
+use adapter_builtin::local::{ChipsFile, DeviceOptions, LocalAdapter, OpenLocalError, SandboxOptions};
 use adapter_contract::contract::Adapter as _;
 use adapter_contract::limits::PoolLimits;
 use cpi::resource::PoolSpec;
@@ -16,6 +16,7 @@ pub(super) struct Builtin {
     /// This program, which is also the runs' supervisor.
     pub(super) supervisor_exe: PathBuf,
     pub(super) devices: DeviceOptions,
+    pub(super) sandbox: SandboxOptions,
     /// Pools that must decline other regions' tasks, each with the reason.
     pub(super) own_only_pools: BTreeMap<String, String>,
     /// The `local` pools that run tasks with `user: root`.
@@ -47,6 +48,7 @@ impl Builtin {
             options.accelerators.devices = self.devices.clone();
             options.accelerators.chips_file =
                 config.source_file.clone().map(|path| ChipsFile { path, table: "adapters.local.devices" });
+            options.sandbox = self.sandbox.clone();
             options.images.root_pools.clone_from(&self.root_pools);
             let local = Arc::new(LocalAdapter::with_options(settings, options).await?);
             backends.insert("local", local.clone());

@@ -11,6 +11,7 @@ use super::settings::{gateway_config, plugins_dir, spec_of, timing};
 use super::stored::StoredPools;
 use crate::workers::Workers;
 use adapter_contract::vault::{OpenVaultError, Vault};
+use adapter_host::internal::WorkerSettings;
 use adapter_host::{
     AddPluginError, Authority, AuthorityError, ContainersConfig, HostConfig, ImageSpec, Launch, OpenListenerError,
     PluginHost, Versions,
@@ -102,6 +103,19 @@ impl Plugins {
         backends: Backends,
         owner: String,
     ) -> Result<Arc<Self>, PluginsError> {
+        Self::open_with(config, records, dictionary, backends, owner, WorkerSettings::default()).await
+    }
+
+    /// Like [`Self::open`], with the settings that workers receive when they connect.
+    #[doc(hidden)]
+    pub async fn open_with(
+        config: &NodeConfig,
+        records: Records,
+        dictionary: Arc<dyn Fn() -> Arc<Dictionary> + Send + Sync>,
+        backends: Backends,
+        owner: String,
+        worker_settings: WorkerSettings,
+    ) -> Result<Arc<Self>, PluginsError> {
         let (vault, key) = config.vault_files();
         let vault = Arc::new(Vault::open(&vault, &key)?);
         let current = Arc::clone(&dictionary);
@@ -113,7 +127,7 @@ impl Plugins {
             vault: Some(Arc::clone(&vault)),
             knows_chip: Arc::new(move |chip| current().chips.get(&chip.model).is_some()),
         })?;
-        let host = host.owned_by(owner);
+        let host = host.owned_by(owner).with_worker_settings(worker_settings);
         let mut gateway = None;
         let host = match gateway_config(config) {
             Some(settings) => {

@@ -138,6 +138,13 @@ impl Plugins {
         self.builtin.lock().await.devices = devices;
     }
 
+    /// Sets the system call filter and the closed addresses of `local` runs. Call it before the first
+    /// [`Self::set_stored`].
+    #[doc(hidden)]
+    pub async fn set_local_sandbox(&self, sandbox: adapter_builtin::local::SandboxOptions) {
+        self.builtin.lock().await.sandbox = sandbox;
+    }
+
     /// Replaces the run-time pools, which must be valid, and starts the built-in backends that are needed. Call it once
     /// before the negotiator starts, and follow later calls with [`Self::announce_stored`].
     pub async fn set_stored(&self, stored: StoredPools) -> Result<(), StoredPoolsError> {

@@ -1,12 +1,14 @@
 //! A worker's folder and process: the `local` plugin, with this machine's own settings, dialling its node.
 
 use crate::exit::{CliError, Exit};
-use adapter_builtin::local::{ChipsFile, LocalBackend};
+use adapter_builtin::local::{ChipsFile, Destination, LocalBackend};
 use adapter_contract::contract::{Adapter, AdapterError};
 use adapter_host::WORKER_POOL;
+use adapter_host::internal::WorkerSettings;
 use adapter_protocol::plugin::Backend;
 use anyhow::Context as _;
 use clap::Args;
+use cpi::reason::ReasonCode;
 use cpi::resource::{PoolSpec, Quantity, ServerClass};
 use node_api::pool_definitions::PoolDefinition;
 use serde::{Deserialize, Serialize};
@@ -21,6 +23,7 @@ pub(super) const CONFIG: &str = "worker.toml";
 pub(super) const CA: &str = "ca.pem";
 pub(super) const CERTIFICATE: &str = "cert.pem";
 pub(super) const KEY: &str = "key.pem";
+pub(super) const LINEAGE: &str = "lineage.json";
 
 /// Selects a worker's folder.
 #[derive(Debug, Args)]
@@ -99,7 +102,27 @@ pub(super) fn run(folder: &Path, _lock: File) -> Result<Exit, CliError> {
     Ok(if code == ExitCode::SUCCESS { Exit::Ok } else { Exit::Failed })
 }
 
-/// The `local` plugin. It ignores the node's configuration, and reports this machine as a pool of one server.
+/// The configuration of the `local` plugin: the table `own` of the worker in `folder`, on top of the node's settings.
+fn local_config(folder: &Path, own: &toml::Table, of_node: &WorkerSettings) -> Value {
+    let mut local = json!({
+        "runs_dir": folder.join("runs").to_string_lossy(),
+        "filter_syscalls": of_node.filter_syscalls,
+        "close_private_addresses": of_node.close_private_addresses,
+        "private_exceptions": [],
+    });
+    for (key, value) in own {
+        local[key] = json!(value);
+    }
+
+    // A later release may send a form that this one cannot read. That destination stays closed.
+    let readable = of_node.private_exceptions.iter().filter(|text| text.parse::<Destination>().is_ok());
+    if let Some(exceptions) = local["private_exceptions"].as_array_mut() {
+        exceptions.extend(readable.map(|text| json!(text)));
+    }
+    local
+}
+
+/// The `local` plugin. It reports this machine as a pool of one server.
 struct WorkerBackend {
     folder: PathBuf,
     config: WorkerConfig,
@@ -123,12 +146,17 @@ impl Backend for WorkerBackend {
         Some(self.folder.join("inputs"))
     }
 
-    async fn open(&self, _: Value, _: Vec<PoolSpec>) -> Result<Arc<dyn Adapter>, AdapterError> {
+    fn lineage_file(&self) -> Option<PathBuf> {
+        Some(self.folder.join(LINEAGE))
+    }
+
+    async fn open(&self, of_node: Value, _: Vec<PoolSpec>) -> Result<Arc<dyn Adapter>, AdapterError> {
         let WorkerConfig { cpu_milli, memory_bytes, storage_bytes, .. } = self.config;
-        let mut local = json!({ "runs_dir": self.folder.join("runs").to_string_lossy() });
-        for (key, value) in &self.config.local {
-            local[key] = json!(value);
-        }
+        let of_node = serde_json::from_value(of_node).map_err(|error| {
+            AdapterError::fatal(ReasonCode::AdapterDown, format!("cannot read the node's settings: {error}"))
+        })?;
+        let local = local_config(&self.folder, &self.config.local, &of_node);
+
         let class = ServerClass {
             name: WORKER_POOL.to_owned(),
             cpu_model: String::new(),
@@ -141,5 +169,31 @@ impl Backend for WorkerBackend {
         let chips_file = ChipsFile { path: self.folder.join(CONFIG), table: "local.devices" };
         let opened = LocalBackend::open_with_file(local, vec![pool], Some(chips_file)).await;
         opened.inspect_err(|error| eprintln!("cannot start runs: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_follows_its_nodes_sandbox_settings_unless_it_has_its_own() {
+        let merged = |own: &str, of_node: Value| {
+            let of_node = serde_json::from_value(of_node).unwrap();
+            let local = local_config(Path::new("/w"), &own.parse().unwrap(), &of_node);
+            json!([local["filter_syscalls"], local["close_private_addresses"], local["private_exceptions"]])
+        };
+        let of_node = json!({
+            "filter_syscalls": true,
+            "close_private_addresses": true,
+            "private_exceptions": ["pypi.site:443", "[fd00::1]:443"],
+        });
+
+        // A node of 0.4.0 sends an empty table.
+        assert_eq!(merged("", json!({})), json!([false, false, []]));
+        assert_eq!(merged("", of_node.clone()), json!([true, true, ["pypi.site:443"]]));
+
+        let own = "filter_syscalls = false\nprivate_exceptions = ['git:22']";
+        assert_eq!(merged(own, of_node), json!([false, true, ["git:22", "pypi.site:443"]]));
     }
 }
