@@ -4,43 +4,75 @@ use cpi::task::Durability;
 use serde::Deserialize;
 use std::sync::LazyLock;
 
-/// The kind of fault or action that a scenario applies.
+/// The kind of fault or action that a scenario applies. The unit of its `value` is in parentheses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs, reason = "docs/internals/simulator.md documents each action")]
 pub enum What {
+    /// Kills the node. Its runs continue, and writes that were not synced are lost.
     Crash,
+    /// Kills the node and its runs.
     PowerCut,
+    /// Destroys the node, its runs and its disk permanently.
     Lose,
+    /// Starts the node again.
     Restart,
+    /// Partitions the network in both directions.
     Cut,
+    /// Partitions the network in one direction.
     CutOneWay,
+    /// Removes all partitions and link delays.
     Heal,
+    /// Slows down disk syncs (ms).
     SlowDisk,
+    /// Slows down links (ms).
     SlowLink,
+    /// Drops messages (per 1,000).
     Loss,
+    /// Duplicates messages (per 1,000).
     Double,
+    /// Reorders messages (per 1,000).
     Reorder,
+    /// Varies delays (thousandths of the one-way delay).
     Jitter,
+    /// Drops gossip (per 1,000).
     GossipLoss,
+    /// Makes the clock drift (parts per million).
     ClockRate,
+    /// Steps the wall clock (ms).
     ClockJump,
+    /// The region's capacity digests claim that everything is free.
     Praise,
+    /// The region does not respond to asks.
     IgnoreAsks,
+    /// The region does not report ended runs.
     HideEnds,
+    /// The region withholds lease renewals.
     HideRenewals,
+    /// A custodian falsely claims that live holders are silent, in order to adopt their tasks.
     DenyHolders,
+    /// Ends the misbehaviour above, and `greedy`.
     Honest,
+    /// The region requests holds that it does not need (holds per second).
     Greedy,
+    /// The operator drains the region.
     Drain,
+    /// Ends a drain.
     Undrain,
+    /// The operator cordons the region.
     Cordon,
+    /// Ends a cordon.
     Uncordon,
+    /// Cancels tasks (tasks).
     Cancel,
+    /// Submits tasks (tasks).
     Burst,
+    /// The members suspend the region.
     Suspend,
+    /// Ends a suspension.
     Admit,
+    /// Clients repeat their submissions.
     Resubmit,
+    /// Makes the stored documents of open tasks unreadable (tasks).
     Corrupt,
 }
 
