@@ -22,7 +22,7 @@ pub(crate) const INHERITED: &str = "inherited";
 /// In a checkpoint, the user name of a file is this and the number of the rank that saved it.
 const WRITER: &str = "rank-";
 /// The kernel's clock for file times lags by less than this.
-const CLOCK_LAG: Duration = Duration::from_millis(20);
+pub(crate) const CLOCK_LAG: Duration = Duration::from_millis(20);
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// A rank, and the time from which changes to its files are its own.

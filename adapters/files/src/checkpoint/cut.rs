@@ -2,6 +2,7 @@
 //! files are not even read.
 
 use super::tree::{Entry, Listing};
+use super::unfinished::UNFINISHED;
 use super::{Checkpoints, State};
 use crate::chunks::CHUNK_BYTES_MIN;
 use crate::delivery::Header;
@@ -29,7 +30,7 @@ impl Base {
         let mut files = HashMap::new();
         for entry in spool.descriptor().ok()?.manifest.entries() {
             if let Content::File(chunks) = entry.content {
-                files.insert(entry.path, chunks);
+                files.insert(entry.path.strip_prefix(UNFINISHED).unwrap_or(&entry.path).to_owned(), chunks);
             }
         }
         Some(Self { files, versions: spool.origin().map(|origin| origin.versions).unwrap_or_default() })
@@ -58,7 +59,7 @@ impl Checkpoints {
         let rank = self.rank.map_or(0, |rank| rank.number);
         let header = Header {
             parts: vec![Part { rank, name: PartName::Checkpoint(sequence) }],
-            saves: state.saves + u64::from(state.contents != Some(listing.contents())),
+            saves: state.saves_with(listing),
             shard_holders: self.shard_holders(),
             deleted_steps: self.deleted_steps.clone(),
             ..Header::default()
@@ -78,7 +79,8 @@ impl Checkpoints {
         let mut chunks_by_inode = HashMap::<(u64, u64), Vec<Chunk>>::new();
         for listed in &listing.entries {
             let path = &listed.path;
-            let mut entry = store::Entry::new(self.stored_path(path), listed.mode, listed.mtime, Content::Folder);
+            let stored_path = if listed.is_set_aside { Path::new(UNFINISHED).join(path) } else { path.clone() };
+            let mut entry = store::Entry::new(stored_path, listed.mode, listed.mtime, Content::Folder);
             let attributes = listed.attributes(&linked);
             entry.attributes = Some(attributes);
             entry.is_inherited = self.rank.is_some_and(|rank| !rank.has_written(listed.changed));

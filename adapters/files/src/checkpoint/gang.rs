@@ -132,6 +132,9 @@ impl GangProgress {
 
         // A rank's first part may have only what was restored.
         let is_new = sequence > after && (after > 0 || ranks.iter().any(|rank| rank.sequence > 1 || rank.saves > 0));
+        if self.may_lack_restored_files() {
+            return Ok(None);
+        }
         if has_failed.is_some() && is_new && !is_together {
             // Ranks that succeeded have completed their saves. Otherwise `combine_saves` may find in their paths what
             // their counts leave open.
@@ -143,6 +146,13 @@ impl GangProgress {
         let is_last = ranks.iter().all(|rank| rank.has_ended);
         let is_wanted = has_failed.is_some() || if is_last { is_abandoned } else { is_due };
         Ok((is_new && (is_together || self.needs_names) && is_wanted).then_some(sequence))
+    }
+
+    /// Whether a resumed gang has saved only logs, and lacks the part of a rank that may alone have some restored files.
+    fn may_lack_restored_files(&self) -> bool {
+        let lacks_part =
+            |writer: &usize| self.ranks.get(*writer).is_none_or(|rank| rank.is_stale || rank.sequence == 0);
+        !self.ranks.iter().any(writes) && self.alignment.writers().iter().any(lacks_part)
     }
 
     fn may_have_caught_up(&self) -> bool {

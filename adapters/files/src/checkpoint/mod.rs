@@ -18,6 +18,7 @@ pub mod gang;
 mod monitor;
 mod open_files;
 mod restore;
+mod resumed;
 mod schedule;
 mod selection;
 mod step_names;
@@ -46,8 +47,8 @@ use baseline::Baseline;
 use cpi::ids::ContentDigest;
 use damage::{CRASH_WINDOW, Damage, Observations};
 use open_files::OpenFiles;
+use resumed::Restored;
 use serde::{Deserialize, Serialize};
-use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -88,11 +89,21 @@ struct State {
     saves: u64,
     /// When the command started.
     began: Option<SystemTime>,
+    restored: Option<Restored>,
+    /// The steps that the latest checkpoint has under [`UNFINISHED`].
+    #[serde(default)]
+    set_aside: Vec<Unfinished>,
 }
 
 impl State {
     fn next_sequence(&self) -> u64 {
         self.latest.as_ref().map_or(1, |latest| latest.sequence + 1)
+    }
+
+    /// The number of saves once `listing` is published.
+    fn saves_with(&self, listing: &Listing) -> u64 {
+        let is_starting = self.saves == 0 && self.restored.as_ref().is_some_and(|it| !it.has_new_work(listing));
+        self.saves + u64::from(!is_starting && self.contents != Some(listing.contents()))
     }
 
     /// Whether a checkpoint has all the folder's files, apart from logs.
@@ -118,8 +129,12 @@ struct Draft {
     size_bytes: u64,
     fingerprint: ContentDigest,
     contents: Option<ContentDigest>,
+    #[serde(default)]
+    saves: u64,
     baseline: Baseline,
     hold: Option<Hold>,
+    #[serde(default)]
+    set_aside: Vec<Unfinished>,
     /// The steps that must have a successor before it is published.
     #[serde(default)]
     unfinished: Vec<Unfinished>,
@@ -163,8 +178,6 @@ pub struct Checkpoints {
     in_chunks: bool,
     /// On rank 0: the step folders that its command has deleted, oldest first.
     deleted_steps: Vec<PathBuf>,
-    /// The entries that are packed under [`UNFINISHED`].
-    set_aside: HashSet<PathBuf>,
 }
 
 impl Checkpoints {
@@ -185,7 +198,6 @@ impl Checkpoints {
             rank: None,
             in_chunks: false,
             deleted_steps: Vec::new(),
-            set_aside: HashSet::new(),
         }
     }
 
@@ -229,6 +241,7 @@ impl Checkpoints {
         if is_restored {
             // Most checkpoints have no such folder.
             let _ = self.remove_folder(Path::new(UNFINISHED));
+            self.restore_outside_links();
         }
 
         let mut listing = self.list(&Writers::new())?;
@@ -247,7 +260,8 @@ impl Checkpoints {
             baseline.series.clear();
         }
         let began = Some(SystemTime::now());
-        self.write_state(&State { fingerprint, contents, baseline, began, ..read_state(&self.store)? })
+        let restored = is_restored.then(|| self.describe_restored(&listing));
+        self.write_state(&State { fingerprint, contents, baseline, began, restored, ..read_state(&self.store)? })
     }
 
     /// On a rank, records for [`of_rank`] whether the folder has changes that are not saved, and returns that.
@@ -294,14 +308,25 @@ impl Checkpoints {
         pids: &dyn Fn() -> Vec<i32>,
         resume: Option<&dyn Fn()>,
     ) -> io::Result<Option<PathBuf>> {
-        let list = || self.list(&tree::writers(&pids()));
         let state = read_state(&self.store)?;
-        let mut before = list()?;
+        let mut before = self.list(&tree::writers(&pids()))?;
+        let confirmed = state.take_confirmed(&mut before);
         if !state.lacks(&before) {
             return Ok(None);
         }
-        let steps = StepReview::of(&before, &state, self.rank);
-        let is_early = |step: &&Unfinished| step.is_fresh() && attempt != Attempt::Forced;
+
+        let list = || -> io::Result<Listing> {
+            let mut listing = self.list(&tree::writers(&pids()))?;
+            if !confirmed.is_empty() {
+                state.take_confirmed(&mut listing);
+            }
+            Ok(listing)
+        };
+
+        let mut steps = StepReview::of(&before, &state, self.rank);
+        steps.unfinished.retain(|step| confirmed.iter().all(|whole| whole.path != step.path));
+        // If steps are frequent, the newest is always fresh. The schedule then goes on to pause the run.
+        let is_early = |step: &&Unfinished| step.is_fresh() && attempt == Attempt::Live;
         if let Some(step) = steps.unfinished.iter().find(is_early) {
             return Ok(Some(step.path.clone()));
         }
@@ -315,7 +340,7 @@ impl Checkpoints {
         }
         let newest = damage.newest.map(|entry| (entry, entry.changed + quiet_time(self.every_ms).max(CRASH_WINDOW)));
         let suspect = damage.last_suspect().filter(|(_, until)| Some(*until) > newest.map(|(_, until)| until));
-        let hold = suspect.or(newest).map(|(entry, until)| Hold {
+        let hold = suspect.or(newest).filter(|_| confirmed.is_empty()).map(|(entry, until)| Hold {
             inode: entry.inode,
             series: series_of(&entry.path),
             changed: entry.changed,
@@ -323,7 +348,8 @@ impl Checkpoints {
             is_suspect: suspect.is_some(),
             was_quiet: attempt == Attempt::Live,
         });
-        let unfinished = steps.unfinished;
+        let (set_aside, unfinished): (Vec<_>, Vec<_>) =
+            steps.unfinished.into_iter().partition(|step| self.can_set_aside() && step.is_separable(&before));
 
         // Without space for the copies, the run stays paused.
         let resume = resume.filter(|_| before.capture(&self.store).is_ok());
@@ -337,10 +363,14 @@ impl Checkpoints {
             resume();
         }
 
-        let (packed, after) = (self.pack(&before, &state), list()?);
+        let fingerprint = before.fingerprint(false);
+        set_aside.iter().for_each(|step| step.set_aside(&mut before));
+        let packed = self.pack(&before, &state);
+        let after = list()?;
+
         // Packing fails if a file is removed or truncated meanwhile, so check for changes first.
         let may_change = resume.is_some() && attempt == Attempt::Paused;
-        if !may_change && after.fingerprint(false) != before.fingerprint(false) {
+        if !may_change && after.fingerprint(false) != fingerprint {
             self.remove_draft(&state);
             return Ok(Some(after.changed_within(Duration::MAX).map(|entry| entry.path.clone()).unwrap_or_default()));
         }
@@ -351,7 +381,8 @@ impl Checkpoints {
             self.remove_draft(&state);
             return Ok(Some(entry.path.clone()));
         }
-        self.write_state(&State { draft: Some(Draft { hold, unfinished, ..packed? }), ..state }).map(|()| None)
+        self.write_state(&State { draft: Some(Draft { hold, set_aside, unfinished, ..packed? }), ..state })
+            .map(|()| None)
     }
 
     fn busy(&self, attempt: Attempt, listing: &Listing) -> Option<PathBuf> {
@@ -431,14 +462,14 @@ impl Checkpoints {
 
         let mut unfinished = steps.unfinished;
         unfinished.retain(|step| !self.observed.vouches_for(step, ending));
-        let mut set_aside = Vec::new();
         for step in &unfinished {
-            let Some(entries) = step.take_from(&mut listing) else {
+            if !step.is_separable(&listing) {
                 return Ok((Outcome::Busy(step.path.clone()), None));
-            };
-            set_aside.extend(entries);
+            }
+            step.set_aside(&mut listing);
             state.draft = None;
         }
+        let set_aside: Vec<Entry> = listing.entries.extract_if(.., |entry| entry.is_set_aside).collect();
 
         for path in &damaged {
             let remains =
@@ -448,12 +479,15 @@ impl Checkpoints {
             }
         }
         let left_out = unfinished.into_iter().map(|step| step.path).chain(damaged).next();
-        let packer = self.setting_aside(set_aside, &mut listing);
+        if self.can_set_aside() {
+            listing.entries.extend(set_aside);
+            listing.entries.sort_unstable_by(|one, other| one.path.cmp(&other.path));
+        }
         if !state.lacks(&listing) {
             return Ok((Outcome::Unchanged, left_out));
         }
         if state.draft.take().is_none_or(|draft| draft.fingerprint != listing.fingerprint(true)) {
-            state.draft = Some(packer.pack(&listing, &state)?);
+            state.draft = Some(self.pack(&listing, &state)?);
             self.write_state(&state)?;
         }
         Ok((self.publish()?, left_out))
@@ -484,8 +518,17 @@ impl Checkpoints {
 
         let mut baseline = Baseline::of_rank(listing.entries.iter(), self.rank);
         baseline.steps = outlines(listing.entries.iter());
-        let (fingerprint, contents) = (listing.fingerprint(true), Some(listing.contents()));
-        Ok(Draft { digest, size_bytes, fingerprint, contents, baseline, hold: None, unfinished: Vec::new() })
+        Ok(Draft {
+            digest,
+            size_bytes,
+            fingerprint: listing.fingerprint(true),
+            contents: Some(listing.contents()),
+            saves: state.saves_with(listing),
+            baseline,
+            hold: None,
+            set_aside: Vec::new(),
+            unfinished: Vec::new(),
+        })
     }
 
     fn remove_draft(&self, state: &State) {
@@ -495,8 +538,8 @@ impl Checkpoints {
 
     /// Makes the draft, if there is one, the latest checkpoint.
     fn publish(&self) -> io::Result<Outcome> {
-        let State { latest, draft, contents: before, saves, began, .. } = read_state(&self.store)?;
-        let Some(Draft { digest, size_bytes, fingerprint, contents, baseline, .. }) = draft else {
+        let State { latest, draft, began, restored, .. } = read_state(&self.store)?;
+        let Some(Draft { digest, size_bytes, fingerprint, contents, saves, baseline, set_aside, .. }) = draft else {
             return Ok(Outcome::Unchanged);
         };
         let sequence = latest.map_or(1, |latest| latest.sequence + 1);
@@ -512,8 +555,10 @@ impl Checkpoints {
             baseline,
             draft: None,
             contents,
-            saves: saves + u64::from(contents != before),
+            saves,
             began,
+            restored,
+            set_aside,
         })?;
         Ok(Outcome::Saved(found))
     }
@@ -521,6 +566,7 @@ impl Checkpoints {
     fn list(&self, writers: &Writers) -> io::Result<Listing> {
         let mut listing = Listing::selected(&self.root, &self.path, writers, self.selection.as_deref())?;
         self.open_files.classify(&mut listing);
+        listing.keeps_outside_links |= self.in_chunks;
 
         // Ranks are aligned by their numbers of saves, which one rank's database must not raise.
         listing.counts_databases = self.rank.is_none() || !listing.entries.iter().any(Entry::is_state);

@@ -7,6 +7,7 @@ use super::damage::{Ending, SUSPECT_WINDOW};
 use super::deletions::StepWatch;
 use super::schedule::SPACING_MS;
 use super::tree::{self, Entry, Listing};
+use super::unfinished::{Fate, Unfinished};
 use super::{Attempt, Checkpoints, Outcome, Review, Schedule, read_state};
 use std::io;
 use std::path::PathBuf;
@@ -38,6 +39,8 @@ pub struct Monitor {
     busy: PathBuf,
     error: Option<String>,
     warning: Option<String>,
+    /// About a step that has been unfinished for long.
+    step_warning: Option<String>,
     /// The attempt for the present changes has been brought forward.
     is_hastened: bool,
     /// The latest attempt was made for logs alone, and so does not delay the next.
@@ -64,6 +67,7 @@ impl Monitor {
             busy: PathBuf::new(),
             error: None,
             warning: None,
+            step_warning: None,
             is_hastened: false,
             is_for_logs: false,
             has_succeeded: false,
@@ -90,7 +94,7 @@ impl Monitor {
 
     /// Why nothing is being saved, in a line for the user.
     pub fn warning(&self) -> Option<&str> {
-        self.error.as_deref().or(self.warning.as_deref())
+        self.error.as_deref().or(self.step_warning.as_deref()).or(self.warning.as_deref())
     }
 
     /// Examines the folder, and returns the attempt to make now. May publish a checkpoint. Blocks.
@@ -131,19 +135,29 @@ impl Monitor {
         }
         let review = self.checkpoints.review(&listing, SystemTime::now())?;
         let is_behind = self.checkpoints.note_behind(&listing)?;
-        self.is_hastened &= is_behind && !matches!(review, Review::Published);
+        let state = read_state(&self.checkpoints.store)?;
+
+        let undecided: Vec<&Unfinished> =
+            state.set_aside.iter().filter(|step| step.fate(&listing) == Fate::Unchanged).collect();
+        let waiting = state.draft.iter().flat_map(|draft| &draft.unfinished);
+        self.step_warning = waiting.chain(undecided.iter().copied()).find_map(step_warning);
+        state.take_confirmed(&mut listing);
+        undecided.iter().for_each(|step| step.set_aside(&mut listing));
+
+        let is_urgent = is_behind || undecided.len() < state.set_aside.len();
+        self.is_hastened &= is_urgent && !matches!(review, Review::Published);
         match review {
-            Review::Waiting => return self.warn_of_unfinished_step().map(|()| None),
+            Review::Waiting => return Ok(None),
             Review::Published if self.is_for_logs => self.schedule.found_idle(),
             Review::Published => self.schedule.finished(false, self.staged_ms),
             Review::Discarded => self.schedule.found_busy(self.staged_ms),
             Review::NoDraft => {}
         }
-        // Ranks pack every save, so that all have the same one. Their node keeps to the interval.
-        if is_behind && !std::mem::replace(&mut self.is_hastened, true) {
+        // Ranks pack every save, so that all have the same one. Their node keeps to the interval. A step that was
+        // set aside has had its wait.
+        if is_urgent && !std::mem::replace(&mut self.is_hastened, true) {
             self.schedule.hasten(self.staged_ms);
         }
-        let state = read_state(&self.checkpoints.store)?;
         self.is_for_logs = state.lacks_only_logs(&listing);
         let can_wait = self.is_for_logs && now_ms < self.staged_ms.saturating_add(self.every_ms);
         if can_wait || !state.lacks(&listing) {
@@ -174,18 +188,6 @@ impl Monitor {
         if self.checkpoints.rank.is_some_and(|rank| rank.number == 0) {
             self.steps.update(listing, &mut self.checkpoints.deleted_steps);
         }
-    }
-
-    fn warn_of_unfinished_step(&mut self) -> io::Result<()> {
-        let steps = read_state(&self.checkpoints.store)?.draft.map(|draft| draft.unfinished).unwrap_or_default();
-        if let Some(step) = steps.iter().find(|step| step.changed.elapsed().unwrap_or_default() >= SUSPECT_WINDOW) {
-            self.warning = Some(format!(
-                "{:?} looks smaller than the step before it, so it becomes a checkpoint only once a later step begins \
-                 or the run ends well",
-                step.path
-            ));
-        }
-        Ok(())
     }
 
     /// Takes a finished save before the interval has passed. After a failed attempt, the schedule decides.
@@ -245,8 +247,12 @@ impl Monitor {
         let observed = &mut self.checkpoints.observed;
         observed.exited = SystemTime::now().checked_sub(ago);
         self.has_succeeded = has_succeeded && observed.terminated.is_none();
-        if self.has_succeeded {
-            // The command has outlived its draft.
+
+        // The command has outlived its draft. One that looks incomplete needs the whole run to end well, and another rank
+        // may still crash.
+        let draft = read_state(&self.checkpoints.store).ok().and_then(|state| state.draft);
+        let looks_whole = draft.is_some_and(|it| it.unfinished.is_empty() && it.hold.is_none_or(|it| !it.is_suspect));
+        if self.has_succeeded && looks_whole {
             let _ = self.checkpoints.publish();
         }
     }
@@ -274,6 +280,16 @@ impl Monitor {
             Err(error) => Some(failure(&error)),
         }
     }
+}
+
+fn step_warning(step: &Unfinished) -> Option<String> {
+    (step.changed.elapsed().unwrap_or_default() >= SUSPECT_WINDOW).then(|| {
+        format!(
+            "{:?} looks smaller than the step before it, so it becomes a checkpoint only once a later step begins or \
+             the run ends well",
+            step.path
+        )
+    })
 }
 
 fn failure(error: &io::Error) -> String {

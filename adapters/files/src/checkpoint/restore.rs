@@ -59,7 +59,7 @@ pub fn restored_in_chunks(archive: &RunArchive, file: &Path) -> Option<Restore> 
     }
 }
 
-/// Keeps the links that leave the checkpoint folder, because no checkpoint has them.
+/// Keeps the links that leave the checkpoint folder, because a checkpoint in an archive lacks them.
 fn clear(folder: &Folder, depth: usize) -> Result<(), ArchiveError> {
     for name in folder.list(u64::MAX)? {
         let failed = |error: std::io::Error| ArchiveError::io(&folder.path().join(&name), error);

@@ -25,7 +25,7 @@ pub const RESTORED_ASIDE: &str = ".causeway-checkpoint";
 const INPUTS: &str = "checkpoint.inputs";
 /// The run's folder is also `HOME`, where tools keep caches and credentials.
 const HOME_NAMES: &str = ".aws .cache .docker .git-credentials .huggingface .kaggle .netrc .nv .ssh .triton";
-/// A link that leaves the run's folder is stored as a link to this and its target in hex, which is safe to unpack.
+/// A link that leaves the checkpoint is stored as a link to this and its target in hex, which is safe to unpack.
 const OUTSIDE_LINK: &str = ".causeway-outside/";
 const LINK_BYTES_MAX: usize = 4095;
 
@@ -154,11 +154,9 @@ impl Selection {
                 self.overlay(&open_writable(from, &name)?, &target)?;
                 target.file().set_permissions(Permissions::from_mode(stat.st_mode & 0o777))?;
                 copy_owner_and_time(&stat, to, &name);
-            } else if let Some(target) = from.read_link(&name).ok().and_then(|stored| decode_outside_link(&stored)) {
-                rustix::fs::symlinkat(&target, to.file(), &name)?;
-                copy_owner_and_time(&stat, to, &name);
             } else {
                 rustix::fs::renameat(from.file(), &name, to.file(), &name)?;
+                restore_outside_link(to, &name)?;
             }
         }
         Ok(())
@@ -173,6 +171,19 @@ pub(super) fn encode_outside_link(target: &Path) -> Option<PathBuf> {
 fn decode_outside_link(stored: &Path) -> Option<PathBuf> {
     let hex = stored.as_os_str().as_bytes().strip_prefix(OUTSIDE_LINK.as_bytes())?;
     Some(OsString::from_vec(HEXLOWER.decode(hex).ok()?).into())
+}
+
+/// If `name` is the stored form of a link that leaves the checkpoint, gives it its target back and returns true.
+pub(super) fn restore_outside_link(folder: &Folder, name: &OsStr) -> io::Result<bool> {
+    let Some(target) = folder.read_link(name).ok().and_then(|stored| decode_outside_link(&stored)) else {
+        return Ok(false);
+    };
+
+    let stat = folder.stat(name)?;
+    rustix::fs::unlinkat(folder.file(), name, AtFlags::empty())?;
+    rustix::fs::symlinkat(&target, folder.file(), name)?;
+    copy_owner_and_time(&stat, folder, name);
+    Ok(true)
 }
 
 fn open_writable(parent: &Folder, name: &OsStr) -> io::Result<Folder> {

@@ -78,6 +78,8 @@ pub(super) struct Entry {
     pub is_log: bool,
     /// It changes in place, and so must be captured from a paused run. It also has `is_log`.
     pub is_database: bool,
+    /// It belongs to an unfinished step, and is saved where no run finds it. It also has `is_log`.
+    pub is_set_aside: bool,
 }
 
 impl Entry {
@@ -99,6 +101,7 @@ impl Entry {
             writer,
             is_log,
             is_database: false,
+            is_set_aside: false,
             path,
         }
     }
@@ -165,8 +168,10 @@ pub(super) struct Listing {
     pub captured: HashMap<PathBuf, Captured>,
     /// Whether a change of a database is a save, and not just a log.
     pub counts_databases: bool,
-    /// Only a [`Selection`] has the means to restore them.
-    keeps_outside_links: bool,
+    /// Links that leave the folder are saved in an encoded form, which releases before 0.5.0 do not decode.
+    pub keeps_outside_links: bool,
+    /// How many levels the folder is below the run's folder.
+    depth: usize,
 }
 
 impl Listing {
@@ -187,7 +192,9 @@ impl Listing {
         let mut path_bytes_left = PATH_BYTES_MAX;
         walk(&folder, Path::new(""), writers, selection, &mut entries, &mut path_bytes_left)?;
         entries.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-        Ok(Self { folder: Some(folder), entries, keeps_outside_links: selection.is_some(), ..Self::default() })
+
+        let depth = path.components().filter(|part| *part != Component::CurDir).count();
+        Ok(Self { folder: Some(folder), entries, keeps_outside_links: selection.is_some(), depth, ..Self::default() })
     }
 
     pub fn find(&self, path: &Path) -> Option<&Entry> {
@@ -283,12 +290,22 @@ impl Listing {
         open(self.folder.as_ref().ok_or(io::ErrorKind::NotFound)?, path)
     }
 
-    /// The target of a link as a relative path, unless it leaves the folder, whose absolute path for the run is `inside`.
+    /// The target of a link as it is stored, or `None` if the link is left out. `inside` is the folder's absolute path
+    /// for the run.
     pub fn link_target(&self, path: &Path, inside: &Path) -> io::Result<Option<PathBuf>> {
         let parent = path.parent().unwrap_or(Path::new(""));
         let target = readlinkat(self.open(parent)?, path.file_name().unwrap_or_default())?;
-        let outside = || encode_outside_link(Path::new(&target)).filter(|_| self.keeps_outside_links);
-        Ok(relative_target(parent, Path::new(&target), inside).or_else(outside))
+        let target = Path::new(&target);
+
+        let within = relative_target(parent, target, inside);
+        if within.is_some() || !self.keeps_outside_links {
+            return Ok(within);
+        }
+
+        // On a platform, the next run's folder has another path.
+        let root = inside.ancestors().nth(self.depth).unwrap_or(inside);
+        let from_root = climb_to(target, root, parent.components().count() + self.depth);
+        Ok(encode_outside_link(&from_root))
     }
 
     /// Writes the entries to a tar archive, and returns its digest and size. Links that leave the folder, whose
@@ -326,7 +343,12 @@ impl Listing {
 
 fn fingerprint<'a>(entries: impl Iterator<Item = &'a Entry>) -> ContentDigest {
     let mut hash = Hasher::default();
-    entries.for_each(|entry| hash.update(&entry.version()));
+    for entry in entries {
+        hash.update(&entry.version());
+        if entry.is_set_aside {
+            hash.update(b"set aside");
+        }
+    }
     hash.finish()
 }
 
@@ -385,11 +407,16 @@ fn walk(
     Ok(())
 }
 
+/// Makes `target` relative if it lies in `top`, for a link whose folder is `levels` below that.
+fn climb_to(target: &Path, top: &Path, levels: usize) -> PathBuf {
+    match target.strip_prefix(top) {
+        Ok(below) => std::iter::repeat_n(Path::new(".."), levels).chain([below]).collect(),
+        Err(_) => target.to_owned(),
+    }
+}
+
 /// The target of a link in `parent` as a relative path, if it stays inside the folder.
 fn relative_target(parent: &Path, target: &Path, inside: &Path) -> Option<PathBuf> {
-    let target = match target.strip_prefix(inside) {
-        Ok(below) => parent.components().map(|_| Path::new("..")).chain([below]).collect(),
-        Err(_) => target.to_owned(),
-    };
+    let target = climb_to(target, inside, parent.components().count());
     crate::archive::is_safe_link(&target, parent.components().count()).then_some(target)
 }

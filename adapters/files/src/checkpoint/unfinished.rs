@@ -1,8 +1,9 @@
 //! Compares the newest step of a checkpoint folder with its predecessor.
 //!
 //! A program may hang between two files of a save for any time, so a quiet folder proves nothing. A step that looks
-//! smaller than its predecessor is *unfinished* until a later step begins or the run ends well. If neither happens, the
-//! last checkpoint has it under [`UNFINISHED`], which no run is given.
+//! smaller than its predecessor is *unfinished* until a later step begins or the run ends well. Until then, checkpoints
+//! have it under [`UNFINISHED`], which no run is given. If the rest of the folder is of no use without the step, the
+//! whole draft waits on its server instead.
 
 use super::baseline::is_temporary;
 use super::damage::{ABANDONED_AFTER, SUSPECT_WINDOW};
@@ -98,7 +99,7 @@ fn is_bare(path: &Path) -> bool {
 /// The steps among `entries`, in order within each series. Programs ignore temporary names, so those are no steps.
 fn steps<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<Step<'a>> {
     let mut steps = BTreeMap::<StepName, Step<'a>>::new();
-    for entry in entries.filter(|entry| entry.is_state() || entry.is_folder()) {
+    for entry in entries.filter(|entry| (entry.is_state() || entry.is_folder()) && !entry.is_set_aside) {
         let Some((name, path)) = step_of(entry).filter(|(_, path)| !is_temporary(path)) else { continue };
         let own_name = Path::new(path.file_name().unwrap_or_default());
         let below = if path == entry.path { own_name } else { entry.path.strip_prefix(path).unwrap_or(own_name) };
@@ -176,6 +177,11 @@ impl Step<'_> {
         })
     }
 
+    fn lacks_a_kind(&self, before: &Outline) -> bool {
+        let own = self.outline().kinds;
+        before.kinds.keys().any(|name| !own.contains_key(name))
+    }
+
     /// Whether their format shows that the files of a kind are whole.
     fn has_whole_files(&self, kind: &str, listing: &Listing) -> bool {
         let mut files = self.entries.iter().filter(|(entry, below)| entry.is_state() && kind_of(below).0 == kind);
@@ -193,6 +199,7 @@ pub(super) struct Unfinished {
     /// The last change of its oldest entry, and of its newest.
     pub began: SystemTime,
     pub changed: SystemTime,
+    entry_count: usize,
     predecessor_bytes: u64,
     /// The folder still has its predecessor.
     has_predecessor: bool,
@@ -246,47 +253,60 @@ impl Unfinished {
         }
     }
 
-    /// Takes the step out of `listing` and returns its entries, if the rest is the folder as it was before that step.
-    /// A file that was written after it, such as DeepSpeed's `latest`, may refer to it.
-    pub fn take_from(&self, listing: &mut Listing) -> Option<Vec<Entry>> {
+    fn contains(&self, entry: &Entry) -> bool {
+        let is_own = |name: StepName| name.series == self.series && name.order == self.order;
+        entry.path.starts_with(&self.path) || step_of(entry).is_some_and(|(name, _)| is_own(name))
+    }
+
+    /// Whether a file outside it was written after it. Such a file, as DeepSpeed's `latest`, may refer to it.
+    fn is_followed_by(&self, entry: &Entry) -> bool {
+        entry.is_state() && entry.changed >= self.changed && !self.contains(entry)
+    }
+
+    /// Whether the rest of `listing` is the folder as it was before this step.
+    pub fn is_separable(&self, listing: &Listing) -> bool {
+        self.has_predecessor && !listing.entries.iter().any(|entry| self.is_followed_by(entry))
+    }
+
+    /// Its entries then count as logs, so they add no work, and the run is not charged for them.
+    pub fn set_aside(&self, listing: &mut Listing) {
+        for entry in listing.entries.iter_mut().filter(|entry| self.contains(entry)) {
+            entry.is_log = true;
+            entry.is_database = false;
+            entry.is_set_aside = true;
+        }
+    }
+
+    /// Removes the steps after this one from `listing`, if the rest is the folder as it was when this one was saved.
+    /// The step can so become a checkpoint without waiting for its successor, which may never be finished.
+    fn drop_successors(&self, listing: &mut Listing) -> bool {
         let name = self.name();
-        let is_inside =
-            |entry: &Entry| entry.path.starts_with(&self.path) || step_of(entry).is_some_and(|(step, _)| step == name);
-        let is_later = |entry: &Entry| entry.is_state() && entry.changed >= self.changed && !is_inside(entry);
-        if !self.has_predecessor || listing.entries.iter().any(is_later) {
-            return None;
+        let is_in_successor = |entry: &Entry| step_of(entry).is_some_and(|(step, _)| step.follows(&name));
+        let is_intact = |step: &Step<'_>| step.name == name && step.entries.len() == self.entry_count;
+
+        let has_later_file = listing.entries.iter().any(|entry| self.is_followed_by(entry) && !is_in_successor(entry));
+        if has_later_file || !steps(listing.entries.iter()).iter().any(is_intact) {
+            return false;
         }
 
-        let (inside, rest) = std::mem::take(&mut listing.entries).into_iter().partition(is_inside);
-        listing.entries = rest;
-        Some(inside)
+        listing.entries.retain(|entry| !is_in_successor(entry));
+        true
     }
 }
 
-fn as_log(mut entry: Entry) -> Entry {
-    entry.is_log = true;
-    entry.is_database = false;
-    entry
+impl State {
+    /// Finds the steps that the latest checkpoint has set aside and that have since got a successor. Removes those
+    /// successors from `listing`.
+    pub(super) fn take_confirmed(&self, listing: &mut Listing) -> Vec<&Unfinished> {
+        let is_confirmed = |step: &&Unfinished| step.fate(listing) == Fate::Succeeded && step.drop_successors(listing);
+        self.set_aside.iter().filter(is_confirmed).collect()
+    }
 }
 
 impl Checkpoints {
-    /// For the last checkpoint: returns the entries of unfinished steps to `listing`, and what packs them under
-    /// [`UNFINISHED`]. They count as logs, so they add no work, and the run is not charged for them.
-    pub(super) fn setting_aside(&self, entries: Vec<Entry>, listing: &mut Listing) -> Self {
-        let mut packer = self.clone();
-
-        // An archive's time is that of its arrival, and a rank's step is useless without those of the others.
-        if self.in_chunks && self.rank.is_none() {
-            packer.set_aside = entries.iter().map(|entry| entry.path.clone()).collect();
-            listing.entries.extend(entries.into_iter().map(as_log));
-            listing.entries.sort_unstable_by(|one, other| one.path.cmp(&other.path));
-        }
-        packer
-    }
-
-    /// The path of an entry in the checkpoint.
-    pub(super) fn stored_path(&self, path: &Path) -> PathBuf {
-        if self.set_aside.contains(path) { Path::new(UNFINISHED).join(path) } else { path.to_owned() }
+    /// An archive's time is that of its arrival, and a rank's step is useless without those of the others.
+    pub(super) fn can_set_aside(&self) -> bool {
+        self.in_chunks && self.rank.is_none()
     }
 }
 
@@ -325,9 +345,13 @@ impl<'a> StepReview<'a> {
             });
             let Some(before) = deleted.or(listed.as_ref()) else { continue };
 
-            // A rank is given the files of all ranks, and writes only its own.
+            // A rank is given the files of all ranks, and writes only its own. Their number and sizes depend on the
+            // number of ranks, which may have changed.
             let is_same_run = is_written(before.first);
-            if (rank.is_some() && !is_same_run) || !step.may_follow(before) {
+            let is_inherited = rank.is_some() && !is_same_run;
+            let own_part = || state.restored.as_ref()?.own_steps.get(&step.name.series);
+            let Some(before) = (if is_inherited { own_part() } else { Some(before) }) else { continue };
+            if before.order >= step.name.order || !step.may_follow(before) {
                 continue;
             }
 
@@ -341,10 +365,13 @@ impl<'a> StepReview<'a> {
                 order: outline.order,
                 began: outline.first,
                 changed: outline.last,
+                entry_count: step.entries.len(),
                 predecessor_bytes: bytes(&before.kinds),
                 has_predecessor: deleted.is_none(),
             };
-            if step.is_smaller(before, is_same_run, listing) && !unfinished.is_abandoned(listing) {
+            let is_smaller =
+                if is_inherited { step.lacks_a_kind(before) } else { step.is_smaller(before, is_same_run, listing) };
+            if is_smaller && !unfinished.is_abandoned(listing) {
                 review.unfinished.push(unfinished);
             }
         }

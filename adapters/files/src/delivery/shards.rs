@@ -43,13 +43,15 @@ fn shard_series(manifest: &FolderManifest, restore: &Restore) -> BTreeMap<String
     all
 }
 
-/// What `rank` gets. Only the shards that it alone gets keep their writer.
+/// What `rank` gets. Only the shards that it alone gets keep their writer, and what it did not write is marked as
+/// inherited. Files without a single writer count as rank 0's.
 pub(super) fn select(manifest: &FolderManifest, restore: &Restore, rank: u32) -> io::Result<Descriptor> {
     let shards = shard_series(manifest, restore);
     let mut selected = Descriptor::default();
     selected.manifest.reserve(manifest.as_bytes().len());
 
     for mut entry in manifest.entries() {
+        entry.is_inherited = entry.writer.map_or(entry.is_inherited || rank > 0, |writer| writer != rank);
         entry.writer = entry.writer.filter(|_| !shards.is_empty() && shards.contains_key(&series(&entry)));
         let is_foreign = entry.writer.is_some_and(|writer| writer != rank);
         let is_variant = entry.path.starts_with(VARIANTS);

@@ -228,6 +228,27 @@ fn ranks_get_their_own_shards_and_carry_them_into_the_next_checkpoint() {
 }
 
 #[test]
+fn the_first_step_of_a_resumed_rank_is_compared_with_its_own_files() {
+    let store = Store::default();
+    let servers = [0, 1].map(|rank| Server::new().begin_rank(rank));
+    servers[0].write("step-1/actor", "1");
+    servers[1].write("step-1/critic", "1");
+    servers[1].write("step-1/optimizer", "1");
+    let merged = merge(&[(0, servers[0].save(&store)), (1, servers[1].save(&store))], &[0, 1]).unwrap();
+    lock(&store.0).folder = merged.manifest;
+
+    for (rank, path, is_whole) in [(0, "step-2/actor", true), (1, "step-2/critic", false)] {
+        let server = Server::new().restore(&store, rank, 2);
+        let mut monitor = Monitor::new(server.checkpoints.clone().of_rank(Some(Rank::begin(rank))), true, 0);
+        server.write(path, "2");
+        monitor.exited(std::time::Duration::ZERO, false);
+
+        let note = monitor.finish(crate::checkpoint::Ending::Failed);
+        assert_eq!(note.is_none(), is_whole, "{note:?}");
+    }
+}
+
+#[test]
 fn logs_alone_wait_for_the_full_interval_and_are_no_new_save() {
     let store = Store::default();
     let server = Server::new();

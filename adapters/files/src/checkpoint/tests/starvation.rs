@@ -48,6 +48,21 @@ fn is_made(gang: &mut GangProgress, saves: [u64; 2], steps: [u32; 2], is_behind:
 }
 
 #[test]
+fn the_logs_of_a_resumed_gang_are_no_checkpoint_without_a_rank_that_has_restored_files() {
+    let store = tempfile::tempdir().unwrap();
+    let resumed = crate::checkpoint::alignment::Alignment::resumed(2, &[0, 1].into());
+    std::fs::write(store.path().join("checkpoint-ranks.json"), serde_json::to_vec(&resumed).unwrap()).unwrap();
+    let mut gang = GangProgress::default();
+    gang.keep_in(store.path());
+
+    let mut reports = [RankCheckpoint::default(); 2];
+    reports[0].sequence = 2;
+    assert_eq!(gang.due(&reports, (0, 0), Some(true), false).unwrap(), None);
+    reports[1].sequence = 1;
+    assert_eq!(gang.due(&reports, (0, 0), Some(true), false).unwrap(), Some(3));
+}
+
+#[test]
 fn counts_that_are_out_of_phase_are_corrected_by_the_steps() {
     let gang = &mut GangProgress::default();
     assert!(is_made(gang, [1, 1], [1, 1], false));

@@ -28,9 +28,9 @@ fn has(descriptor: &Descriptor, path: &str) -> bool {
 }
 
 /// A run that has saved [`WHOLE`], and has packed half of the next step.
-fn half_saved() -> (tempfile::TempDir, PathBuf, Checkpoints) {
+fn half_saved(rank: Option<u32>) -> (tempfile::TempDir, PathBuf, Checkpoints) {
     let (store, folder, checkpoints) = setup();
-    let checkpoints = checkpoints.in_chunks(true);
+    let checkpoints = checkpoints.in_chunks(true).of_rank(rank.map(Rank::begin));
     write(&folder, &WHOLE);
     checkpoints.save(Attempt::Paused, &Vec::new).unwrap();
 
@@ -47,8 +47,41 @@ fn looks_smaller(before: &[&str], next: &[&str]) -> bool {
 }
 
 #[test]
-fn a_smaller_step_waits_for_the_next_however_long_it_is_quiet() {
-    let (_store, folder, checkpoints) = half_saved();
+fn a_smaller_step_is_stored_aside_until_the_next_begins_and_delays_no_log() {
+    let (_store, folder, checkpoints) = half_saved(None);
+    let aside = ".causeway-unfinished/checkpoint-200/model.bin";
+    checkpoints.publish().unwrap();
+
+    write(&folder, &["train.log"]);
+    checkpoints.save(Attempt::Paused, &Vec::new).unwrap();
+    let saved = descriptor(&checkpoints);
+    assert!(has(&saved, aside) && has(&saved, "train.log") && !has(&saved, "checkpoint-200"));
+    assert_eq!(saved.header.saves, 1);
+
+    write(&folder, &["checkpoint-300/model.bin"]);
+    checkpoints.save(Attempt::Paused, &Vec::new).unwrap();
+    let saved = descriptor(&checkpoints);
+    assert!(has(&saved, "checkpoint-200/model.bin") && !has(&saved, aside) && !has(&saved, "checkpoint-300"));
+    assert_eq!(saved.header.saves, 2);
+}
+
+#[test]
+fn a_successful_exit_does_not_vouch_for_a_step_that_another_rank_crashed_in() {
+    let (_store, folder, checkpoints) = setup();
+    let mut monitor = Monitor::new(checkpoints.in_chunks(true), false, 0);
+    write(&folder, &WHOLE);
+    monitor.checkpoints().save(Attempt::Paused, &Vec::new).unwrap();
+    write(&folder, &["checkpoint-200/model.bin", "latest"]);
+    assert_eq!(monitor.checkpoints().stage(Attempt::Forced, &Vec::new).unwrap(), None);
+
+    monitor.exited(Duration::ZERO, true);
+    assert!(monitor.finish(Ending::Crashed).unwrap().contains("checkpoint-200"));
+    assert!(!has(&descriptor(monitor.checkpoints()), "checkpoint-200"));
+}
+
+#[test]
+fn a_smaller_step_of_a_rank_waits_for_the_next_however_long_it_is_quiet() {
+    let (_store, folder, checkpoints) = half_saved(Some(0));
     let next_day = SystemTime::now() + Duration::from_secs(86_400);
     assert!(matches!(checkpoints.review(&listing(&checkpoints), next_day).unwrap(), Review::Waiting));
 
@@ -64,7 +97,7 @@ fn a_smaller_step_is_set_aside_unless_the_run_ends_well() {
         (Ending::Orderly, "checkpoint-200/model.bin", 2),
         (Ending::Failed, ".causeway-unfinished/checkpoint-200/model.bin", 1),
     ] {
-        let (_store, _folder, mut checkpoints) = half_saved();
+        let (_store, _folder, mut checkpoints) = half_saved(None);
         checkpoints.observed.exited = Some(SystemTime::now() + Duration::from_secs(3600));
         checkpoints.finish(ending).unwrap();
 
@@ -80,6 +113,20 @@ fn a_resumed_run_is_not_given_unfinished_steps() {
     write(&folder, &[WHOLE[0], ".causeway-unfinished/checkpoint-200/model.bin"]);
     checkpoints.begin(true).unwrap();
     assert!(folder.join(WHOLE[0]).exists() && !folder.join(UNFINISHED).exists());
+}
+
+#[test]
+fn settings_that_a_resumed_run_writes_are_no_new_save() {
+    let (_store, folder, checkpoints) = setup();
+    let checkpoints = checkpoints.in_chunks(true);
+    write(&folder, &["model.bin", "config.json"]);
+    checkpoints.begin(true).unwrap();
+
+    for (path, saves) in [("config.json", 0), ("training_args.bin", 0), ("model.bin", 1), ("config.json", 2)] {
+        write(&folder, &[path]);
+        checkpoints.save(Attempt::Paused, &Vec::new).unwrap();
+        assert_eq!(descriptor(&checkpoints).header.saves, saves, "{path}");
+    }
 }
 
 #[test]

@@ -48,6 +48,25 @@ fn links_holes_modes_and_times_are_restored_from_chunks_and_from_an_archive() {
     }
 }
 
+#[test]
+fn links_that_leave_the_folder_are_restored() {
+    let store = Store::default();
+    let server = Server::new();
+    server.write("step-1/model", "1");
+    symlink("/usr/bin/env", server.path("work/ck/tool")).unwrap();
+    symlink(server.path("work/base"), server.path("work/ck/step-1/base")).unwrap();
+    server.save(&store);
+
+    let next = Server::new().restore(&store, 0, 1);
+    Monitor::new(next.checkpoints.clone(), true, 0);
+    assert_eq!(fs::read_link(next.path("work/ck/tool")).unwrap(), Path::new("/usr/bin/env"));
+    assert_eq!(fs::read_link(next.path("work/ck/step-1/base")).unwrap(), Path::new("../../base"));
+
+    let modified = |server: &Server| server.path("work/ck/step-1").metadata().unwrap().modified().unwrap();
+    assert_eq!(modified(&next), modified(&server));
+    assert_eq!(next.checkpoints.save(Attempt::Forced, &Vec::new).unwrap(), Outcome::Unchanged);
+}
+
 /// A run that has the inputs `code` and `a/old`, after its checkpoint was restored, if `store` has one.
 fn start(store: Option<&Store>, variable: &str) -> Server {
     let mut server = Server::new();

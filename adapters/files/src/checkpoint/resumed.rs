@@ -1,0 +1,100 @@
+//! What a run knows of the checkpoint that it starts from: whether it has added work to it, and which of its files this
+//! rank had written.
+
+use super::Checkpoints;
+use super::selection::restore_outside_link;
+use super::tree::{Entry, Listing, Writers};
+use super::unfinished::{Outlines, outlines};
+use crate::archive::tree::Folder;
+use crate::ranks::{CLOCK_LAG, VARIANTS};
+use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+/// Programs write files with these words in their names, or in these folders, before they load their checkpoint.
+const SETUP_WORDS: &str =
+    "args arguments cfg command config gin hparams lock merges options pid py settings sh tokenizer tokens_map vocab";
+const SETUP_FOLDERS: [&str; 3] = [".hydra", ".snakemake", "wandb"];
+const SETUP_BYTES_MAX: u64 = 64 << 20;
+/// Any change that is made later than this after the restore is work.
+const SETUP_WITHIN: Duration = Duration::from_secs(30 * 60);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Restored {
+    /// The last change that the restore made, on the file system's clock.
+    changed: SystemTime,
+    /// On a rank: its own part of the newest steps.
+    pub own_steps: Outlines,
+}
+
+fn is_setup(entry: &Entry) -> bool {
+    let name = entry.path.file_name().unwrap_or_default().to_string_lossy();
+    let padded = format!("_{}_", name.replace(|c: char| !c.is_ascii_alphabetic(), "_"));
+
+    let has_word = SETUP_WORDS.split(' ').any(|word| padded.contains(&format!("_{word}_")));
+    let is_in_folder = entry.path.iter().any(|part| SETUP_FOLDERS.iter().any(|folder| part == *folder));
+    (has_word || is_in_folder) && entry.size <= SETUP_BYTES_MAX
+}
+
+impl Restored {
+    /// Deleting files and writing settings at the start is no work. A run that fails after only that may still fall back
+    /// to the previous checkpoint.
+    pub fn has_new_work(&self, listing: &Listing) -> bool {
+        if listing.last_change().is_some_and(|at| at > self.changed + SETUP_WITHIN) {
+            return true;
+        }
+
+        let is_new = |entry: &&Entry| entry.changed > self.changed && !entry.is_folder() && listing.is_progress(entry);
+        listing.entries.iter().filter(is_new).any(|entry| !is_setup(entry))
+    }
+}
+
+impl Checkpoints {
+    pub(super) fn describe_restored(&self, listing: &Listing) -> Restored {
+        let changed = listing.entries.iter().map(|entry| entry.changed).max().unwrap_or(SystemTime::UNIX_EPOCH);
+
+        // The command's first write must get a later time.
+        std::thread::sleep(CLOCK_LAG.saturating_sub(changed.elapsed().unwrap_or_default()));
+
+        let own = self.own_restored_paths().unwrap_or_default();
+        let own_steps = outlines(listing.entries.iter().filter(|entry| own.contains(&entry.path)));
+        Restored { changed, own_steps }
+    }
+
+    /// The files that this rank had written.
+    fn own_restored_paths(&self) -> Option<HashSet<PathBuf>> {
+        let rank = self.rank?.number;
+        let manifest = self.spool(0).descriptor().ok()?.manifest;
+        let variants = Path::new(VARIANTS).join(rank.to_string());
+
+        let own = manifest.entries().filter(|entry| !entry.is_inherited);
+        Some(own.map(|entry| entry.path.strip_prefix(&variants).unwrap_or(&entry.path).to_owned()).collect())
+    }
+
+    /// A link that cannot be replaced, as in a read-only folder, keeps its stored form, and is saved like that again.
+    pub(super) fn restore_outside_links(&self) {
+        // A selection has restored its own.
+        if self.selection.is_some() {
+            return;
+        }
+
+        let restore = |link: &Path| -> io::Result<()> {
+            let path = self.path.join(link);
+            let root = Folder::root(&self.root).map_err(io::Error::other)?;
+            let parent = root.folder(path.parent().unwrap_or(Path::new(""))).map_err(io::Error::other)?;
+
+            let modified = parent.file().metadata()?.modified()?;
+            if restore_outside_link(&parent, path.file_name().unwrap_or_default())? {
+                parent.file().set_modified(modified)?;
+            }
+            Ok(())
+        };
+
+        let listing = Listing::of(&self.root, &self.path, &Writers::new()).unwrap_or_default();
+        for link in listing.entries.iter().filter(|entry| entry.kind.is_symlink()) {
+            let _ = restore(&link.path);
+        }
+    }
+}
