@@ -9,11 +9,7 @@ const SYSTEM_FOLDERS: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
 
 /// The features of a driver for this major version of CUDA.
 pub(super) fn cuda_features(major: Option<u8>) -> JobFeatures {
-    match major {
-        Some(13..) => JobFeatures::CUDA_12.with(JobFeatures::CUDA_13),
-        Some(12) => JobFeatures::CUDA_12,
-        _ => JobFeatures::NONE,
-    }
+    major.map_or(JobFeatures::NONE, |major| JobFeatures::CUDA.with(JobFeatures::up_to_cuda(major)))
 }
 
 /// `is_offline` if no pool has a network. `readable` are the folders that the operator shows to runs.

@@ -24,16 +24,20 @@ impl PoolSoftware {
         if self.arm_classes.contains(class) { Architecture::Aarch64 } else { Architecture::X86_64 }
     }
 
+    /// The versions of CUDA for which the driver of a class is known to be too old.
+    pub(crate) fn excluded_cuda(&self, class: &str) -> JobFeatures {
+        let supported =
+            self.cuda.get(class).map_or(JobFeatures::CUDA_VERSIONS, |major| JobFeatures::up_to_cuda(*major));
+        JobFeatures::CUDA_VERSIONS.without(supported)
+    }
+
     /// The features that a class lacks, whatever the pool's backend supports.
     pub(crate) fn excluded_features(&self, class: &str) -> JobFeatures {
         let architectures = JobFeatures::X86_64.with(JobFeatures::AARCH64);
-        let mut excluded = architectures.without(self.architecture(class).feature());
+        let mut excluded = architectures.without(self.architecture(class).feature()).with(self.excluded_cuda(class));
 
         if self.declines_builds {
             excluded = excluded.with(JobFeatures::BUILDS);
-        }
-        if self.cuda.get(class).is_some_and(|major| *major < 13) {
-            excluded = excluded.with(JobFeatures::CUDA_13);
         }
         // No run of the pool sees its machines' own programs.
         if self.default_image.is_some() {
@@ -58,11 +62,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_driver_that_is_known_to_be_older_excludes_cuda_13() {
-        let cuda = [("old".to_owned(), 12), ("new".to_owned(), 13)].into();
+    fn only_a_driver_that_is_known_to_be_older_excludes_a_version_of_cuda() {
+        let cuda = [("oldest".to_owned(), 11), ("old".to_owned(), 12), ("new".to_owned(), 13)].into();
         let software = PoolSoftware { cuda, ..PoolSoftware::default() };
 
-        let is_excluded = |class| software.excluded_features(class).contains(JobFeatures::CUDA_13);
-        assert_eq!(["old", "new", "unknown"].map(is_excluded), [true, false, false]);
+        let excluded = |class| software.excluded_features(class).without(JobFeatures::AARCH64);
+        assert_eq!(excluded("oldest"), JobFeatures::CUDA_VERSIONS);
+        assert_eq!(excluded("old"), JobFeatures::CUDA_13);
+        assert_eq!(["new", "unknown"].map(excluded), [JobFeatures::NONE; 2]);
     }
 }

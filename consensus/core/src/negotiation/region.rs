@@ -231,7 +231,7 @@ impl Region {
         }
         let entry = self.listed.as_ref().and_then(|it| it.catalogue.pools.get(*it.positions.get(&pool.name)?));
         entry.map_or(JobFeatures::NONE, |entry| {
-            let offered = entry.job_features.with(JobFeatures::CUDA_13);
+            let offered = entry.job_features.with(JobFeatures::CUDA_VERSIONS);
             features.without(offered.without(entry.details.software.excluded_features(&class.name)))
         })
     }

@@ -103,7 +103,7 @@ impl Environment {
         JobFeatures::ENVIRONMENTS
             .with(resolved.architecture.feature())
             .with(if is_build { JobFeatures::BUILDS } else { JobFeatures::NONE })
-            .with(if resolved.cuda >= Some(13) { JobFeatures::CUDA_13 } else { JobFeatures::NONE })
+            .with(resolved.cuda.map_or(JobFeatures::NONE, JobFeatures::up_to_cuda))
             .with(if needs_python { JobFeatures::PYTHON } else { JobFeatures::NONE })
     }
 }

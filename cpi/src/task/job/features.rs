@@ -76,12 +76,18 @@ impl JobFeatures {
     /// The same for 64-bit Arm.
     #[doc(hidden)]
     pub const AARCH64: Self = Self(1 << 28);
-    /// A machine's driver supports CUDA 12. No task asks for it: it shows that the driver is known.
+    /// A machine has NVIDIA's driver, of a known version. No task asks for it.
+    #[doc(hidden)]
+    pub const CUDA: Self = Self(1 << 17);
+    /// The driver supports CUDA 12. Servers whose driver is unknown are assumed to have it.
     #[doc(hidden)]
     pub const CUDA_12: Self = Self(1 << 30);
-    /// The driver supports CUDA 13. Servers whose driver is unknown are assumed to have it.
+    /// The same for CUDA 13.
     #[doc(hidden)]
     pub const CUDA_13: Self = Self(1 << 31);
+    /// The features that depend on the driver. They differ by server class, and not by pool.
+    #[doc(hidden)]
+    pub const CUDA_VERSIONS: Self = Self::CUDA_12.with(Self::CUDA_13);
 
     const NAMES: &[(Self, &str)] = &[
         (Self::FOLDERS, "folders"),
@@ -110,8 +116,19 @@ impl JobFeatures {
         (Self::PYTHON, "Python without an image"),
         (Self::X86_64, "environments for x86_64"),
         (Self::AARCH64, "environments for aarch64"),
+        (Self::CUDA_12, "environments for CUDA 12"),
         (Self::CUDA_13, "environments for CUDA 13"),
     ];
+
+    /// Those of [`Self::CUDA_VERSIONS`] that a driver for this major version of CUDA has.
+    #[doc(hidden)]
+    pub const fn up_to_cuda(major: u8) -> Self {
+        match major {
+            13.. => Self::CUDA_VERSIONS,
+            12 => Self::CUDA_12,
+            _ => Self::NONE,
+        }
+    }
 
     /// The union.
     #[must_use]

@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 const ARM_VENDORS: [&str; 5] = ["Huawei", "Phytium", "AWS", "NVIDIA", "Ampere"];
 /// How the Kubernetes plugin names the classes of Arm nodes.
 const ARM_CLASS_SUFFIX: &str = "-arm64";
+/// Every driver before CUDA 12 counts as this version.
+const OLDEST_CUDA: u8 = 11;
 
 /// The operator's settings, by pool.
 #[derive(Default)]
@@ -102,10 +104,10 @@ impl Plugins {
 
         let mut majors = BTreeMap::new();
         for class in classes.iter().filter(|class| class.chip.is_some()) {
-            let known = servers_with(JobFeatures::CUDA_12, &class.name);
+            let known = servers_with(JobFeatures::CUDA, &class.name);
             if known > 0 {
-                let are_all_new = servers_with(JobFeatures::CUDA_13, &class.name) == known;
-                majors.insert(class.name.clone(), if are_all_new { 13 } else { 12 });
+                let all_have = |major: &u8| servers_with(JobFeatures::up_to_cuda(*major), &class.name) == known;
+                majors.insert(class.name.clone(), [13, 12].into_iter().find(all_have).unwrap_or(OLDEST_CUDA));
             }
         }
         majors
