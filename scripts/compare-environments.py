@@ -30,13 +30,26 @@ FILES = [
 MARKER = "installed: "
 # Prints the Python version, and a line for each package and entry point. Installers bring themselves.
 LIST = f"""
-import glob, importlib.metadata, json, os, re, sys, sysconfig
+import glob, json, os, re, sys, sysconfig
+site = sysconfig.get_path("purelib")
+if sys.version_info >= (3, 8):
+    import importlib.metadata
+    packages = [
+        (it.metadata["Name"], it.version, ["[%s] %s = %s" % (one.group, one.name, one.value) for one in it.entry_points])
+        for it in importlib.metadata.distributions(path=[site])
+    ]
+else:
+    import pkg_resources
+    packages = [
+        (it.key, it.version, [str(one) for group in it.get_entry_map().values() for one in group.values()])
+        for it in pkg_resources.find_distributions(site)
+    ]
 lines = set()
-for package in importlib.metadata.distributions(path=[sysconfig.get_path("purelib")]):
-    name = re.sub(r"[-_.]+", "-", package.metadata["Name"]).lower()
+for name, version, entry_points in packages:
+    name = re.sub(r"[-_.]+", "-", name).lower()
     if name not in ("pip", "setuptools", "wheel", "packaging"):
-        lines.add(name + "==" + package.version)
-        lines.update("%s: [%s] %s = %s" % (name, one.group, one.name, one.value) for one in package.entry_points)
+        lines.add(name + "==" + version)
+        lines.update(name + ": " + one for one in entry_points)
 if sys.argv[1].endswith((".yml", ".yaml")):
     lines.update(os.path.basename(path)[:-5] for path in glob.glob(sys.prefix + "/conda-meta/*.json"))
 print({MARKER!r} + json.dumps(["%d.%d" % sys.version_info[:2], sorted(lines)]))

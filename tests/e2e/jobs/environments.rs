@@ -40,8 +40,14 @@ async fn an_environment_is_built_again_only_if_its_files_change() {
     write(&ring, "one", "edited", SETUP);
     assert_eq!(run(&ring), first);
 
-    write(&ring, "two", "edited", &format!("{SETUP}\n{CHECK_ORDER}"));
+    write(&ring, "two", "edited", &format!("{SETUP}\n{CHECK_ORDER}\ntouch stray"));
     assert!(run(&ring).starts_with("two "));
+
+    // The build's warnings also reach those who never see its log.
+    let later = cli(&ring, "task run task.json --wait").output().unwrap();
+    let printed = String::from_utf8_lossy(&later.stderr);
+    assert!(printed.contains("what `setup` left here: stray"), "{printed}");
+
     let datasets: Value = serde_json::from_str(&ok(&ring, "data list -o json")).unwrap();
     assert_eq!(e2e::ring::items(&datasets).len(), 2, "{datasets}");
 

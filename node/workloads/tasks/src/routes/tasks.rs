@@ -123,6 +123,7 @@ pub async fn submit(
     if let Ok(Service(service)) = &service {
         service.resolve_names(owner.project, &mut spec).await?;
     }
+    let has_environment = spec.job.environment.is_some();
     let mut warnings = warnings_of(&spec);
     if let (Some(notify), Some(notifier)) = (&spec.job.notify, state.extension::<TaskNotifier>()) {
         warnings.extend(notifier.check(owner.project, notify)?);
@@ -156,7 +157,11 @@ pub async fn submit(
     let location = HeaderValue::from_str(&format!("/v1/tasks/{}", task.id));
     let mut response = if created {
         let id = task_id(&task.id)?;
-        let build = state.extension::<Arc<TaskService>>().and_then(|service| service.running_build(id));
+        let service = state.extension::<Arc<TaskService>>();
+        let build = service.as_ref().and_then(|service| service.running_build(id));
+        if has_environment && let Some(service) = service {
+            warnings.extend(service.environment_warnings(&owner, id));
+        }
         let environment_build = build.map(|build| build.to_string());
         (StatusCode::CREATED, Json(TaskWithWarnings { task, warnings, environment_build })).into_response()
     } else {
@@ -223,7 +228,7 @@ pub async fn plan(
         let plan = state.services().tasks()?.plan_document(&owner.to_string(), spec).await?;
         return Ok(Json(PricedPlanView::new(plan, None)));
     }
-    Ok(Json(service?.0.plan_in(owner.project, spec, &hidden).await?))
+    Ok(Json(service?.0.plan_in(owner, spec, &hidden).await?))
 }
 
 /// Returns a task.

@@ -60,6 +60,9 @@ pub(super) struct BuildResult {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cuda: Option<u8>,
     pub variables: BTreeMap<String, String>,
+    /// Where it differs from what its files suggest, as with a stale lock. Each submission that uses it shows them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The state of a build that has not failed.
@@ -76,6 +79,7 @@ struct Facts {
     uses_machine: bool,
     cuda: Option<u8>,
     variables: BTreeMap<String, String>,
+    warnings: Vec<String>,
 }
 
 impl BuildResult {
@@ -181,6 +185,18 @@ impl TaskService {
         }
     }
 
+    /// The warnings of the finished build that a new task uses. The task is accepted, so a failure is not an error.
+    pub(crate) fn environment_warnings(&self, principal: &str, task: TaskId) -> Vec<String> {
+        let result = || {
+            let spec = read_document(&self.document(task).ok()?).ok()?;
+            let key = (Owner::parse(principal).project.to_owned(), super::resolved(&spec)?.dataset.clone());
+            BUILDS.get(self.build_records(), &key).ok()??.result
+        };
+
+        let warnings = result().map(|result| result.warnings).unwrap_or_default();
+        warnings.iter().map(|warning| format!("environment: {warning}")).collect()
+    }
+
     pub(super) async fn store_build(&self, project: &str, build: &Build) -> Result<(), TaskError> {
         let key = (project.to_owned(), build.dataset.clone());
         BUILDS.store(self.build_records(), &key, build).await.map_err(unreadable)
@@ -266,12 +282,14 @@ impl TaskService {
         facts
             .variables
             .retain(|name, value| is_variable_name(name) && !name.starts_with("CAUSEWAY_") && !value.contains('\0'));
+        let warnings = facts.warnings.iter().map(|text| text.replace(char::is_control, " ")).collect();
         let region = view.place.and_then(|place| place.region.parse().ok());
         Ok(Some(BuildResult {
             image: self.pinned_images(task).into_values().next(),
             region: region.filter(|_| facts.uses_machine),
             cuda: facts.cuda,
             variables: facts.variables,
+            warnings,
         }))
     }
 

@@ -26,10 +26,11 @@ pub(super) const PREVIOUS_FOLDER: &str = ".causeway-previous";
 const CODE_BYTES_MAX: u64 = 16 << 20;
 
 const BOOTSTRAP: &str = include_str!("build.sh");
-const MODULES: [(&str, &str); 11] = [
+const MODULES: [(&str, &str); 12] = [
     ("__main__.py", include_str!("build/__main__.py")),
     ("activation.py", include_str!("build/activation.py")),
     ("common.py", include_str!("build/common.py")),
+    ("conda_cache.py", include_str!("build/conda_cache.py")),
     ("finish.py", include_str!("build/finish.py")),
     ("hook.py", include_str!("build/hook.py")),
     ("indexes.py", include_str!("build/indexes.py")),
@@ -164,15 +165,16 @@ impl Recipe {
         short_digest(&parts)
     }
 
-    /// The key without the lists of packages. `None` if a build cannot copy from an earlier one: conda's packages have
-    /// their path in them, and `setup` may change any file.
+    /// The key without the lists of packages. `None` if a build cannot copy from an earlier one, because `setup` may
+    /// change any file.
     pub fn lineage(&self, base: &Base) -> Option<String> {
         let Environment { python, setup, env, secrets, .. } = &self.environment;
-        if setup.is_some() || self.environment.file_kind() == Some(EnvironmentFile::Conda) {
+        if setup.is_some() {
             return None;
         }
 
-        let place = json!([base.image, base.architecture, self.task.job.user]);
+        let is_conda = self.environment.file_kind() == Some(EnvironmentFile::Conda);
+        let place = json!([base.image, base.architecture, self.task.job.user, is_conda]);
         Some(short_digest(&json!([FORMAT, place, python, env, secrets, restrictions_of(&self.task)])))
     }
 

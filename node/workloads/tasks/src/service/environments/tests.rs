@@ -143,7 +143,7 @@ fn conda_builds_for_the_oldest_driver_and_its_need_limits_placement() {
     let dataset = serde_json::from_value(json!({ "path": ".causeway-environment", "from": "data:env-1@1" })).unwrap();
     attachment::await_build(&mut user, &new, &running_build());
     attachment::attach(&mut user, &BuildResult { cuda: Some(13), ..BuildResult::default() }, dataset).unwrap();
-    assert!(user.features().contains(JobFeatures::CUDA_13));
+    assert!(user.features().contains(JobFeatures::CUDA_12.with(JobFeatures::CUDA_13)));
 }
 
 #[test]
@@ -152,7 +152,9 @@ fn builds_that_differ_only_in_packages_share_a_lineage() {
 
     assert_eq!(lineage(task("six", "")), lineage(task("idna", "")));
     assert_ne!(lineage(task("six", "")), lineage(task("six", "env: { PIP_INDEX_URL: x }")));
-    assert_eq!(lineage(task_with("environment.yml", "")), None);
+
+    let conda = lineage(task_with("environment.yml", ""));
+    assert!(conda.is_some() && conda != lineage(task("six", "")));
 }
 
 #[test]

@@ -17,7 +17,7 @@ import install
 import interpreter
 import reuse
 from activation import activate, for_runs
-from common import BIN, FILE, PREFIX, PYTHON, SETTINGS, BuildError, run, say, shell, write
+from common import BIN, FILE, PREFIX, PYTHON, SETTINGS, WARNINGS, BuildError, run, say, shell, warn, write
 from project import Project
 
 
@@ -29,7 +29,7 @@ def set_up():
 
     lost = sorted(set(os.listdir(".")) - before)
     if lost:
-        say("warning: runs get only $CAUSEWAY_ENVIRONMENT, and not what `setup` left here: " + ", ".join(lost))
+        warn("runs get only $CAUSEWAY_ENVIRONMENT, and not what `setup` left here: " + ", ".join(lost))
 
 
 def main():
@@ -72,6 +72,7 @@ def main():
     if uses_machine:
         say("it depends on this machine's system, so its tasks stay in this region; an `image` avoids that")
     facts = {"variables": for_runs(variables), "uses_machine": uses_machine, "cuda": finish.needed_cuda()}
+    facts["warnings"] = WARNINGS
     write(SETTINGS["facts"], json.dumps(facts))
 
     os.rename(PREFIX, SETTINGS["result"])

@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
+import textwrap
 
 SETTINGS = json.loads(os.environ.pop("ENVIRONMENT_BUILD_SETTINGS"))
 SCRATCH, OWN_PYTHON, CONDA = sys.argv[1:4]
@@ -19,6 +20,9 @@ PYTHON = os.path.join(BIN, "python3")
 FILE = os.path.abspath(SETTINGS["file"] or "none")
 FOLDER = os.path.dirname(FILE)
 
+WARNINGS = []
+WARNING_CHARACTERS_MAX = 300
+
 
 class BuildError(Exception):
     pass
@@ -26,6 +30,12 @@ class BuildError(Exception):
 
 def say(text):
     print("environment: " + text)
+
+
+def warn(text):
+    """Unlike the log, the warning also reaches those who use the environment later."""
+    say("warning: " + text)
+    WARNINGS.append(textwrap.shorten(text, WARNING_CHARACTERS_MAX))
 
 
 def succeeds(*command):

@@ -6,7 +6,7 @@ import re
 import shutil
 import subprocess
 
-from common import BIN, PREFIX, PYTHON, SETTINGS, distributions, read, say, site_packages, write
+from common import BIN, PREFIX, PYTHON, SETTINGS, distributions, read, say, site_packages, warn, write
 from interpreter import STUB_MARKER
 from scripts import split_script, write_script
 
@@ -96,8 +96,8 @@ def needed_cuda():
 
     needed = max(map(int, majors), default=None)
     if needed and SETTINGS["cuda"] and needed > SETTINGS["cuda"]:
-        say(
-            "warning: these packages need a driver for CUDA %d, which the task's pools may lack; if so, "
+        warn(
+            "these packages need a driver for CUDA %d, which the task's pools may lack; if so, "
             "choose builds for CUDA %d" % (needed, SETTINGS["cuda"])
         )
     return needed

@@ -8,7 +8,22 @@ import sys
 
 import indexes
 import reuse
-from common import BIN, FILE, FOLDER, PREFIX, PYTHON, SCRATCH, SETTINGS, TOP, BuildError, is_within, read, run, say
+from common import (
+    BIN,
+    FILE,
+    FOLDER,
+    PREFIX,
+    PYTHON,
+    SCRATCH,
+    SETTINGS,
+    TOP,
+    BuildError,
+    is_within,
+    read,
+    run,
+    say,
+    warn,
+)
 from interpreter import find_uv
 
 LOCKS = ["uv.lock", "poetry.lock", "pdm.lock", "Pipfile.lock", "pixi.lock", "conda-lock.yml", "pylock.toml"]
@@ -50,7 +65,7 @@ def choose_tool():
 
     for lock in present:
         if lock not in (name, tool + ".lock"):
-            say("warning: %s is not used, because %s installs %s" % (lock, tool, name))
+            warn("%s is not used, because %s installs %s" % (lock, tool, name))
     return tool
 
 
@@ -137,9 +152,9 @@ def uv_sync(uv, with_project):
     if after != before:
         changes = ["-%s==%s" % package for package in sorted(before - after)]
         changes += ["+%s==%s" % package for package in sorted(after - before)]
-        say(
-            "warning: uv.lock is out of date, or the index lacks its versions, so uv changed it for this build (%s); "
-            "run `uv lock`" % " ".join(changes)
+        warn(
+            "uv.lock is out of date, or the index lacks its versions; run `uv lock`. "
+            "For this build uv changed it: " + " ".join(changes)
         )
 
 
@@ -162,7 +177,9 @@ def poetry_install(uv, with_project):
 
     selection = options("--extras", SETTINGS["extras"]) + options("--with", SETTINGS["groups"])
     selection += [] if with_project else ["--no-root"]
-    call([tools + "/bin/poetry", "install", "--no-interaction"] + selection, FOLDER)
+    command = [tools + "/bin/poetry", "install", "--no-interaction", "--no-ansi"] + selection
+    reuse.copy_packages(command, FOLDER)
+    call(command, FOLDER)
 
 
 def install_project(installer, uv, project):
@@ -174,8 +191,8 @@ def install_project(installer, uv, project):
     except InstallError:
         if project.has_workdir:
             raise
-        say(
-            "warning: the project's code may not have been sent, so only its dependencies are installed; "
+        warn(
+            "the project's code may not have been sent, so only its dependencies are installed; "
             "to install it too, make its folder the `workdir`"
         )
         installer(uv, False)

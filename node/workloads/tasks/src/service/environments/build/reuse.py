@@ -10,12 +10,15 @@ import os
 import re
 import subprocess
 
+import conda_cache
 from common import PREFIX, SETTINGS, TOP, copy_file, distributions, files_below, is_within, normalised, read, say, write
 
 PREVIOUS = os.path.realpath(os.path.join(TOP, SETTINGS["previous"]))
 RECORD_FILE = "causeway-reuse.json"
 # Lines that decide where a package comes from, or how it is built.
 SOURCE_LINE = r"://|index|find-links|no-binary|config-settings|^\s*-[if]\b"
+# How uv and Poetry list a package that they would install.
+PLANNED = r"^ +(?:\+|- Installing) ([\w.-]+)(?:==| \()([^\s)]+)\)?$"
 
 previous = json.loads(read(os.path.join(PREVIOUS, RECORD_FILE)) or "{}")
 record = {}
@@ -28,6 +31,9 @@ def prepare(project):
         if path.endswith((".txt", ".in", ".toml")):
             lines += [line for line in read(path).splitlines() if re.search(SOURCE_LINE, line)]
     record["sources"] = hashlib.sha256(json.dumps(lines).encode()).hexdigest()
+
+    if SETTINGS["kind"] == "conda":
+        conda_cache.restore(PREVIOUS)
 
 
 def copy_all(paths):
@@ -57,7 +63,7 @@ def note_python(version):
 
 
 def copy_packages(command, folder):
-    """Copies the packages that a command of uv would install, so that it finds them installed."""
+    """Copies the packages that a command of uv or Poetry would install, so that it finds them installed."""
     if previous.get("sources") != record["sources"] or previous.get("abi") != abi():
         return
 
@@ -68,7 +74,7 @@ def copy_packages(command, folder):
     installed = {name for name, _ in distributions()}
     count = 0
 
-    for name, version in re.findall(r"^ \+ (\S+)==(\S+)$", plan.stdout.decode(errors="replace"), re.M):
+    for name, version in re.findall(PLANNED, plan.stdout.decode(errors="replace"), re.M):
         info = available.get((normalised(name), version))
         if not info or normalised(name) in installed or os.path.exists(info + "/direct_url.json"):
             continue
@@ -92,3 +98,5 @@ def save():
     # `setup` may have changed any file.
     if not SETTINGS["setup"] and os.path.isdir(PREFIX + "/lib"):
         write(os.path.join(PREFIX, RECORD_FILE), json.dumps(dict(record, abi=abi())))
+        if SETTINGS["kind"] == "conda":
+            conda_cache.save()
