@@ -1,6 +1,7 @@
 //! `workspace`: interactive tasks with a lasting home volume.
 
 mod document;
+mod jupyterlab;
 
 use crate::client::{Extra, encode};
 use crate::enter::forward::{Destination, Forward, listen};
@@ -39,6 +40,8 @@ const COLUMNS: &[Column] = &[
 ];
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+/// The exit code of the script that starts JupyterLab, if the run lacks it.
+const NOT_INSTALLED: u8 = 127;
 
 #[derive(Deserialize)]
 struct JupyterServer {
@@ -55,6 +58,8 @@ pub enum WorkspaceCommand {
     /// Lists a project's workspaces.
     List(ListArgs),
     /// Starts JupyterLab in a running workspace, and forwards it to this machine until interrupted.
+    ///
+    /// If the workspace lacks JupyterLab, it offers to add it with a task without chips, which restarts the workspace.
     Open {
         /// The workspace's name.
         name: String,
@@ -364,9 +369,23 @@ async fn show_started(
         let why = workspace.detail.as_deref().unwrap_or("it was stopped");
         return Err(CliError::TaskFailed(format!("workspace {name} did not start: {why}")));
     }
+    warn_of_kept_files(context, client, &workspace).await;
+
     let when = if workspace.state == WorkspaceState::Starting { "once it runs, " } else { "" };
     context.output.say(format!("{when}enter it with `causeway ssh {name}`, or `causeway workspace open {name}`"));
     Ok(())
+}
+
+/// Names the files of a new upload that did not replace the workspace's. The run's log names them too.
+async fn warn_of_kept_files(context: &Context, client: &Client, workspace: &WorkspaceView) {
+    let mut inputs = workspace.document.get("inputs").and_then(|inputs| inputs.as_array()).into_iter().flatten();
+    let has_upload = workspace.state == WorkspaceState::Running && inputs.any(|input| input["path"] == ".");
+    let Some(task) = workspace.task.as_deref().filter(|_| has_upload) else { return };
+
+    let read = crate::enter::capture(client, task, &["sh", "-c", r#"cat "$HOME/.causeway-workdir-kept""#]);
+    if let Ok(Ok((0, kept))) = tokio::time::timeout(client.timeout(), read).await {
+        kept.lines().for_each(|line| context.output.warn_always(line));
+    }
 }
 
 async fn stop(context: &Context, client: &Client, name: &str) -> Result<Reply<WorkspaceView>, CliError> {
@@ -388,28 +407,42 @@ async fn delete(client: &Client, name: &str) -> Result<(), CliError> {
     }
 }
 
-/// Never starts the workspace, so that a script or a reconnecting program cannot undo an idle stop.
+fn running_task(workspace: &WorkspaceView) -> Result<&str, CliError> {
+    workspace.task.as_deref().filter(|_| workspace.state == WorkspaceState::Running).ok_or_else(|| {
+        let name = &workspace.name;
+        let message = format!("workspace {name} is not running: run `causeway workspace start {name}`");
+        CliError::Failed { message, exit: Exit::Conflict }
+    })
+}
+
+/// Returns the exit code and the output of the script that starts it.
+async fn start_jupyterlab(
+    context: &Context,
+    client: &Client,
+    workspace: &WorkspaceView,
+) -> Result<(u8, String), CliError> {
+    let task = running_task(workspace)?;
+    context.output.say("starting JupyterLab");
+    crate::enter::capture(client, task, &["sh", "-c", node_api::streams::JUPYTERLAB_SCRIPT]).await
+}
+
+/// Never starts a stopped workspace, so that a script or a reconnecting program cannot undo an idle stop.
 async fn open(context: &Context, client: &Client, name: &str, port: u16, no_open: bool) -> Result<(), CliError> {
     let workspace = client.get_as(&path(name, ""), Vec::new()).await?;
-    let workspace = wait(context, client, workspace, WorkspaceState::Starting).await?;
-    let Some(task) = workspace.task.as_deref().filter(|_| workspace.state == WorkspaceState::Running) else {
-        let message = format!("workspace {name} is not running: run `causeway workspace start {name}`");
-        return Err(CliError::Failed { message, exit: Exit::Conflict });
-    };
+    let mut workspace = wait(context, client, workspace, WorkspaceState::Starting).await?;
     let listener = listen(port).await?;
-    context.output.say("starting JupyterLab");
-    let (code, printed) =
-        crate::enter::capture(client, task, &["sh", "-c", node_api::streams::JUPYTERLAB_SCRIPT]).await?;
+
+    let (code, mut printed) = start_jupyterlab(context, client, &workspace).await?;
+    if code == NOT_INSTALLED {
+        workspace = jupyterlab::add(context, client, &workspace).await?;
+        printed = start_jupyterlab(context, client, &workspace).await?.1;
+    }
     let server: JupyterServer = serde_json::from_str(&printed).map_err(|_| {
-        let message = match code {
-            127 => format!(
-                "the workspace has no jupyter-lab: stop it, and `causeway workspace update {name} --package jupyterlab` \
-                 adds it without chips; or run `causeway exec {name} -- pip install --user jupyterlab`"
-            ),
-            _ => format!("JupyterLab did not start:\n{}", printed.trim_end()),
-        };
+        let message = format!("JupyterLab did not start:\n{}", printed.trim_end());
         CliError::Failed { message, exit: Exit::Failed }
     })?;
+
+    let task = running_task(&workspace)?;
     let forward = Forward { client, destination: Destination::Run { task, rank: 0 }, port: server.port, listener };
     let url = format!("http://{}/lab?token={}", forward.address()?, encode(&server.token));
     print(&format!("{url}\n"))?;
