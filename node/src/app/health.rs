@@ -46,9 +46,11 @@ impl HealthMonitor {
         }
         self.node();
         self.hosts();
+        self.platform_servers();
         self.space().await;
         self.federation().await;
         self.adapters().await;
+        self.logins();
     }
 
     fn report(&self, kind: &'static str, open_after: Duration, faults: impl IntoIterator<Item = Fault>) {
@@ -115,6 +117,25 @@ impl HealthMonitor {
             }
         }
         self.report("adapter_down", self.delay, faults);
+    }
+
+    /// If a lost login stops the whole adapter, `adapter_down` names the affected tasks.
+    fn logins(&self) {
+        let faults = self.placement.plugins.lost_logins().into_iter().map(|lost| {
+            Fault::new(&format!("{}/{}", lost.adapter, lost.login), lost.summary, &lost.next_step, Vec::new())
+        });
+        self.report("login_lost", self.delay, faults);
+    }
+
+    fn platform_servers(&self) {
+        let mut faults = Vec::new();
+        for (name, servers) in self.placement.plugins.dead_servers() {
+            let next_step = format!("Repair or drain it on the platform. `causeway adapter servers {name}` lists all.");
+            for (subject, summary) in servers {
+                faults.push(Fault::new(&subject, summary, &next_step, Vec::new()));
+            }
+        }
+        self.report("server_down", self.delay, faults);
     }
 
     fn hosts(&self) {

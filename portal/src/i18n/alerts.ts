@@ -31,6 +31,7 @@ export const ALERT_KINDS: Record<string, Pair> = {
   id_enumeration: ['Guessing of ids', '疑似枚举 ID'],
   identifier_disputed: ['An identifier is disputed', '算力标识存在争议'],
   invoice_overdue: ['An invoice is overdue', '账单已逾期'],
+  login_lost: ['The SSH login to a cluster is lost', '集群的 SSH 登录已断开'],
   machine_failed: ['A machine or its disk has failed', '机器或其磁盘故障'],
   machine_lost: ['A rented machine is lost', '租用的主机已丢失'],
   machine_not_joined: ['A new machine has not joined its pool', '新机器未能加入资源池'],
@@ -74,6 +75,7 @@ export const ALERT_KINDS: Record<string, Pair> = {
   inputs_lost: ['Inputs of waiting tasks are lost', '等待中任务的输入已丢失'],
   results_lost: ['Results are lost', '结果已丢失'],
   task_not_saving: ["A task's work is not being saved", '任务进度未被保存'],
+  server_down: ['A server of a platform is down', '平台的服务器已宕机'],
   user_rejected: ['The identity provider has rejected a user', '身份提供方拒绝了某用户'],
   volume_lost: ['A volume is lost', '存储卷已丢失'],
   volume_unreachable: ['A volume cannot be reached', '存储卷无法访问'],
@@ -81,6 +83,7 @@ export const ALERT_KINDS: Record<string, Pair> = {
   voting_margin_lost: ['No vote can pass', '任何表决都无法通过'],
   voting_margin_shrinking: ['The voting margin is shrinking', '表决余量正在减少'],
   webhook_dropped: ['A webhook message was dropped', 'Webhook 消息已被丢弃'],
+  worker_copied: ['A copy of a worker was refused', '工作机的副本被拒绝'],
   worker_lost: ['A worker is offline', '工作机离线'],
 };
 
@@ -123,6 +126,7 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   id_enumeration: SUSPICIOUS,
   identifier_disputed: '请核对申报的芯片与平台上报的是否一致。',
   invoice_overdue: '请核对账单，并登记或确认付款。',
+  login_lost: '请在“适配器”页面查看登录命令，并在节点所在机器上以节点用户的身份运行。',
   machine_failed: FAULT,
   machine_lost: '请在“主机”页面查看原因，并向所在区域确认能否找回；否则请删除后重新创建。',
   machine_not_joined: '请检查镜像、启动脚本，以及机器能否访问本节点。',
@@ -153,12 +157,13 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   clock_not_credible:
     '系统时钟有误时请校正；无误时请运行 causeway clock confirm。在此之前不会清理过期数据，也不会月结。',
   service_down: '请在“服务”页面查看副本的状态和日志。',
+  server_down: '请在平台上修复或排空该服务器。',
   standby_lost: '请检查备用节点及其网络；恢复同步之前，新数据只有一份。',
   statement_disputed: '请在“对账单”页面比较双方的数字。',
   store_full: FREE_SPACE,
   tariff_ending: PRICE,
   token_guessing: SUSPICIOUS,
-  user_rejected: '如该用户已离职，请停用其账号，其 API 令牌将一并失效。',
+  user_rejected: '如该用户已离职，请取消其任务并停用其账号；已暂停的 API 令牌会在其下次登录后恢复。',
   dataset_lost: '请用 causeway data put 重新上传，或从含文件的备份恢复，或删除该版本。',
   one_copy: '请下载这些数据，或用 causeway data copy 增加副本。',
   results_expiring: '请下载结果，或用 causeway result keep 延长保留时间。',
@@ -173,6 +178,8 @@ const CHINESE_STEPS: Partial<Record<string, string>> = {
   voting_margin_lost: '请联系失联成员的运维人员恢复其节点，并运行 causeway doctor 查看其他办法。',
   voting_margin_shrinking: '请联系失联成员的运维人员；趁表决仍能通过，将不再返回的成员除名，或设置通知期使其转为休眠。',
   webhook_dropped: '请检查 Webhook 的地址和签名密钥，并用 causeway webhook test 验证。',
+  worker_copied:
+    '请在该机器上删除复制的目录，并用新令牌加入；若要用副本取代原机，请停止原机后运行 causeway worker readmit。',
   worker_lost: '请检查该机器的网络和 causeway-worker 服务。',
 };
 

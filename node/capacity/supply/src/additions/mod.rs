@@ -9,6 +9,7 @@
 
 mod job;
 mod plan;
+mod relay;
 mod trial;
 
 use crate::plugins::{OpenGateway, Platform, Plugins, Registration, check_address, installed_program};

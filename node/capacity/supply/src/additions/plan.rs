@@ -1,5 +1,6 @@
 //! Builds the registration of an added adapter from the request, the discovered pools and the previous registration.
 
+use super::relay;
 use crate::plugins::{Platform, Plugins, Registration};
 use adapter_host::Limits;
 use cpi::ids::ContentDigest;
@@ -18,11 +19,13 @@ const PLATFORM_KEYS: [&str; 4] = ["url", "server", "namespace", "region"];
 /// Slurm's map from pools to partitions.
 const PARTITIONS: &str = "partitions";
 const POOL_NAME_BYTES_MAX: usize = 64;
-/// Programs such as `aws eks get-token` count against the plugin's memory.
+/// Programs such as `aws eks get-token` and `ssh` count against the plugin's memory.
 const TOKEN_COMMAND_MEMORY_BYTES: u64 = 1 << 30;
 
 fn is_same_platform(a: &Config, b: &Config) -> bool {
-    PLATFORM_KEYS.iter().all(|key| a.get(*key) == b.get(*key))
+    // Slurm's commands run on a login node or, without `ssh`, on this machine.
+    let login = |config: &Config| config.get("commands").map(|commands| commands.get("ssh").cloned());
+    PLATFORM_KEYS.iter().all(|key| a.get(*key) == b.get(*key)) && login(a) == login(b)
 }
 
 /// Merges the request's configuration over that of the existing adapter, and checks that the name may be used.
@@ -46,6 +49,10 @@ pub(super) fn config(plugins: &Plugins, name: &str, request: &AddAdapter) -> Res
             new.insert(pool.clone(), names.into());
         }
     }
+
+    let gateway = plugins.plugin_gateway().map_or_else(|| request.gateway.clone(), |open| open.address);
+    relay::complete(&mut config, before.as_ref(), &gateway.listen);
+
     if before.is_some_and(|before| !is_same_platform(&before, &config)) {
         let hint = format!("Choose another name with --name, or run `causeway adapter remove {name}` first.");
         return conflict(format!("adapter {name} exists, with another address, namespace or region"), hint);
@@ -68,7 +75,8 @@ pub(super) fn plugin(
     before: Option<&Registration>,
 ) -> PluginSection {
     let mut limits = before.map_or_else(Limits::default, |before| before.plugin.limits);
-    if request.config.contains_key("token_command") && limits == Limits::default() {
+    let runs_programs = ["token_command", "commands"].iter().any(|key| request.config.contains_key(*key));
+    if runs_programs && limits == Limits::default() {
         limits.memory_bytes = TOKEN_COMMAND_MEMORY_BYTES;
     }
     PluginSection {
@@ -90,6 +98,7 @@ pub(super) fn plugin(
 pub(super) fn for_discovery(plugin: &PluginSection) -> PluginSection {
     let mut plugin = plugin.clone();
     plugin.config.remove(PARTITIONS);
+    relay::remove(&mut plugin);
     if class_for_all_clusters(&plugin).is_some() {
         plugin.config.remove("classes");
     }

@@ -3,7 +3,7 @@
 //! It has its own owner ID and adapter name. Otherwise it and a registered adapter on the same platform would cancel each
 //! other's jobs as orphans.
 
-use super::with_causes;
+use super::{relay, with_causes};
 use crate::plugins::{Plugins, Registration};
 use adapter_contract::contract::{Adapter, RunKey, RunState};
 use adapter_contract::vault::{Secret, Vault};
@@ -20,6 +20,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PROBLEM_LASTS: Duration = Duration::from_secs(5);
 /// How long a plugin may take to list its pools.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same, if it must upload its relay first.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(600);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Configuration keys that override the owner ID.
 const OWNER_KEYS: [&str; 2] = ["owner", "site"];
@@ -77,10 +79,15 @@ impl Trial {
         let mut section = registration.plugin.clone();
         (section.name, section.replicas) = (self.name.clone(), 1);
         section.config.retain(|key, _| !OWNER_KEYS.contains(&key.as_str()));
+        if let Some(registered) = self.plugins.registration(&self.adapter) {
+            relay::avoid_port_of(&registered.plugin.config, &mut section.config);
+        }
+
         let pools = registration.pools.iter().map(|pool| PoolSpec { backend: self.name.clone(), ..pool.clone() });
         let adapter = self.host.add(self.plugins.spec_of(&section), pools.collect()).map_err(|it| with_causes(&it))?;
         self.host.want(&self.name);
         let (began, mut problem_since) = (Instant::now(), None);
+        let mut timeout = CONNECT_TIMEOUT;
         loop {
             let plugin = self.host.show(&self.name).map_err(|error| error.to_string())?;
             if plugin.instances.is_empty() {
@@ -95,12 +102,15 @@ impl Trial {
                     Ok(found) => return Ok(found),
                     Err(problem) => problem,
                 };
-                if problem_since.get_or_insert_with(Instant::now).elapsed() >= PROBLEM_LASTS {
+                if problem.contains(relay::STARTING_NOTE) && began.elapsed() < RELAY_TIMEOUT {
+                    problem_since = None;
+                    timeout = began.elapsed() + CONNECT_TIMEOUT;
+                } else if problem_since.get_or_insert_with(Instant::now).elapsed() >= PROBLEM_LASTS {
                     return Err(self.reword(&problem));
                 }
             }
-            if began.elapsed() >= CONNECT_TIMEOUT {
-                return Err(format!("the plugin did not start within {} s", CONNECT_TIMEOUT.as_secs()));
+            if began.elapsed() >= timeout {
+                return Err(format!("the plugin did not start within {} s", timeout.as_secs()));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

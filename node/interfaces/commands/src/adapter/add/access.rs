@@ -1,6 +1,7 @@
 //! The detected connection settings of a platform, and helpers for detecting them.
 
-use crate::exit::CliError;
+use super::slurm::Remote;
+use crate::exit::{CliError, Exit};
 use cpi::text::Node;
 use jiff::{SignedDuration, Timestamp};
 use reqwest::Url;
@@ -18,7 +19,9 @@ const LASTING: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// How to reach a platform.
 pub(super) struct Access {
     pub url: Url,
-    /// Where the settings came from; completes "connecting to URL".
+    /// The platform as messages name it.
+    pub place: String,
+    /// Where the settings came from; completes "connecting to PLACE".
     pub description: String,
     /// Keys of the plugin's configuration. Never secrets.
     pub config: Map<String, Value>,
@@ -27,6 +30,8 @@ pub(super) struct Access {
     /// The credential for the vault.
     pub secret: Option<Zeroizing<String>>,
     pub warnings: Vec<String>,
+    /// The login of `--ssh`.
+    pub remote: Option<Remote>,
 }
 
 impl Access {
@@ -42,14 +47,28 @@ impl Access {
         if url.password().is_some() {
             return Err(CliError::usage("the platform's address must not contain a password"));
         }
-        Ok(Self {
+        let mut access = Self::at(url.to_string(), url);
+        access.set(key, address.trim_end_matches('/'));
+        Ok(access)
+    }
+
+    /// A platform without an API. `url` is its login node's, if that is known.
+    pub fn of_commands(place: &str, url: Option<Url>) -> Result<Self, CliError> {
+        let url = url.map_or_else(|| Url::parse("ssh://localhost:22"), Ok);
+        Ok(Self::at(place.to_owned(), url.map_err(|error| CliError::failed(Exit::Failed, &error))?))
+    }
+
+    fn at(place: String, url: Url) -> Self {
+        Self {
             url,
+            place,
             description: String::new(),
-            config: Map::from_iter([(key.to_owned(), json!(address.trim_end_matches('/')))]),
+            config: Map::new(),
             defaults: Map::from_iter([("runner".to_owned(), json!("download"))]),
             secret: None,
             warnings: Vec::new(),
-        })
+            remote: None,
+        }
     }
 
     pub fn set(&mut self, key: &str, value: impl Into<Value>) {

@@ -19,6 +19,8 @@ pub(super) enum Cause {
     GatewayPort,
     GatewayAddress,
     GatewayUnreachable,
+    Login,
+    Relay,
     Pending,
     InUse,
     Other,
@@ -34,6 +36,8 @@ pub(super) struct Advice {
 const SIGNS: &[(Cause, &[&str])] = &[
     (Cause::PluginMissing, &["is not installed"]),
     (Cause::InUse, &["has runs"]),
+    (Cause::Login, &["the ssh login to"]),
+    (Cause::Relay, &["the relay on the login node"]),
     (Cause::PodSecurity, &["podsecurity", "pod security", "runasnonroot"]),
     (
         Cause::Image,
@@ -71,12 +75,33 @@ pub(super) fn cause(step: AdditionStep, failure: &str) -> Cause {
     }
 }
 
+/// The address of the relay that the addition has tested.
+fn relay_of(view: &AdditionView) -> Option<&str> {
+    view.registration.as_ref()?.pointer("/plugin/config/commands/relay/address")?.as_str()
+}
+
+/// Whether the test job ran without a relay, and did not reach the gateway.
+pub(super) fn may_need_relay(view: &AdditionView) -> bool {
+    let cause = view.failure.as_ref().map(|failure| cause(view.step, failure));
+    cause == Some(Cause::GatewayUnreachable) && relay_of(view).is_none()
+}
+
 pub(super) fn of(request: &AddAdapter, view: &AdditionView, failure: &str) -> Advice {
     use PlatformKind::{Kubernetes, Openstack, Slurm, Vsphere};
     let cause = cause(view.step, failure);
     let page = format!("docs/platforms/{}.md", serde_json::json!(request.kind).as_str().unwrap_or_default());
     let gateway = view.gateway.as_ref().unwrap_or(&request.gateway);
+    let has_commands = request.config.contains_key("commands");
     let hint = match (cause, request.kind) {
+        (Cause::Login, _) => "the node cannot use this command's SSH connection; run it as the node's user".to_owned(),
+        (Cause::Relay, _) => {
+            "sshd must allow TCP forwarding, and the port must be free; choose another with --relay HOST:PORT".to_owned()
+        }
+        (Cause::GatewayUnreachable, _) if relay_of(view).is_some() => format!(
+            "the compute nodes need curl, and must reach the relay at {}: pass an address and a port that they reach with --relay HOST:PORT",
+            relay_of(view).unwrap_or_default()
+        ),
+        (Cause::Credential | Cause::Unreachable, _) if has_commands => "check that `srun true` works for the jobs' user".to_owned(),
         (Cause::PluginMissing, _) => "install the plugin from Causeway's package in the same folder as `causeway`".to_owned(),
         (Cause::Configuration, Kubernetes) if failure.contains("NotFound") => "create the namespace, or pass another with --namespace".to_owned(),
         (Cause::Configuration, Vsphere) if failure.contains("has no VirtualMachine") => "pass the name of an existing template with --template".to_owned(),
@@ -111,7 +136,7 @@ pub(super) fn of(request: &AddAdapter, view: &AdditionView, failure: &str) -> Ad
         Cause::Configuration | Cause::GatewayAddress => Exit::Usage,
         Cause::Credential | Cause::Permission | Cause::PodSecurity => Exit::Denied,
         Cause::InUse => Exit::Conflict,
-        Cause::Unreachable | Cause::Pending => Exit::Unavailable,
+        Cause::Unreachable | Cause::Pending | Cause::Login | Cause::Relay => Exit::Unavailable,
         _ if view.step == AdditionStep::Job => Exit::TaskFailed,
         _ => Exit::Failed,
     };

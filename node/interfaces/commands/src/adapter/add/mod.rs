@@ -15,17 +15,18 @@ mod slurm;
 mod tests;
 mod vsphere;
 
-use crate::Context;
-use crate::client::encode;
+use crate::client::{Client, encode};
 use crate::exit::{CliError, Exit};
+use crate::{Context, Reply};
 use access::{Access, Environment};
 use adapter_contract::vault::{Secret, Vault};
 use clap::Subcommand;
-use node_api::additions::{AddAdapter, AdditionView, PlatformKind, credential_name};
+use node_api::additions::{AddAdapter, AdditionState, AdditionView, PlatformKind, credential_name};
 use options::Options;
 #[cfg(test)]
 pub(crate) use progress::CLASSES;
 use serde_json::{Map, Value, json};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// How long the test job may take without `--timeout`.
@@ -44,10 +45,10 @@ pub enum AddCommand {
         #[command(flatten)]
         options: Options,
     },
-    /// Shares a Slurm cluster through slurmrestd. Reads SLURMRESTD_URL, and SLURM_JWT or else runs `scontrol token`.
-    #[command(
-        after_help = "Example:\n  causeway adapter add slurm --url https://slurm.example.com:6820 --user causeway --pool gpu"
-    )]
+    /// Shares a Slurm cluster through an SSH account, the local commands or slurmrestd. For slurmrestd, reads
+    /// SLURMRESTD_URL, and SLURM_JWT or else runs `scontrol token`.
+    #[command(after_help = "Examples:\n  causeway adapter add slurm --ssh causeway@login1.example.com --pool gpu\n  \
+        causeway adapter add slurm --url https://slurm.example.com:6820 --user causeway --pool gpu")]
     Slurm {
         #[command(flatten)]
         flags: slurm::Flags,
@@ -78,15 +79,20 @@ pub enum AddCommand {
 pub async fn run(command: AddCommand, context: &Context) -> Result<Exit, CliError> {
     let mut context = context.clone();
     let job_timeout = context.timeout.take().unwrap_or(JOB_TIMEOUT);
-    let (client, vault) = (context.client()?, open_vault(&context)?);
+    let client = context.client()?;
+    let (vault, data_dir) = open_vault(&context)?;
     let environment = Environment::of_process();
     let (kind, mut options, access) = match command {
         AddCommand::Kubernetes { flags, options } => (PlatformKind::Kubernetes, options, flags.find(&environment)),
-        AddCommand::Slurm { flags, options } => (PlatformKind::Slurm, options, flags.find(&environment)),
+        AddCommand::Slurm { flags, options } => {
+            let access = flags.find(&environment, &data_dir, &options.pool);
+            (PlatformKind::Slurm, options, access)
+        }
         AddCommand::Openstack { flags, options } => (PlatformKind::Openstack, options, flags.find(&environment)),
         AddCommand::Vsphere { flags, options } => (PlatformKind::Vsphere, options, flags.find(&environment)),
     };
-    let (prices, access) = (options.prices()?, access?);
+    let prices = options.prices()?;
+    let mut access = access?;
     let name = options.name.clone().unwrap_or_else(|| json!(kind).as_str().unwrap_or_default().to_owned());
 
     if !options.chip.is_empty() {
@@ -98,8 +104,8 @@ pub async fn run(command: AddCommand, context: &Context) -> Result<Exit, CliErro
         }
     }
 
-    context.output.say(format!("connecting to {} {}", access.url, access.description));
-    let request = AddAdapter {
+    context.output.say(format!("connecting to {} {}", access.place, access.description));
+    let mut request = AddAdapter {
         kind,
         config: config(&name, &access, &options)?,
         defaults: access.defaults.clone(),
@@ -117,27 +123,62 @@ pub async fn run(command: AddCommand, context: &Context) -> Result<Exit, CliErro
         context.output.say(format!("warning: {warning}"));
     }
 
-    // From here on, an interruption must clean up.
-    let interruptions = progress::Interruptions::catch()?;
-    let (path, approval) = (format!("/v1/adapters/{}/addition", encode(&name)), request.approval_name(&name));
     let secret = access.secret.as_ref().map_or("none", |secret| secret.as_str());
-    vault
-        .put(&approval, Secret::new(secret.as_bytes().to_vec()))
-        .map_err(|error| CliError::failed(Exit::Failed, &error))?;
-    let begun = client.post_as::<AdditionView>(&path, &request).await;
-    if begun.is_err() {
-        let _ = vault.remove(&approval);
+    let attempt = Attempt { context: &context, client: &client, vault: &vault, name: &name, secret };
+    let mut ended = attempt.run(&request).await?;
+
+    // Only a job can tell whether the compute nodes reach the gateway.
+    if advice::may_need_relay(&ended)
+        && let Some(address) = access.remote.as_ref().and_then(|remote| remote.fall_back_to_relay(&mut request.config))
+    {
+        context
+            .output
+            .say(format!("the test job cannot reach the gateway; trying a relay on the login node, at {address}"));
+        ended = attempt.run(&request).await?;
     }
-    let ended = progress::follow(&context, &client, &path, begun?, interruptions).await?;
+
+    if let Some(remote) = access.remote.as_mut().filter(|_| ended.state == AdditionState::Succeeded && !request.dry_run)
+    {
+        remote.keep_logins();
+    }
     progress::report(&context, &request, &ended)
 }
 
-fn open_vault(context: &Context) -> Result<Vault, CliError> {
+/// What it takes to have the node test and register an adapter.
+struct Attempt<'a> {
+    context: &'a Context,
+    client: &'a Client,
+    vault: &'a Vault,
+    name: &'a str,
+    secret: &'a str,
+}
+
+impl Attempt<'_> {
+    /// Approves and sends the request, and follows the addition to its end.
+    async fn run(&self, request: &AddAdapter) -> Result<Reply<AdditionView>, CliError> {
+        // From here on, an interruption must clean up.
+        let interruptions = progress::Interruptions::catch()?;
+        let path = format!("/v1/adapters/{}/addition", encode(self.name));
+        let approval = request.approval_name(self.name);
+        let secret = Secret::new(self.secret.as_bytes().to_vec());
+        self.vault.put(&approval, secret).map_err(|error| CliError::failed(Exit::Failed, &error))?;
+
+        let begun = self.client.post_as::<AdditionView>(&path, request).await;
+        if begun.is_err() {
+            let _ = self.vault.remove(&approval);
+        }
+        progress::follow(self.context, self.client, &path, begun?, interruptions).await
+    }
+}
+
+/// Also returns the node's data folder.
+fn open_vault(context: &Context) -> Result<(Vault, PathBuf), CliError> {
     let node = context.target()?.node.ok_or_else(|| CliError::Usage {
         message: "`adapter add` stores the credential in the vault, which is on the node's machine".to_owned(),
         hint: Some("run it there, as the node's user, and select the node with --data-dir if needed".to_owned()),
     })?;
-    Vault::open(&node.vault, &node.vault_key).map_err(|error| CliError::failed(Exit::Failed, &error))
+    let vault = Vault::open(&node.vault, &node.vault_key).map_err(|error| CliError::failed(Exit::Failed, &error))?;
+    Ok((vault, node.data_dir))
 }
 
 /// The plugin's configuration: what was found, and then the flags.
@@ -157,6 +198,9 @@ fn config(name: &str, access: &Access, options: &Options) -> Result<Map<String, 
         config.insert("insecure".to_owned(), json!(true));
     }
     options.apply(&mut config)?;
+    if let Some(remote) = &access.remote {
+        remote.apply(&mut config);
+    }
     if config.get("ca_file").is_some_and(|file| !file.is_null()) {
         config.insert("ca_pem".to_owned(), Value::Null);
     }

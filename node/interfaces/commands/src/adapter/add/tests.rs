@@ -110,8 +110,8 @@ fn an_exec_plugin_becomes_the_token_command_unless_it_holds_a_secret() {
 #[test]
 fn a_slurm_token_names_its_user_and_its_expiry_is_checked() {
     let find = |token: &str| {
-        slurm::Flags::default()
-            .find(&environment(&[("SLURMRESTD_URL", "https://slurm.test:6820"), ("SLURM_JWT", token)]))
+        let variables = environment(&[("SLURMRESTD_URL", "https://slurm.test:6820"), ("SLURM_JWT", token)]);
+        slurm::Flags::default().find(&variables, Path::new("/"), &[])
     };
     let token = jwt("alice", 1800);
     let access = find(&format!("SLURM_JWT={token}\r")).unwrap();
@@ -136,12 +136,12 @@ fn scontrol_renews_the_token_if_none_is_given() {
         ..Default::default()
     };
     let path = ("PATH", folder.path().to_str().unwrap());
-    let access = flags.find(&environment(&[path, ("SLURM_CONF", "/s.conf")])).unwrap();
+    let access = flags.find(&environment(&[path, ("SLURM_CONF", "/s.conf")]), folder.path(), &[]).unwrap();
     assert_eq!(
         access.config["token_command"],
         json!(["/usr/bin/env", "SLURM_CONF=/s.conf", scontrol, "token", "username=cw-jobs"])
     );
-    assert!(error(flags.find(&environment(&[path]))).ends_with("no conf"));
+    assert!(error(flags.find(&environment(&[path]), folder.path(), &[])).ends_with("no conf"));
 }
 
 #[test]
@@ -245,6 +245,8 @@ fn failures_are_classified() {
         ("config.classes: the vCenter has no VirtualMachine called \"x\"", Cause::Configuration),
         ("after 5m, it is still pending: ImagePullBackOff", Cause::Image),
         ("after 5m, it is still pending: Resources", Cause::Pending),
+        ("the SSH login to a@b is lost: Permission denied (publickey)", Cause::Login),
+        ("the relay on the login node is down: Connection refused", Cause::Relay),
         ("the cluster's preamble failed", Cause::Configuration),
         ("the job could not download causeway-runner", Cause::GatewayUnreachable),
         ("the job ended with exit code 7 before its runner reported", Cause::GatewayUnreachable),
