@@ -30,7 +30,7 @@ def parse_arguments() -> tuple[argparse.Namespace, type[Site], list[str]]:
     """Also returns the site and the kinds of disruption, in order."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--programs", type=Path, required=True, help="the folder with causeway and its plugins")
-    parser.add_argument("--site", choices=["workers", "slurm", "kubelets"], default="workers")
+    parser.add_argument("--site", choices=["workers", "slurm", "slurm-ssh", "kubelets"], default="workers")
     parser.add_argument("--program", choices=["light", "torchrun"], default="light")
     parser.add_argument("--pytorch", type=Path, help="the environment that has bin/torchrun")
     parser.add_argument("--seed", type=int, default=1)
@@ -43,7 +43,8 @@ def parse_arguments() -> tuple[argparse.Namespace, type[Site], list[str]]:
     which.add_argument("--only", nargs="+", metavar="KIND", help="these disruptions, in this order")
     arguments = parser.parse_args()
 
-    site: type[Site] = getattr(importlib.import_module(f"sites.{arguments.site}"), arguments.site.title())
+    module = importlib.import_module(f"sites.{arguments.site.replace('-', '_')}")
+    site: type[Site] = getattr(module, arguments.site.title().replace("-", ""))
     count = len(site.disruptions) if arguments.each else arguments.count
     kinds = arguments.only or shuffled_kinds(arguments.seed, site.disruptions, count)
 
@@ -121,6 +122,7 @@ def print_evidence(federation: Federation) -> None:
 def main() -> int:
     arguments, site_type, kinds = parse_arguments()
     if site_type.isolated and ISOLATED not in os.environ:
+        site_type.prepare()
         isolate()
 
     program = arguments.programs.resolve() / "causeway"

@@ -24,10 +24,11 @@ from run import ISOLATED, enter_folder, isolate
 from shell import CommandFailure, Failure, wait_for
 from sites.base import Site
 from sites.slurm import Slurm
+from sites.slurm_ssh import SlurmSsh
 from sites.workers import Workers
 from task import Task
 
-SITES: dict[str, type[Site]] = {"workers": Workers, "slurm": Slurm}
+SITES: dict[str, type[Site]] = {"workers": Workers, "slurm": Slurm, "slurm-ssh": SlurmSsh}
 STEPS = 40
 SAVE_EVERY = 5
 # Longer than the 40 s after which a quiet folder could pass for a finished save.
@@ -225,6 +226,7 @@ def parse_arguments() -> argparse.Namespace:
 def main() -> int:
     arguments = parse_arguments()
     if ISOLATED not in os.environ:
+        SITES[arguments.site].prepare()
         isolate()
 
     causeway = arguments.programs.resolve() / "causeway"

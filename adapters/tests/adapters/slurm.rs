@@ -26,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The cluster's unprivileged user.
 const USER: &str = "daemon";
+/// The same on the cluster behind SSH.
+const SSH_USER: &str = "causeway";
 
 /// The cluster's directory.
 fn cluster() -> PathBuf {
@@ -43,6 +45,11 @@ struct Lab {
     dir: tempfile::TempDir,
     host: Arc<PluginHost>,
     adapter: PluginAdapter,
+}
+
+/// ssh's configuration, if the cluster is that of `slurm-ssh.sh`.
+fn ssh_config(cluster: &Path) -> Option<PathBuf> {
+    Some(cluster.join("ssh/config")).filter(|file| file.exists())
 }
 
 /// The URL of slurmrestd's TCP port, which needs a token.
@@ -94,6 +101,13 @@ async fn lab_with(cluster: &Path, owner: &str, by_token: bool, more: serde_json:
     });
     for (key, value) in more.as_object().expect("keys") {
         config[key] = value.clone();
+    }
+    if let Some(file) = ssh_config(cluster) {
+        let socket = dir.path().join("ssh/%r");
+        config.as_object_mut().expect("keys").remove("url");
+        config["commands"] = serde_json::json!({
+            "ssh": format!("{SSH_USER}@login"), "ssh_options": ["-F", file], "control_path": socket,
+        });
     }
     if by_token {
         config["credential"] = "slurm-token".into();
@@ -181,7 +195,7 @@ fn limit_jobs(cluster: &Path, most: i32) {
     slurm(
         cluster,
         "sacctmgr",
-        &["-i", "modify", "user", &format!("root,{USER}"), "set", &format!("MaxSubmitJobs={most}")],
+        &["-i", "modify", "user", &format!("root,{USER},{SSH_USER}"), "set", &format!("MaxSubmitJobs={most}")],
     );
 }
 
@@ -196,7 +210,8 @@ fn jobs(cluster: &Path, key: &RunKey) -> Vec<(String, String)> {
 #[ignore = "needs Slurm: make backends BACKENDS=slurm"]
 async fn a_slurm_conforms() {
     let cluster = cluster();
-    let lab = lab(&cluster, "suite", true).await;
+    let by_token = ssh_config(&cluster).is_none();
+    let lab = lab(&cluster, "suite", by_token).await;
     let place = cluster.clone();
     let lose = move |key: RunKey| {
         slurm(&place, "scancel", &["--name", &adapters::runner::name_of(&key)]);
@@ -216,8 +231,9 @@ async fn a_slurm_conforms() {
     let version = slurm(&cluster, "sinfo", &["-V"]);
     let about = lab.adapter.describe().version;
     let api = about.split(['(', ')']).nth(1).expect("the version of the API").to_owned();
+    let transport = if by_token { format!("by slurmrestd {api}") } else { "by its commands over SSH".to_owned() };
     let platform = format!(
-        "{} by slurmrestd {api}, eight slurmd on one machine, jobs executed as an unprivileged user, accelerators are null devices",
+        "{} {transport}, eight slurmd on one machine, jobs executed as an unprivileged user, accelerators are null devices",
         version.trim().replace("slurm-wlm", "Slurm")
     );
     // Each Slurm release has its own section in the matrix.

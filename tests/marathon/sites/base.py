@@ -41,6 +41,10 @@ class Site(ABC):
         self.planned = planned
         self.pytorch = pytorch
 
+    @classmethod  # noqa: B027
+    def prepare(cls) -> None:
+        """Downloads what the site needs, before the marathon leaves the machine's network."""
+
     @abstractmethod
     def start(self) -> None:
         """Starts the servers, and adds them to the provider at `PRICE`."""

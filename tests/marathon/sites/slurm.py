@@ -9,17 +9,17 @@ from pathlib import Path
 
 from machines import HEAD, Machine
 from regions import Region
-from shell import Failure, run, spawn, wait_for
+from shell import Failure, Word, run, spawn, wait_for
 from sites.base import PRICE, Site
 
 REST = "127.0.0.1:6820"
-USER = "daemon"
 REBOOT_S = 20
 # Long enough for the adapter to read the partitions again, and for the origin to get the new catalogue.
 DISCOVERY_S = 45
 
 
 class Slurm(Site):
+    user = "daemon"
     # Slurm may keep a job's nodes until it has noticed the dead one, which takes five minutes and more.
     recovery_timeout_s = 900
 
@@ -29,8 +29,8 @@ class Slurm(Site):
         self.state = folder / "slurm"
 
     def start(self) -> None:
-        if not shutil.which("slurmrestd"):
-            raise Failure("Slurm is missing: install munge, slurm-wlm, slurmrestd and slurm-wlm-jwt-plugin")
+        if not shutil.which("slurmctld"):
+            raise Failure("Slurm is missing: install munge and slurm-wlm")
 
         for number in range(1, self.ranks + 2):
             machine = Machine(number, self.folder)
@@ -38,6 +38,7 @@ class Slurm(Site):
         self.start_controller()
         for host in self.machines:
             self.boot(host)
+        self.start_front_end()
 
         if self.pytorch:
             # The jobs' user may be unable to enter the folders above it.
@@ -49,11 +50,18 @@ class Slurm(Site):
         scratch = self.folder / "scratch"
         scratch.mkdir()
         scratch.chmod(0o1777)
-        cluster = ["--url", f"http://{REST}", "--user", USER, "--pool", "train", "--set", f"run_dir={scratch}"]
         if self.shared:
-            shutil.chown(self.shared, USER)
-            cluster += ["--set", f"volumes_dir={self.shared}"]
-        self.provider.run("adapter", "add", "slurm", *cluster, "--advertise", HEAD, *PRICE)
+            shutil.chown(self.shared, self.user)
+        self.add_adapter()
+
+    def add_adapter(self) -> None:
+        settings = ["--pool", "train", "--set", f"run_dir={self.folder}/scratch"]
+        if self.shared:
+            settings += ["--set", f"volumes_dir={self.shared}"]
+        self.provider.run("adapter", "add", "slurm", *self.connection_flags(), *settings, *PRICE)
+
+    def connection_flags(self) -> list[Word]:
+        return ["--url", f"http://{REST}", "--user", self.user, "--advertise", HEAD]
 
     def stop(self) -> None:
         for machine in self.machines.values():
@@ -69,16 +77,25 @@ class Slurm(Site):
 
         config = self.state / "slurm.conf"
         template = Path(__file__).with_suffix(".conf").read_text()
-        config.write_text(template.format(folder=self.state, servers=len(self.machines)))
+        config.write_text(template.format(folder=self.state, servers=len(self.machines)) + self.token_settings())
         os.environ["SLURM_CONF"] = str(config)
 
         files = [f"--{kind}-file={self.state}/munge.{kind}" for kind in ("key", "pid", "seed", "log")]
         run("munged", "--force", f"--socket={self.state}/munge.socket", *files)
         spawn(self.folder / "slurmctld.log", "slurmctld", "-D", "-c")
 
+    def token_settings(self) -> str:
+        return f"AuthAltTypes=auth/jwt\nAuthAltParameters=jwt_key={self.state}/jwt.key\n"
+
+    def start_front_end(self) -> None:
+        """Starts what the adapter connects to."""
+        if not shutil.which("slurmrestd"):
+            raise Failure("slurmrestd is missing: install slurmrestd and slurm-wlm-jwt-plugin")
+
         variables = ["SLURM_JWT=daemon", "SLURMRESTD_SECURITY=disable_user_check"]
         plugins = ["-a", "rest_auth/jwt", "-s", "openapi/v0.0.38"]
         spawn(self.folder / "slurmrestd.log", "env", *variables, "slurmrestd", *plugins, REST)
+        wait_for("slurmrestd", lambda: run("ss", "--no-header", "--listening", "--tcp", "src", REST))
 
     def boot(self, host: str) -> None:
         def is_in_service() -> bool:
@@ -98,7 +115,7 @@ class Slurm(Site):
 
     def vacate(self, host: str) -> None:
         self.set_state(host, "drain")
-        run("scancel", f"--user={USER}", f"--nodelist={host}")
+        run("scancel", f"--user={self.user}", f"--nodelist={host}")
 
     @contextmanager
     def die(self, host: str) -> Iterator[None]:

@@ -150,6 +150,11 @@ pub enum ResultsError {
     },
 }
 
+/// The backend whose rules apply to `backend`. Both transports of the Slurm plugin must have the same results.
+fn judged_as(backend: &str) -> &str {
+    if backend == "slurm-ssh" { "slurm" } else { backend }
+}
+
 impl Exceptions {
     /// Parses the list and checks the limit per backend.
     pub fn parse(text: &str) -> Result<Self, ResultsError> {
@@ -174,10 +179,11 @@ impl Exceptions {
 
     /// Cases of a backend that are not tried.
     pub fn untried(&self, backend: &str) -> Vec<Exception> {
-        self.exception.iter().filter(|one| one.untried && one.backend == backend).cloned().collect()
+        self.exception.iter().filter(|one| one.untried && one.backend == judged_as(backend)).cloned().collect()
     }
 
     fn of(&self, backend: &str, case: &CaseRecord) -> Option<&Exception> {
+        let backend = judged_as(backend);
         self.exception.iter().find(|one| one.backend == backend && one.case == case.case && one.chip == case.chip)
     }
 }
@@ -191,14 +197,14 @@ pub fn complaints(results: &BackendResults, exceptions: &Exceptions) -> Vec<Stri
         let name = name_of(case);
         match (&case.failure, exceptions.of(backend, case)) {
             (Some(failure), None) => found.push(format!("{backend}: {name} failed: {failure}")),
-            (None, None) if case.not_offered && !super::jobs::is_optional(backend, &case.case) => {
+            (None, None) if case.not_offered && !super::jobs::is_optional(judged_as(backend), &case.case) => {
                 found.push(format!("{backend}: {name} is not offered: add an exception with the reason"));
             }
             (None, Some(_)) if !case.not_offered => found.push(format!("{backend}: {name} held: delete its exception")),
             _ => {}
         }
     }
-    for exception in exceptions.exception.iter().filter(|one| one.backend == *backend) {
+    for exception in exceptions.exception.iter().filter(|one| one.backend == judged_as(backend)) {
         // A run without this kind of accelerator has no cases for it.
         let was_run = exception.chip.is_none() || results.cases.iter().any(|case| case.chip == exception.chip);
         if was_run && !results.cases.iter().any(|case| case.case == exception.case && case.chip == exception.chip) {
@@ -341,6 +347,13 @@ mod tests {
     }
 
     #[test]
+    fn slurm_through_ssh_has_the_exceptions_of_slurm() {
+        let results = BackendResults { backend: "slurm-ssh".to_owned(), ..results() };
+        let found = complaints(&results, &Exceptions::parse(LIST).unwrap());
+        assert_eq!(found, ["slurm-ssh: one_chip (NPU) failed: none"]);
+    }
+
+    #[test]
     fn a_feature_that_is_not_offered_needs_an_exception_too() {
         let mut results = results();
         results.cases.truncate(2);
@@ -356,7 +369,7 @@ mod tests {
     #[test]
     fn job_features_are_required_of_backends_with_the_runner() {
         let cases = vec![CaseRecord { not_offered: true, ..record("folders_are_unpacked_and_returned", None, None) }];
-        for (backend, count) in [("slurm", 1), ("rest", 0)] {
+        for (backend, count) in [("slurm", 1), ("slurm-ssh", 1), ("rest", 0)] {
             let results = BackendResults { backend: backend.to_owned(), cases: cases.clone(), ..results() };
             assert_eq!(complaints(&results, &Exceptions::default()).len(), count, "{backend}");
         }
