@@ -102,6 +102,10 @@ impl Occupant for ResumeFolders {
         }
     }
 
+    fn reclaim_folders(&self, must_go: &dyn Fn(&Path) -> bool) {
+        self.all().filter(|path| is_spare(path) && must_go(path)).for_each(|path| discard(&path));
+    }
+
     fn is_cache(&self) -> bool {
         true
     }

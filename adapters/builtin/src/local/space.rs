@@ -126,6 +126,7 @@ fn open_runs(runs: &Runs) -> Vec<String> {
 
 fn make_headroom(runs: &Runs, names: &[String]) {
     let ledger = &runs.space.runs;
+    ledger.make_inode_headroom();
     if ledger.free_bytes().is_ok_and(|free| free.saturating_sub(ledger.floor()) >= HEADROOM_BYTES_MAX) {
         return;
     }

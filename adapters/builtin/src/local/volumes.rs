@@ -28,6 +28,9 @@ pub(super) const VOLUMES: &str = "volumes";
 const FILES: &str = "files";
 const SIZE: &str = "size";
 const USED: &str = "used";
+/// Empty files that are deleted if a run uses up the disk's inodes. Nobody but its owner deletes a volume's own files.
+const SPARE_INODES: &str = "spare-inodes";
+const SPARE_INODES_COUNT: u32 = 256;
 /// How long an inspection counts. It then reports the last complete count.
 const COUNT_TIME: Duration = Duration::from_secs(2);
 /// Held from the check of the free space until the size that passed it is stored.
@@ -63,6 +66,20 @@ impl Volume {
         if bytes != self.used() {
             let _ = write_json(&self.0, USED, &bytes);
         }
+    }
+
+    /// Sets some inodes aside, unless that is done or they are not the disk's limit, or scarce already.
+    pub fn keep_spare_inodes(&self) {
+        let folder = self.0.join(SPARE_INODES);
+        let has_plenty = adapter_files::space::Inodes::of(&self.0).is_some_and(|disk| disk.free > disk.floor());
+
+        if has_plenty && fs::create_dir(&folder).is_ok() {
+            let _ = (0..SPARE_INODES_COUNT).try_for_each(|number| fs::write(folder.join(number.to_string()), ""));
+        }
+    }
+
+    pub fn release_spare_inodes(&self) {
+        let _ = remove_tree(&self.0.join(SPARE_INODES));
     }
 
     fn set_size(&self, bytes: u64) -> io::Result<()> {

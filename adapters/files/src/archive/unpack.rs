@@ -106,6 +106,8 @@ pub(super) fn extract(
         options.limits.admit(&mut done.entries, &mut done.bytes, size)?;
         writer.entries = done.entries;
         writer.check_entries()?;
+        #[cfg(target_os = "linux")]
+        writer.check_inodes(&path)?;
         let mode = entry.header().mode().map_err(ArchiveError::Malformed)?;
         let target = entry.link_name_bytes().unwrap_or_default().into_owned();
         let mtime = entry.header().mtime().unwrap_or(0);
@@ -201,6 +203,8 @@ impl Stamp {
 pub(super) struct Writer<'a> {
     merge: Option<&'a Merge>,
     root: Folder,
+    #[cfg(target_os = "linux")]
+    root_path: PathBuf,
     options: &'a UnpackOptions,
     /// See [`unpack_read_only`].
     is_read_only: bool,
@@ -220,6 +224,8 @@ impl<'a> Writer<'a> {
         Ok(Self {
             merge,
             root: Folder::root(root)?,
+            #[cfg(target_os = "linux")]
+            root_path: root.to_owned(),
             options,
             is_read_only: false,
             last: None,
@@ -317,6 +323,17 @@ impl<'a> Writer<'a> {
     fn check_entries(&self) -> Result<(), ArchiveError> {
         let max = self.options.limits.entries_max;
         if self.entries + self.implied_folders > max { Err(ArchiveError::TooManyEntries(max)) } else { Ok(()) }
+    }
+
+    /// Keeps an archive of many files from taking the last inodes of a node or worker.
+    #[cfg(target_os = "linux")]
+    fn check_inodes(&self, path: &Path) -> Result<(), ArchiveError> {
+        const ENTRIES_PER_CHECK: u64 = 256;
+
+        if !self.entries.is_multiple_of(ENTRIES_PER_CHECK) {
+            return Ok(());
+        }
+        crate::space::check_while_unpacking(&self.root_path).map_err(|error| ArchiveError::io(path, error))
     }
 
     /// Opens a subfolder, and returns whether it had to be created.

@@ -396,6 +396,32 @@ impl FolderCache {
         self.empty_trash()
     }
 
+    /// Like [`Self::give_way`], for what `must_go`. Each is deleted before the next is offered.
+    fn give_way_if(&self, must_go: &dyn Fn(&Path) -> bool) -> io::Result<()> {
+        for draft in self.unheld_drafts().into_iter().filter(|draft| must_go(draft)) {
+            let changing = lock(&self.changing);
+            if self.unheld_drafts().contains(&draft) {
+                self.discard(&draft)?;
+            }
+            drop(changing);
+            self.empty_trash()?;
+        }
+
+        let mut folders = self.list();
+        folders.retain(|(_, folder)| folder.runs == 0);
+        folders.sort_by_key(|(_, folder)| folder.used);
+        for (key, _) in folders.into_iter().filter(|(_, folder)| must_go(&self.root.join(&folder.name))) {
+            let changing = lock(&self.changing);
+            let is_held = lock(&self.state).is_held(&key);
+            if !is_held {
+                self.unlist(&key)?;
+            }
+            drop(changing);
+            self.empty_trash()?;
+        }
+        Ok(())
+    }
+
     /// Evicts folders, least recently used first, until `bytes` more are within the limit and the disk's reserve.
     fn evict(&self, bytes: u64) -> io::Result<()> {
         self.empty_trash()?;
@@ -458,6 +484,10 @@ impl Occupant for UnheldFolders {
     fn reclaim(&self, bytes: u64) {
         // The ledger measures the result, and the next sweep reports a failing disk.
         let _ = self.0.give_way(bytes);
+    }
+
+    fn reclaim_folders(&self, must_go: &dyn Fn(&Path) -> bool) {
+        let _ = self.0.give_way_if(must_go);
     }
 
     fn is_cache(&self) -> bool {

@@ -8,11 +8,16 @@
 //! the ledgers in memory ([`manage`]), and the supervisors of its runs reach it through a socket ([`delegate`]).
 
 mod claim;
+mod inode_watch;
+mod inodes;
 mod socket;
 #[cfg(test)]
 mod tests;
 
 pub use claim::Claim;
+pub use inode_watch::{InodeWatch, TooManyFiles};
+pub use inodes::Inodes;
+pub(crate) use inodes::check_while_unpacking;
 pub use socket::{listen, serve};
 
 use adapter_contract::sync::lock;
@@ -94,6 +99,9 @@ pub trait Occupant: Send + Sync {
     /// Deletes at least this much, or all that it can.
     fn reclaim(&self, _bytes: u64) {}
 
+    /// Frees inodes: offers each folder that is unused and can be made again, oldest first, and deletes it if it `must_go`.
+    fn reclaim_folders(&self, _must_go: &dyn Fn(&Path) -> bool) {}
+
     /// Whether all that it deletes can be made again. It then gives way first, and also to [`Ledger::make_headroom`].
     fn is_cache(&self) -> bool {
         false
@@ -113,6 +121,8 @@ struct Disk {
     /// The free and the total bytes.
     #[cfg(test)]
     simulated: Mutex<Option<(u64, u64)>>,
+    #[cfg(test)]
+    simulated_inodes: Mutex<Option<Inodes>>,
 }
 
 /// The state of a disk at one moment.
@@ -237,6 +247,7 @@ impl Ledger {
 
     /// Evicts from caches until `bytes` are spare, or they are empty. This is for programs, which claim nothing.
     pub fn make_headroom(&self, bytes: u64) {
+        self.make_inode_headroom();
         if self.lacking(bytes) == 0 {
             return;
         }

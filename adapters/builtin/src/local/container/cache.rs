@@ -146,6 +146,25 @@ impl Cache<'_> {
         Ok(())
     }
 
+    /// Deletes the unused images that `must_go`, least recently used first.
+    fn evict_if(&self, must_go: &dyn Fn(&Path) -> bool) -> io::Result<()> {
+        let mut records = self.records();
+        records.sort_by_cached_key(|path| path.metadata().and_then(|meta| meta.modified()).ok());
+
+        for path in records {
+            let tree = path.with_extension("");
+            if self.is_in_use(&tree)? || !must_go(&tree) {
+                continue;
+            }
+            // A run may have begun to use it before the lock is held.
+            let record = File::options().append(true).open(&path)?;
+            if record.try_lock().is_ok() && !self.is_in_use(&tree)? {
+                discard(&record, &tree)?;
+            }
+        }
+        Ok(())
+    }
+
     fn records(&self) -> Vec<PathBuf> {
         let paths = self.runs_dir.join(IMAGES).read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
         paths.filter(|path| path.extension().is_some_and(|end| end == "json")).collect()
@@ -178,6 +197,12 @@ impl Occupant for UnusedImages {
         let cache = self.cache();
         let total: u64 = cache.records().iter().filter_map(|record| complete_bytes(record)).sum();
         if let Err(error) = cache.evict(total.saturating_sub(bytes)) {
+            tracing::warn!(%error, "failed to evict images");
+        }
+    }
+
+    fn reclaim_folders(&self, must_go: &dyn Fn(&Path) -> bool) {
+        if let Err(error) = self.cache().evict_if(must_go) {
             tracing::warn!(%error, "failed to evict images");
         }
     }

@@ -159,6 +159,11 @@ impl Scratch {
         self.counted_bytes
     }
 
+    /// The folders that are counted.
+    pub fn folders(&self) -> &[PathBuf] {
+        &self.folders
+    }
+
     /// The size limit for all folders together.
     pub fn bytes_max(&self) -> u64 {
         self.bytes_max

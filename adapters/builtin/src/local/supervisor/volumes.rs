@@ -4,6 +4,7 @@ use super::idmap;
 use super::scratch::Scratch;
 use crate::local::folder::RunRecord;
 use crate::local::volumes::Volume;
+use adapter_files::space::InodeWatch;
 use adapter_files::volume::{Allowance, too_full, used_bytes};
 use cpi::reason::{Reason, ReasonCode};
 use std::fs::File;
@@ -25,6 +26,7 @@ pub(super) struct RunVolume {
     count: Scratch,
     count_at: Instant,
     allowance: Allowance,
+    pub inodes: InodeWatch,
     /// Shared, unless the files themselves belong to this run's user.
     _lock: File,
 }
@@ -79,13 +81,20 @@ impl RunVolume {
                 Reason::new(code, format!("the volume at {path}: {error}"))
             })?;
             let count = Scratch::of_folder(volume.files());
-            all.push(Self { volume, path, count, count_at: Instant::now(), allowance, _lock });
+            volume.keep_spare_inodes();
+            let inodes = InodeWatch::new(&volume.files(), vec![volume.files()]);
+            all.push(Self { volume, path, count, count_at: Instant::now(), allowance, inodes, _lock });
         }
         Ok(all)
     }
 
     pub fn path(&self) -> &str {
         &self.path
+    }
+
+    /// Call this after a run has used up the inodes, so that a later one can start and delete files.
+    pub fn release_spare_inodes(&self) {
+        self.volume.release_spare_inodes();
     }
 
     /// Performs one counting step. Returns a message if the volume is too full.

@@ -1,6 +1,7 @@
 //! The command of a run: the handle that connections use, and the channels to the task that supervises it.
 
 mod delivery;
+mod inodes;
 mod lasting;
 mod launch;
 mod npus;

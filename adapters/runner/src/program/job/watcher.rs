@@ -1,6 +1,7 @@
 //! Supervises the running command: time and memory limits, lease, checkpoints, termination and uploads.
 
 use super::delivery::{Delivery, until_abandoned};
+use super::inodes::RunInodes;
 use super::launch::Launched;
 use super::oom_guard::OomGuard;
 use super::result::{Ended, end_of, reason_of};
@@ -147,6 +148,7 @@ impl Watcher {
         let limit = self.started.checked_add(Duration::from_millis(self.order.max_runtime_ms));
         let _oom_guard = OomGuard::start(self.order.memory_bytes);
         let mut overfull = super::lasting::watch(&self.order, &self.folder, self.entry.take());
+        let mut inodes = RunInodes::watch(&self.order, &self.folder);
         let reaper = tokio::spawn(reap_orphans());
         if let Some(shared) = &self.shared {
             shared.set_running().await;
@@ -177,6 +179,9 @@ impl Watcher {
                 }
                 Some(why) = overfull.recv() => {
                     self.stop(Reason::new(ReasonCode::KilledBySignal, why), self.grace());
+                }
+                Some(why) = inodes.findings.recv() => {
+                    self.stop(Reason::new(ReasonCode::KilledBySignal, why), Duration::ZERO);
                 }
                 Some(reason) = streamed::failure(self.streamed.as_mut()) => self.stop(reason, Duration::ZERO),
                 notice = self.notices.recv() => self.stop_for_platform(notice),
@@ -214,7 +219,8 @@ impl Watcher {
             has_children();
         }
         let _ = tokio::time::timeout(DRAIN_WITHIN, &mut self.pump).await;
-        self.examine_limits(status.is_none_or(|status| !status.success()));
+        let has_too_many_files = self.settle_inodes(inodes, status).await;
+        self.examine_limits(!has_too_many_files && status.is_none_or(|status| !status.success()));
 
         // The checkpoint goes first, because the platform may kill the job at any moment.
         let failure = self.failure(status);
@@ -244,6 +250,20 @@ impl Watcher {
             }
         }
         self.channels.finish(Ended { end, at: Instant::now(), notice: self.notice, sources });
+    }
+
+    /// Returns whether the command fails because it has used up the inodes.
+    async fn settle_inodes(&mut self, inodes: RunInodes, status: Option<ExitStatus>) -> bool {
+        let checkpoint = self.options.checkpoint.as_ref().map(|it| self.folder.join("work").join(&it.path));
+        let has_succeeded = self.failure(status).is_none();
+        let Some(settlement) = inodes.settle(has_succeeded, checkpoint).await else { return false };
+
+        self.logs.note(&settlement.why);
+        self.cause.get_or_insert(Reason::new(ReasonCode::KilledBySignal, settlement.why));
+        if settlement.is_checkpoint_damaged && self.saver.take().is_some() {
+            self.delivery.end_checkpoints();
+        }
+        true
     }
 
     /// Completes the streamed output, if there is one. That of a failed command may be cut off, and is dropped.

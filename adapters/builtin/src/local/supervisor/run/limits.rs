@@ -130,6 +130,7 @@ impl Supervision<'_> {
             eprintln!("run-supervisor {name}: {folder} cannot be read and is not counted in the run's disk usage");
         }
         self.poll_disk_pressure();
+        self.poll_inodes();
     }
 
     /// Performs one counting step in each folder.

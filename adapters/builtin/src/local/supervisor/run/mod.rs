@@ -6,6 +6,7 @@ mod barrier;
 mod checkpoint;
 mod command;
 mod end;
+mod inodes;
 mod limits;
 mod pull;
 mod shared;
@@ -29,6 +30,7 @@ use crate::local::{clock, folder, own_network, secrets};
 use adapter_contract::contract::{RunEnd, Usage};
 use adapter_contract::job::RunSecrets;
 use adapter_files::remote::UploadEvent;
+use adapter_files::space::InodeWatch;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::ARRAY_ID_VARIABLE;
 use nix::sys::prctl;
@@ -88,6 +90,7 @@ fn supervise(launch: &Launch, name: &str) -> io::Result<()> {
         supervision.run_command()?;
     }
 
+    supervision.settle_inodes();
     let others_ending = supervision.leave_shared_folder()?;
 
     // The checkpoint goes first, because a machine that shuts down may not have time for the outputs too.
@@ -145,6 +148,7 @@ struct Supervision<'a> {
     /// When the command last wrote to a log.
     output_ms: u64,
     scratch: Scratch,
+    inodes: InodeWatch,
     volumes: Vec<RunVolume>,
     limits: limits::Limits,
     folders: workspace::Folders,
@@ -275,6 +279,7 @@ impl<'a> Supervision<'a> {
             eprintln!("run-supervisor {name}: failed to create a cgroup: {error}");
             return failed(ReasonCode::AdapterDown, format!("failed to create a cgroup: {error}"));
         }
+        let scratch = Scratch::of(&folder, &record);
         Ok(Ok(Self {
             launch,
             name,
@@ -289,7 +294,8 @@ impl<'a> Supervision<'a> {
             timer,
             logs,
             output_ms: started_ms,
-            scratch: Scratch::of(&folder, &record),
+            inodes: InodeWatch::new(&folder.0, scratch.folders().to_vec()),
+            scratch,
             volumes,
             limits: limits::Limits::new(started_ms),
             folders: workspace::Folders::default(),
