@@ -12,7 +12,9 @@ use adapter_protocol::wire::proto::folders_client::FoldersClient;
 use adapter_protocol::wire::proto::host_client::HostClient;
 use adapter_protocol::wire::proto::images_client::ImagesClient;
 use adapter_protocol::wire::proto::jobs_client::JobsClient;
+use adapter_protocol::wire::proto::lineages_client::LineagesClient;
 use adapter_protocol::wire::proto::live_usage_client::LiveUsageClient;
+use adapter_protocol::wire::proto::outages_client::OutagesClient;
 use adapter_protocol::wire::proto::purges_client::PurgesClient;
 use adapter_protocol::wire::proto::tunnel_client::TunnelClient;
 use adapter_protocol::wire::proto::volumes_client::VolumesClient;
@@ -25,6 +27,7 @@ pub(super) struct Client {
     pub(super) adapter: AdapterClient<Channel>,
     pub(super) tunnel: TunnelClient<Channel>,
     pub(super) failover: FailoverClient<Channel>,
+    pub(super) lineages: LineagesClient<Channel>,
     pub(super) folders: FoldersClient<Channel>,
     pub(super) purges: PurgesClient<Channel>,
     pub(super) usage: LiveUsageClient<Channel>,
@@ -34,6 +37,7 @@ pub(super) struct Client {
     pub(super) exports: ExportsClient<Channel>,
     pub(super) chunks: ChunksClient<Channel>,
     pub(super) images: ImagesClient<Channel>,
+    pub(super) outages: OutagesClient<Channel>,
     pub(super) jobs: JobsClient<Channel>,
     pub(super) volumes: VolumesClient<Channel>,
 }
@@ -46,6 +50,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX),
         failover: FailoverClient::new(channel.clone()),
+        lineages: LineagesClient::new(channel.clone()),
         folders: FoldersClient::new(channel.clone()),
         purges: PurgesClient::new(channel.clone()),
         usage: LiveUsageClient::new(channel.clone()),
@@ -55,6 +60,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
         exports: ExportsClient::new(channel.clone()),
         chunks: ChunksClient::new(channel.clone()).max_decoding_message_size(STORE_MESSAGE_BYTES_MAX),
         images: ImagesClient::new(channel.clone()),
+        outages: OutagesClient::new(channel.clone()),
         volumes: VolumesClient::new(channel.clone()),
         jobs: JobsClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

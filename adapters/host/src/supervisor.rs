@@ -93,6 +93,9 @@ async fn bring_up(unit: &Unit, version: &Launch) -> Result<Arc<Instance>, StartF
 async fn receive(unit: &Unit) -> Result<Arc<Instance>, StartFailed> {
     let link = unit.next_link().await;
     let instance = Instance::welcome(&unit.setting, link, unit.next_number()).await?;
+    if unit.is_worker() {
+        unit.copies.admit(&unit.setting, &instance).await?;
+    }
     if instance.hello.exclusive {
         // Wait until the previous instance is gone.
         let alone = tokio::select! {
@@ -127,6 +130,7 @@ async fn serve(
                     instance.monitor(),
                     watch(&unit, &instance),
                     probation(&unit, &instance),
+                    outpace_copies(&unit, &instance),
                     instance.follow_dictionary()
                 );
             }
@@ -158,6 +162,12 @@ async fn serve(
             old.stop("replaced by a newer version");
             old.gone().await;
         });
+    }
+}
+
+async fn outpace_copies(unit: &Unit, instance: &Instance) {
+    if unit.is_worker() {
+        unit.copies.follow(&unit.setting, instance).await;
     }
 }
 

@@ -6,6 +6,7 @@ mod swap;
 pub use adapter_contract::internal::SwapError;
 
 use crate::config::{Launch, PluginSpec, Timing, Versions};
+use crate::copies::CopyGuard;
 use crate::instance::{Hello, Instance};
 use crate::jobs::JobSupport;
 use crate::life::StartFailed;
@@ -57,6 +58,8 @@ pub(super) struct Unit {
     pub(super) fetched: Fetched,
     /// Its run events are dropped, because it is being removed.
     pub(super) is_muted: AtomicBool,
+    /// Used for workers only. The replicas of a remote plugin share a certificate.
+    pub(super) copies: CopyGuard,
     /// The serving process of each replica, if any.
     live: watch::Sender<Vec<Option<Arc<Instance>>>>,
     /// Calls take the read lock; a swap of an exclusive backend takes the write lock.
@@ -94,6 +97,7 @@ impl Unit {
             swapping: tokio::sync::Mutex::new(()),
             handovers: Mutex::default(),
             is_muted: AtomicBool::new(false),
+            copies: CopyGuard::default(),
             wanted: AtomicBool::new(false),
             turn: AtomicUsize::new(0),
             numbers: AtomicU64::new(0),
@@ -349,6 +353,10 @@ impl Unit {
     /// The runner gateway, for a `by_runner` plugin.
     pub(super) fn runners(&self) -> Option<&GatewayLink> {
         self.setting.gateway.as_ref().filter(|_| self.about().is_some_and(|(_, can)| can.by_runner))
+    }
+
+    pub(super) fn is_worker(&self) -> bool {
+        self.setting.workers.is_some()
     }
 
     pub(super) fn spec(&self) -> &PluginSpec {

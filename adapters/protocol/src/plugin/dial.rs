@@ -4,11 +4,13 @@
 //! connection opens the backend again, with the configuration that the node sends. If the node cannot be reached directly,
 //! the connection goes through the environment's HTTP proxy.
 
+use super::lineage::{LineageFile, LineageService};
 use super::nodes::{FailoverService, NodeRecord};
 use super::server::{STOP_WITHIN, ServePluginError, builder, server};
 use super::{Backend, NODE_NAME};
 use crate::failover::connect_any;
 use crate::wire::proto::failover_server::FailoverServer;
+use crate::wire::proto::lineages_server::LineagesServer;
 use crate::wire::{Tether, TetherEnd};
 use adapter_contract::sync::lock;
 use adapter_dial::Dialler;
@@ -46,6 +48,8 @@ const WAIT_MIN: Duration = Duration::from_millis(200);
 /// Maximum backoff, including jitter. A restarted node should have its plugin back within 10 s, which includes opening
 /// the backend.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The pause of a worker that was refused as a copy. Many copies of one image must leave the node time for the original.
+const WAIT_REFUSED: Duration = Duration::from_secs(10);
 /// A connection that lasts this long resets the backoff.
 const GOOD_AFTER: Duration = Duration::from_secs(10);
 
@@ -157,6 +161,7 @@ pub(super) fn dial_out(
         let dialler = &Dialler::from_environment();
         let mut wait = waits();
         let mut record = Arc::new(NodeRecord::open(&dial.cert, dial.tls()?.1, &dial.address));
+        let lineage = backend.lineage_file().map(|path| Arc::new(LineageFile::open(path)));
         loop {
             // Reread on every attempt, so that replacing the files renews the certificate.
             let (tls, authority) = dial.tls()?;
@@ -179,7 +184,8 @@ pub(super) fn dial_out(
                     }
                     lock(&record.nodes).connected(&address);
                     let (stream, end) = Tether::new(stream, QUIET_MAX);
-                    serve_one(Arc::clone(&backend), Arc::clone(&record), Arc::clone(&is_ready), stream, &end, &stop)
+                    let record = Arc::clone(&record);
+                    serve_one(Arc::clone(&backend), record, lineage.clone(), Arc::clone(&is_ready), stream, &end, &stop)
                         .await;
                     is_ready.store(false, Ordering::Relaxed);
                     if stop.is_cancelled() {
@@ -192,8 +198,11 @@ pub(super) fn dial_out(
                 }
                 Err(error) => eprintln!("the node cannot be reached at {error}"),
             }
+
+            let is_refused = lineage.as_ref().is_some_and(|file| file.is_refused.swap(false, Ordering::Relaxed));
+            let pause = if is_refused { WAIT_REFUSED } else { wait.next().unwrap_or(WAIT_MAX) };
             tokio::select! {
-                () = tokio::time::sleep(wait.next().unwrap_or(WAIT_MAX)) => {}
+                () = tokio::time::sleep(pause) => {}
                 () = stop.cancelled() => return Ok(()),
             }
         }
@@ -210,6 +219,7 @@ fn waits() -> impl Iterator<Item = Duration> {
 async fn serve_one(
     backend: Arc<dyn Backend>,
     record: Arc<NodeRecord>,
+    lineage: Option<Arc<LineageFile>>,
     is_ready: Arc<AtomicBool>,
     stream: Tether<TlsStream<TcpStream>>,
     end: &TetherEnd,
@@ -227,6 +237,7 @@ async fn serve_one(
         over.clone(),
     );
     let serving = serving.add_service(FailoverServer::new(FailoverService { record, is_ready, close: over.clone() }));
+    let serving = serving.add_optional_service(lineage.map(|file| LineagesServer::new(LineageService(file))));
     let serving = serving.serve_with_incoming_shutdown(incoming, over.clone().cancelled_owned());
     tokio::pin!(serving);
     tokio::select! {

@@ -12,7 +12,9 @@ mod folders;
 mod host;
 mod images;
 mod jobs;
+mod lineage;
 mod nodes;
+mod outages;
 mod routes;
 mod serve;
 mod server;
@@ -64,6 +66,12 @@ pub trait Backend: Send + Sync + 'static {
     /// connection, so an interrupted transfer starts again.
     fn spool_dir(&self, config: &serde_json::Value) -> Option<std::path::PathBuf> {
         let _ = config;
+        None
+    }
+
+    /// For a worker, the file by which its node tells it from copies of its folder.
+    #[doc(hidden)]
+    fn lineage_file(&self) -> Option<std::path::PathBuf> {
         None
     }
 

@@ -44,6 +44,14 @@ tables! {
     /// The projects that uploaded each artifact.
     ARTIFACT_OWNERS = b'o';
 
+    // node-guests
+    /// The runs and machines that the users of other regions have had here.
+    #[doc(hidden)]
+    GUEST_RUNS = 0xa2;
+    /// The banned users of other regions.
+    #[doc(hidden)]
+    GUEST_BANS = 0xa3;
+
     // node-audit
     /// Signed checkpoints of each member's audit log.
     AUDIT_CHECKPOINTS = b'c';
@@ -296,6 +304,9 @@ tables! {
     ADDED_GATEWAY = b'^';
     /// Plain machines that have joined this region's pools.
     WORKERS = b'~';
+    /// By what each worker is known from copies of its folder.
+    #[doc(hidden)]
+    WORKER_LINEAGES = 0xaa;
     /// The chips of each host, and its parts that are quarantined or excluded.
     HOSTS = 0xa8;
     /// The deadlines of drains.
@@ -386,6 +397,9 @@ tables! {
     ROW_EXTENSIONS = 0x80;
     /// The offers, acceptances and outcomes of bound runs, as their providers signed them.
     SIGNED_STATEMENTS = 0x81;
+    /// The key of this region's pseudonyms, and the user behind each.
+    #[doc(hidden)]
+    PSEUDONYMS = 0xa1;
     /// Limits and weights of projects and partner regions.
     QUOTAS = b'Q';
 }

@@ -22,6 +22,7 @@ pub mod storage {
 #[cfg(target_os = "linux")]
 pub mod worker {
     pub use crate::worker::network::change;
+    pub use crate::worker::readmit::readmit;
     pub use crate::worker::{ManageCommand, hardware, manage, systemd};
 }
 

@@ -45,6 +45,8 @@ pub(super) async fn hosts(app: &mut App) -> anyhow::Result<()> {
     let placement = app.placement()?;
     let hosts = Hosts::start(placement.plugins.clone(), placement.negotiation.clone(), &app.metrics, &app.stop);
     hosts.serve_departures(&app.mesh);
+    let alerts = app.get::<node_alerts::Alerts>()?;
+    placement.plugins.watch_worker_copies(Box::new(move |alert| alerts.raise(alert)), &app.stop);
     app.provide(hosts);
     Ok(())
 }

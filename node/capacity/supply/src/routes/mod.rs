@@ -70,6 +70,7 @@ pub fn router() -> OpenApiRouter<AppState> {
         workers::remove => Region(Adapters),
         leaving::leave => Region(Members),
         workers::set_network => Region(Pools),
+        workers::readmit => Region(Adapters),
         workers::drain => Region(Pools),
         workers::uncordon => Region(Pools),
         operations::begin => AnyProject(Machines),

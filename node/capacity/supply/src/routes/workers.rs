@@ -110,6 +110,20 @@ pub async fn uncordon(
     set_drained(&plugins?.0, &name, false).await
 }
 
+/// Lets a refused copy of an offline worker's folder replace it. The next copy that connects becomes the worker.
+#[utoipa::path(post, path = "/v1/workers/{worker}/readmit", tag = "workers", request_body = Nothing,
+    params(("worker" = String, Path, description = "The worker's name")),
+    responses((status = 200, description = "The worker", body = WorkerView)))]
+pub async fn readmit(
+    plugins: Supply,
+    Path(name): Path<String>,
+    Json(Nothing {}): Json<Nothing>,
+) -> Result<Json<WorkerView>, ApiError> {
+    let plugins = plugins?.0;
+    plugins.workers().readmit(&name).await?;
+    Ok(Json(plugins.workers().view(&name).await?))
+}
+
 async fn set_drained(plugins: &Plugins, name: &str, is_drained: bool) -> Result<Json<WorkerView>, ApiError> {
     plugins.workers().set_drained(name, is_drained).await?;
     plugins.announce_workers().await?;

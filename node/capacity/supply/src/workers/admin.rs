@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 impl Workers {
-    fn named(&self, name: &str) -> Result<Worker, ApiError> {
+    pub(super) fn named(&self, name: &str) -> Result<Worker, ApiError> {
         self.get(name).ok_or_else(|| ApiError::not_found(format!("worker {name:?}")))
     }
 
@@ -133,6 +133,8 @@ impl Workers {
         super::WORKERS.remove(self.rows.records(), name).await.map_err(unstored)?;
         lock(&self.workers).remove(name);
         let _ = self.host.remove_worker(name, &runs).await;
+        // A row that stays is removed when the name is enrolled again.
+        let _ = self.remove_lineage(name).await;
         tracing::info!(worker = name, "worker removed");
         let Some(authority) = self.host.authority() else { return Ok(()) };
         let revoked = spawn_blocking(move || authority.revoke(&plugin)).await.map_err(unstored)?;

@@ -103,6 +103,7 @@ impl Workers {
             domain: None,
             rank_address: None,
         };
+        self.remove_lineage(name).await.map_err(|error| error.to_string())?;
         super::WORKERS.store(self.rows.records(), name, &record).await.map_err(|error| error.to_string())?;
         lock(&self.invitations).remove(&digest);
         self.add(record);

@@ -8,11 +8,13 @@
 //! - `backend` is the adapter of the pools: it routes each call to the run's worker.
 //! - `gang` drives each run's coordinator, and combines the files of its ranks.
 //! - `vacancies` stands in for the machines that elastic pools have yet to start.
+//! - `copies` stores what tells a worker from copies of its folder, and reports those.
 //! - `admin` lists, drains and removes workers.
 
 mod admin;
 mod backend;
 mod chunks;
+mod copies;
 mod enrolment;
 mod gang;
 mod monitor;
@@ -29,6 +31,7 @@ use crate::plugins::{PluginRows, PluginRowsError};
 use adapter_contract::contract::{AdapterError, RunEvent, RunKey};
 use adapter_contract::sync::lock;
 use adapter_host::enrolment::worker_plugin;
+use adapter_host::internal::Lineage;
 use adapter_host::{PluginAdapter, PluginHost};
 use consensus_core::internal::Shared;
 use consensus_core::negotiation::{Attempt, LeaseRecord, Negotiator};
@@ -74,6 +77,7 @@ pub(crate) struct Workers {
 struct Worker {
     record: Record,
     adapter: PluginAdapter,
+    stored_lineage: Lineage,
     /// The number of the connection that passed the monitor's check.
     checked: Option<u64>,
     checked_at: Instant,
@@ -149,10 +153,12 @@ impl Workers {
     fn add(&self, record: Record) {
         self.hosts.add(&record.name, Some(&record.pool));
         self.hosts.set_place(&record.name, record.place());
-        let adapter = self.host.add_worker(&record.name, self.worker_events.clone());
+        let stored_lineage = self.stored_lineage(&record.name);
+        let adapter = self.host.add_known_worker(&record.name, stored_lineage.clone(), self.worker_events.clone());
         let worker = Worker {
             record,
             adapter,
+            stored_lineage,
             checked: None,
             checked_at: Instant::now(),
             problem: None,

@@ -1,6 +1,6 @@
 //! `worker join`: enrols this machine, writes its files and starts it.
 
-use super::daemon::{self, CA, CERTIFICATE, CONFIG, Folder, KEY, WorkerConfig};
+use super::daemon::{self, CA, CERTIFICATE, CONFIG, Folder, KEY, LINEAGE, WorkerConfig};
 use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::{bytes, thousandths};
@@ -78,6 +78,9 @@ pub(super) fn run(arguments: &JoinArgs, context: &Context) -> Result<Exit, CliEr
         CliError::failed(exit, &error)
     })?;
     drop(runtime);
+
+    // The folder may be a copy of another worker's.
+    let _ = std::fs::remove_file(folder.join(LINEAGE));
     let files = [(KEY, &*enrolled.key_pem), (CA, &enrolled.ca_pem), (CERTIFICATE, &enrolled.cert_pem), (CONFIG, &text)];
     for (file, content) in files {
         replace_file(&folder.join(file), content.as_bytes())

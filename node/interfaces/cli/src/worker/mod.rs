@@ -12,7 +12,7 @@ use crate::exit::{CliError, Exit};
 use crate::{Context, block_on};
 use clap::{ArgGroup, Subcommand};
 use node_api::hosts::DrainRequest;
-use node_commands::internal::worker::{change, manage};
+use node_commands::internal::worker::{change, manage, readmit};
 
 /// All `worker` subcommands.
 #[derive(Debug, Subcommand)]
@@ -35,6 +35,13 @@ pub enum WorkerVerb {
         /// Its address for the other ranks. Empty for the one that it connects from.
         #[arg(long, value_name = "IP", group = "network")]
         address: Option<String>,
+    },
+    /// Lets a refused copy of an offline worker's folder, such as one from a backup, replace the original.
+    #[doc(hidden)]
+    #[command(after_help = "Example:\n  causeway worker readmit gpu-07")]
+    Readmit {
+        /// The worker.
+        worker: String,
     },
 }
 
@@ -69,5 +76,6 @@ pub(crate) fn run_verb(verb: WorkerVerb, drain: &DrainRequest, context: &Context
     match verb {
         WorkerVerb::Worker(command) => run_with(command, drain, context),
         WorkerVerb::Change { worker, domain, address } => block_on(change(&worker, domain, address, context)),
+        WorkerVerb::Readmit { worker } => block_on(readmit(&worker, context)),
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod hardware;
 pub(crate) mod network;
+pub(crate) mod readmit;
 pub mod systemd;
 
 use crate::client::{EmptyBody, encode};
