@@ -81,6 +81,9 @@ enum Command {
     /// Suppliers without a node: apply, upload documents, approve, suspend, set margins, record payouts.
     #[command(subcommand)]
     Partner(node_cli::billing::sponsor::PartnerVerb),
+    /// The users of other regions that run work here: list, runs, ban, unban, resolve.
+    #[command(subcommand)]
+    Guest(node_cli::guest::GuestCommand),
     /// Work orders for pools that people operate: list, claim, deliver, templates, report.
     #[command(subcommand)]
     Order(node_cli::order::OrderCommand),
@@ -235,6 +238,7 @@ fn perform(command: Command, context: &Context) -> Result<Exit, CliError> {
         Command::Host(arguments) => block_on(node_cli::host::run(arguments, context)),
         Command::Credit(command) => block_on(node_cli::credit::run(command, context)),
         Command::Partner(command) => block_on(node_cli::billing::sponsor::run(command, context)),
+        Command::Guest(command) => block_on(node_cli::guest::run(command, context)),
         Command::Order(command) => block_on(node_cli::order::run(command, context)),
         Command::Clock(command) => block_on(node_cli::clock::run(command, context)),
         Command::Storage(command) => block_on(node_commands::internal::storage::run(command, context)),

@@ -1,6 +1,7 @@
 //! Users, projects, roles, tokens and sessions on real nodes.
 
 mod audit;
+mod bans;
 mod commands;
 mod guests;
 mod invitations;

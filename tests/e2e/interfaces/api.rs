@@ -318,6 +318,7 @@ async fn things(ring: &Ring) -> BTreeMap<&'static str, String> {
         ("member", "m1".to_owned()),
         ("pool", "main".to_owned()),
         ("partner", "acme".to_owned()),
+        ("guest", "unnamed@elsewhere".to_owned()),
         ("order", "0123456789abcdef".to_owned()),
         ("kind", "task".to_owned()),
         ("secret", "HF_TOKEN".to_owned()),

@@ -71,10 +71,11 @@ impl RunProfile {
         extensions.get(tags::RUN_PROFILE).unwrap_or_else(implied)
     }
 
-    /// The profile of a parsed document. Only its kind is taken from `extensions`.
+    /// The profile of a parsed document. Only its kind and its guest are taken from `extensions`.
     pub(crate) fn of_document(task: &TaskDocument, extensions: &Extensions) -> Self {
-        let kind = extensions.get(tags::RUN_PROFILE).map_or_else(|| RunKind::implied_by(task), |sent| sent.kind);
-        Self { kind, needs: TaskNeeds::of(task) }
+        let sent = extensions.get(tags::RUN_PROFILE);
+        let kind = sent.as_ref().map_or_else(|| RunKind::implied_by(task), |sent| sent.kind);
+        Self { kind, needs: TaskNeeds::of(task), guest: sent.and_then(|sent| sent.guest) }
     }
 }
 
@@ -129,7 +130,10 @@ impl Evidence<'_> {
         let custody_residency = self.extensions.get(tags::CUSTODY_RESIDENCY);
         let restrictions = TaskRestrictions { residency, classifications, custody_residency };
 
-        Admission { kind, owner: TaskOwner::of_principal(self.principal), needs, restrictions, quote: None }
+        // A task that was recovered from its lease keeps the pseudonym that its provider knows.
+        let guest = self.extensions.get(tags::RUN_PROFILE).and_then(|profile| profile.guest);
+
+        Admission { kind, owner: TaskOwner::of_principal(self.principal), guest, needs, restrictions, quote: None }
     }
 
     /// A task that was recovered from its lease has lost its key, but may have the lease's profile.

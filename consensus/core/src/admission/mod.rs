@@ -4,16 +4,18 @@
 //! steps read its fields, and never guess them from the document's text or from the user's variables.
 //!
 //! A provider must not learn who owns a task, or what it may cost. It gets only the [`RunProfile`], with an ask or an
-//! award, and keeps that with the lease.
+//! award, and keeps that with the lease. The profile names the user by a [`Pseudonym`].
 //!
 //! Tasks of earlier releases have no record. [`compat`] derives theirs, and is the only place that guesses.
 
 pub mod compat;
+mod guest;
 mod needs;
 mod profile;
 mod quote;
 
 use cpi::ids::TaskId;
+pub use guest::{Guest, InvalidPseudonym, Pseudonym};
 pub use needs::TaskNeeds;
 pub use profile::{ReplicaGroup, RunKind, RunProfile};
 pub use quote::Quote;
@@ -69,6 +71,8 @@ pub struct TaskRestrictions {
 pub struct Admission {
     pub kind: TaskKind,
     pub owner: TaskOwner,
+    /// The name by which providers know its user. `None` if an earlier release admitted it.
+    pub guest: Option<Guest>,
     pub needs: TaskNeeds,
     pub restrictions: TaskRestrictions,
     /// `None` if the task has no ceiling: it is a replica or the node's own upkeep, or an earlier release admitted it.

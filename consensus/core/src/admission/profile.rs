@@ -1,6 +1,6 @@
 //! The part of a task's record that its provider may know.
 
-use super::{Admission, TaskKind, TaskNeeds};
+use super::{Admission, Guest, TaskKind, TaskNeeds};
 use crate::negotiation::volumes::host_key;
 use serde::{Deserialize, Serialize};
 
@@ -52,10 +52,11 @@ impl From<&TaskKind> for RunKind {
 pub struct RunProfile {
     pub kind: RunKind,
     pub needs: TaskNeeds,
+    pub guest: Option<Guest>,
 }
 
 impl From<&Admission> for RunProfile {
     fn from(admission: &Admission) -> Self {
-        Self { kind: RunKind::from(&admission.kind), needs: admission.needs.clone() }
+        Self { kind: RunKind::from(&admission.kind), needs: admission.needs.clone(), guest: admission.guest }
     }
 }

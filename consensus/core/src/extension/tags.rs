@@ -231,6 +231,14 @@ tags! {
     #[doc(hidden)]
     pub RUN_PROFILE: crate::admission::RunProfile = optional(761);
 
+    // Guests: from 840.
+    /// On a plan, and on an ask without a task document: whose task it is.
+    #[doc(hidden)]
+    pub GUEST: crate::admission::Guest = optional(840);
+    /// On a guest's lease: the host of each rank when it was granted.
+    #[doc(hidden)]
+    pub LEASE_HOSTS: Vec<String> = optional(841);
+
     // Pools: from 64.
 
     // Ceilings: from 780.

@@ -6,6 +6,7 @@
 use super::booking_terms::{Cancellation, CancellationTerms};
 use super::document::read_document;
 use super::negotiator::Negotiator;
+use crate::admission::{Guest, Pseudonym};
 use crate::time::{Now, Timestamp};
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
@@ -70,9 +71,19 @@ pub struct Booking {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancellation: Option<Cancellation>,
+    /// The user who ordered it. `None` if it was sold by or to a release without pseudonyms.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pseudonym: Option<Pseudonym>,
 }
 
 impl Booking {
+    /// Who ordered it.
+    #[doc(hidden)]
+    pub fn guest(&self) -> Guest {
+        Guest { origin: self.buyer, pseudonym: self.pseudonym }
+    }
+
     /// Its start.
     pub fn from(&self) -> Timestamp {
         self.periods.first().map(|period| period.from).unwrap_or_default()
@@ -123,6 +134,10 @@ pub struct BookingQuery {
     pub from: Timestamp,
     /// The length.
     pub duration_ms: u64,
+    /// The user who asks.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pseudonym: Option<Pseudonym>,
 }
 
 /// A buyer's order. It states the result, so repeating it changes nothing.
@@ -149,6 +164,10 @@ pub struct BookingOrder {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms_max: Option<CancellationTerms>,
+    /// The user who creates or extends the booking.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pseudonym: Option<Pseudonym>,
 }
 
 impl BookingOrder {
@@ -159,7 +178,7 @@ impl BookingOrder {
         (from, until): (Timestamp, Timestamp),
         (price_hour_micro_max, currency): (u64, String),
     ) -> Self {
-        Self { id, pool, class, servers, from, until, price_hour_micro_max, currency, terms_max: None }
+        Self { id, pool, class, servers, from, until, price_hour_micro_max, currency, terms_max: None, pseudonym: None }
     }
 }
 

@@ -138,6 +138,7 @@ mod tests {
             is_cancelled: false,
             terms: Some(CancellationTerms { notice_ms: 2 * DAY, late_fee_percent: 100, fee_percent: 10 }),
             cancellation: None,
+            pseudonym: None,
         }
     }
 

@@ -112,12 +112,17 @@ pub(super) fn ask_message(mut ask: Ask, profile: &RunProfile) -> Extended<Messag
         if let Some(chips) = &profile.needs.confined_chips {
             extensions.set(tags::CONFINED_CHIPS, chips);
         }
+        if let Some(guest) = &profile.guest {
+            extensions.set(tags::GUEST, guest);
+        }
         if let Some(group) = profile.kind.replica_group() {
             extensions.set(tags::REPLICA_GROUP, &group);
         }
 
         let entry_points = EntryPoints::of(&ask.need, &document).0;
-        let needs = JobNeeds { features: profile.needs.features.0, entry_points };
+        // A provider of release 0.4.0 would refuse these features. Later ones check the driver when they commit.
+        let features = profile.needs.features.without(JobFeatures::CUDA_VERSIONS);
+        let needs = JobNeeds { features: features.0, entry_points };
         if needs != JobNeeds::default() {
             extensions.set(tags::JOB_NEEDS, &needs);
             ask.document = Some(legacy::ask_summary(needs));

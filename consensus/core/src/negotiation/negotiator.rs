@@ -171,8 +171,11 @@ impl Negotiator {
                     Err(reason) => out.push(Action::Admitted { task: submission.task, result: Err(reason) }),
                 }
             }
-            Input::Plan(request) => origin.plan(now, None, *request, out),
-            Input::ProjectPlan(project, request) => origin.plan(now, Some(&project), *request, out),
+            Input::Plan(request) => origin.plan(now, None, None, *request, out),
+            Input::ProjectPlan(project, request) => {
+                let guest = extensions.get(crate::extension::tags::GUEST);
+                origin.plan(now, Some(&project), guest, *request, out);
+            }
             Input::Cancel { task, principal } => {
                 let is_budget = crate::legacy::canceller_of(&principal).is_budget;
                 let by = Canceller { principal, member: Some(self.me), is_budget };

@@ -2,6 +2,7 @@
 
 use crate::booking_terms::{CancellationTermsView, CancellationView};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// Servers that a region would sell. An offer reserves nothing.
@@ -50,6 +51,10 @@ pub struct BookingOffers {
     pub items: Vec<BookingOfferView>,
     /// The regions that did not respond.
     pub unreachable: Vec<String>,
+    /// Those among them that returned an error instead, such as a ban of the user, with its text.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub refusals: BTreeMap<String, String>,
 }
 
 /// How far a booking is.
@@ -84,6 +89,10 @@ pub struct BookingView {
     pub project: Option<String>,
     /// The region that pays.
     pub buyer: String,
+    /// At its provider: the user of another region who ordered it, as `PSEUDONYM@REGION`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guest: Option<String>,
     /// How far it is.
     pub state: BookingState,
     /// Why a request is refused, or has not reached the provider.

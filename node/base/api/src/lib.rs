@@ -30,6 +30,8 @@ pub mod elastic;
 pub mod error;
 pub mod failover;
 pub mod gateway;
+#[doc(hidden)]
+pub mod guests;
 pub mod hosts;
 pub mod identifiers;
 #[doc(hidden)]

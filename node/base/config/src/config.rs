@@ -4,6 +4,7 @@ use crate::adapters::AdaptersSection;
 use crate::apps::AppsSection;
 use crate::backup::BackupSection;
 use crate::bookings::BookingsSection;
+use crate::guests::GuestsSection;
 use crate::paths::paths;
 use crate::pool::Pool;
 use crate::sessions::SessionsSection;
@@ -36,6 +37,8 @@ pub struct Config {
     pub oidc: OidcSection,
     /// How long logins last.
     pub sessions: SessionsSection,
+    /// How long the users of other regions can be traced.
+    pub guests: GuestsSection,
     /// Reverse proxies in front of the HTTP interface.
     pub proxy: ProxySection,
     /// Limits on each user and client address.

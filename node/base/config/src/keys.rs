@@ -31,6 +31,7 @@ pub(crate) const SECTIONS: &[(&str, SectionDoc)] = &[
     ("portal", crate::PortalSection::REFERENCE),
     ("oidc", crate::OidcSection::REFERENCE),
     ("sessions", crate::sessions::SessionsSection::REFERENCE),
+    ("guests", crate::guests::GuestsSection::REFERENCE),
     ("proxy", crate::ProxySection::REFERENCE),
     ("rate_limits", crate::RateLimitsSection::REFERENCE),
     ("alerts", crate::AlertsSection::REFERENCE),

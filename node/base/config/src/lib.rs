@@ -23,6 +23,7 @@ mod environments;
 mod error;
 mod gateway;
 mod guard;
+mod guests;
 mod identifiers;
 mod keys;
 mod load;

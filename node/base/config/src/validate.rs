@@ -41,6 +41,7 @@ pub(crate) fn validate(config: &Config) -> Vec<ConfigProblem> {
     check.service_gateway(&config.gateway);
     check.standby(&config.standby);
     check.sessions(&config.sessions);
+    check.guests(&config.guests);
     check.backup(&config.backup, &config.data.dir);
     check.apps(&config.apps);
     check.problems

@@ -172,6 +172,7 @@ pub fn request(operation: &str) -> Option<Value> {
         "workers_invite" => json!({ "pool": "workers", "ttl_s": 900 }),
         "standby_invite" => json!({ "ttl_s": 900 }),
         "standby_promote" => json!({ "force": false }),
+        "guests_ban" => json!({ "reason": "it scanned our network", "stop": true }),
         "pools_evict" => json!({ "reason": "the servers are needed for maintenance" }),
         "pools_set_booking_terms" => json!({ "share_percent": 50, "notice_s": 86_400, "fee_percent": 10 }),
         "chips_set_privacy" => json!({ "private": true }),

@@ -11,8 +11,8 @@
 //! until it is confirmed. The same call renews the lease, and returns the state that the provider's polls have found.
 //! The negotiator admits and prices machines, and billing charges their periods as rent.
 //!
-//! A machine holds a tenant's data, so only a person's request deletes one. A lapsed lease, a spent budget or a drain
-//! at most stops it.
+//! A machine holds a tenant's data, so only a person's request deletes one. A lapsed lease, a spent budget, a drain
+//! or a ban at most stops it.
 //!
 //! This crate is plumbing for the node's program, and no API.
 
@@ -39,6 +39,7 @@ use node_alerts::Alerts;
 use node_api::problem::{ApiError, Code};
 use node_billing::Accounts;
 use node_billing::budgets::Budgets;
+use node_guests::Guests;
 use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
 use node_orders::Orders;
@@ -73,6 +74,8 @@ pub struct MachineParts {
     pub budgets: Budgets,
     /// Carries SSH and ports.
     pub streams: Streams,
+    /// Traces and bans the users of other regions.
+    pub guests: Arc<Guests>,
     /// Reaches owners and operators.
     pub alerts: Alerts,
 }

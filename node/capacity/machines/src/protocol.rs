@@ -2,6 +2,7 @@
 
 use crate::rent::ReportedPeriod;
 use crate::words;
+use consensus_core::admission::Pseudonym;
 use consensus_core::negotiation::MachineNeed;
 use consensus_core::time::Timestamp;
 use cpi::ids::TaskId;
@@ -41,6 +42,9 @@ pub(crate) struct Query {
     pub need: MachineNeed,
     pub image: Option<String>,
     pub pool: Option<String>,
+    /// The user who asks.
+    #[serde(default)]
+    pub pseudonym: Option<Pseudonym>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -104,6 +108,9 @@ pub(crate) struct Order {
     pub change: Option<Change>,
     /// The last period that the owner knows.
     pub period: Option<ReportedPeriod>,
+    /// The user who created the machine.
+    #[serde(default)]
+    pub pseudonym: Option<Pseudonym>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

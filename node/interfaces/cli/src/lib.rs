@@ -10,6 +10,8 @@ pub mod worker;
 #[doc(hidden)]
 pub use node_commands::clock;
 #[doc(hidden)]
+pub use node_commands::guest;
+#[doc(hidden)]
 pub use node_commands::proposal;
 pub use node_commands::{
     CliError, Client, Column, Context, Exit, Extra, Format, Global, Kind, ListArgs, Output, Reply, StreamEvent, Target,

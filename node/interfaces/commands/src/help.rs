@@ -15,7 +15,10 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Enter a job", &["exec", "ssh", "ssh-config", "port-forward", "workspace"]),
     ("Your account", &["whoami", "logout", "context", "auth", "token"]),
     ("Manage people", &["project", "user", "group", "role", "quota", "budget", "approval", "audit"]),
-    ("Offer capacity", &["pool", "worker", "host", "chip", "adapter", "resource", "partner", "order", "vault"]),
+    (
+        "Offer capacity",
+        &["pool", "worker", "host", "chip", "adapter", "resource", "partner", "guest", "order", "vault"],
+    ),
     (
         "Bill and pay",
         &[

@@ -34,6 +34,8 @@ pub mod enter;
 pub mod exit;
 pub mod find;
 pub mod gpus;
+#[doc(hidden)]
+pub mod guest;
 pub mod help;
 mod https_proxy;
 pub mod id;
@@ -49,6 +51,7 @@ mod money;
 pub mod order;
 pub mod output;
 mod own_certificate;
+mod owner;
 pub mod partner;
 pub mod pool;
 pub mod pool_collection;
@@ -234,6 +237,13 @@ impl Context {
     pub fn on(&self, data_dir: &Path) -> Self {
         let wanted = Wanted { region: None, data_dir: Some(data_dir.to_owned()), ..self.wanted.clone() };
         Self { wanted, ..self.clone() }
+    }
+
+    /// A copy that prints no messages.
+    pub(crate) fn silenced(&self) -> Self {
+        let mut silent = self.clone();
+        silent.output.quiet = true;
+        silent
     }
 
     /// The node selection from flags and the environment.

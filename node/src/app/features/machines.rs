@@ -16,6 +16,7 @@ pub(super) async fn start(app: &mut App) -> anyhow::Result<()> {
         accounts: app.config.billing.enabled.then(|| app.get()).transpose()?,
         budgets: app.get()?,
         streams: app.get()?,
+        guests: app.get()?,
         alerts: app.get()?,
     };
 

@@ -7,6 +7,7 @@ mod dependencies;
 mod engine;
 mod federation;
 mod governance;
+mod guests;
 mod machines;
 mod money;
 mod operator;
@@ -78,6 +79,7 @@ features! {
     work::gateway => node_gateway::routes::router,
     money::volumes => node_volumes::routes::router,
     machines::start => node_machines::router,
+    guests::start => node_guests::router,
     chips::start => node_chips::router,
     supply::elastic,
     work::workspaces => node_workspaces::routes::router,

@@ -12,6 +12,7 @@ use node_billing::Inbox;
 use node_billing::budgets::StoredBudgets;
 use node_billing::tariffs::StoredTariffs;
 use node_config::internal::Config;
+use node_guests::{Guests, Trace};
 use node_http::ticket::TicketAuthority;
 use node_membership::roster::Members;
 use node_registry::dictionary::DictionaryService;
@@ -63,10 +64,17 @@ pub(super) async fn placement(app: &mut App) -> anyhow::Result<()> {
         background::spawn("trace_export", exporter);
         observers.push(app.provide::<Arc<Tracer>>(tracer));
     }
+    let trace = Arc::new(Trace::new(app.me, app.records.clone()));
+    observers.push(trace.clone());
+
     let placement = Placement::start_observed(parts, &config, Some(Arc::new(observers)), settings).await;
     let placement = app.provide(Arc::new(placement.context("starting task placement and execution")?));
     metrics::watch(&app.metrics, &placement.negotiation, &app.tasks, app.stop.clone());
     placement.negotiation.update(move |machine, _| machine.set_funds(funds)).await?;
+
+    let guests = Guests::open(trace, placement.members.clone(), placement.negotiation.clone()).await;
+    app.provide(guests.map_err(|error| anyhow::anyhow!("reading the bans of guests: {}", error.detail))?);
+
     app.late.negotiation.set(placement.frames.clone());
     // Replies to earlier renewals were dropped, and runs could freeze before the next period.
     placement.negotiation.feed(consensus_core::negotiation::Input::Woke).await?;
@@ -147,6 +155,7 @@ pub(super) async fn streams(app: &mut App) -> anyhow::Result<()> {
     let provider =
         node_streams::Provider::start(&app.mesh, members.clone(), runs, app.get()?, app.records.clone(), audit);
     let provider = app.provide(provider.context("reading the pools that refuse exec")?);
+    provider.follow_bans(app.get()?);
     provider.extend_through(placement.negotiation.clone());
     let tasks = Arc::clone(placement.negotiation.read_model());
     let streams = node_streams::Streams::new(app.mesh.clone(), members, tasks, provider);

@@ -134,7 +134,7 @@ impl Services {
     }
 
     /// Why replacing the ready replicas will wait or interrupt the service, if it will.
-    async fn warning(&self, key: &Key, candidate: &Candidate) -> Option<String> {
+    async fn warning(&self, owner: &Owner<'_>, key: &Key, candidate: &Candidate) -> Option<String> {
         let all = self.all.lock().await;
         let entry = all.get(key)?;
         let ready = entry.controller.numbers(now_ms(), &[ReplicaState::Ready]).len();
@@ -155,7 +155,7 @@ impl Services {
             return Some(taken.to_owned());
         }
 
-        let obstacle = self.tasks.obstacle_to(&key.0, &candidate.task).await.ok()??;
+        let obstacle = self.tasks.obstacle_to(*owner, &candidate.task).await.ok()??;
         Some(format!(
             "there is no room for a new replica beside the old ones, so the update waits while they serve: {obstacle}. \
             With `surge: 0`, an old replica stops first"
@@ -170,7 +170,7 @@ impl Services {
         candidate: Candidate,
     ) -> Result<ServiceView, ApiError> {
         let mut approval = self.reserve(owner, key, &candidate.task, candidate.spec.max_replicas).await?;
-        let mut warnings: Vec<String> = self.warning(key, &candidate).await.into_iter().collect();
+        let mut warnings: Vec<String> = self.warning(owner, key, &candidate).await.into_iter().collect();
 
         let mut all = self.all.lock().await;
         let is_new = match (all.get(key), candidate.restarts) {

@@ -7,11 +7,13 @@ use adapter_contract::attach::{AttachError, Refusal, RunStream, Target};
 use adapter_contract::sync::lock;
 use consensus_core::internal::Shared;
 use consensus_store::{Records, StoreError};
-use cpi::ids::MemberId;
+use cpi::ids::{MemberId, TaskId};
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use node_api::audit::{AuditEntry, AuditOutcome};
 use node_api::time::internal::timestamp;
 use node_billing::Accounts;
+use node_guests::Guests;
 use node_http::audit::AuditLog;
 use node_membership::known::KnownMembers;
 use node_mesh::MeshHandle;
@@ -20,7 +22,7 @@ use node_storage::{Table, tables};
 use node_tasks::negotiation::NegotiationHandle;
 use node_tasks::service::origin_of_id;
 use std::collections::BTreeSet;
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -49,6 +51,7 @@ struct Inner {
     writing: tokio::sync::Mutex<()>,
     negotiation: OnceLock<NegotiationHandle>,
     machines: OnceLock<MachineOpener>,
+    guests: OnceLock<Arc<Guests>>,
 }
 
 /// What an audit record says about a stream.
@@ -83,6 +86,7 @@ impl Provider {
             writing,
             negotiation: OnceLock::new(),
             machines: OnceLock::new(),
+            guests: OnceLock::new(),
         }));
         let served = provider.clone();
         mesh.serve_tunnels(move |from, tunnel| {
@@ -121,6 +125,19 @@ impl Provider {
         let _ = self.0.machines.set(open);
     }
 
+    /// Refuses and closes the streams of the guests that are banned there. Only the first call counts.
+    #[doc(hidden)]
+    pub fn follow_bans(&self, guests: Arc<Guests>) {
+        let _ = self.0.guests.set(guests);
+    }
+
+    /// Fails if the guest of the run or machine `id` is banned. Otherwise the future completes if it is banned later.
+    fn check_ban(&self, id: TaskId) -> Result<BoxFuture<'static, String>, AttachError> {
+        let Some(guests) = self.0.guests.get() else { return Ok(std::future::pending().boxed()) };
+        let banned = guests.admit_stream(id).map_err(|reason| Refusal::Denied.because(reason.detail))?;
+        Ok(banned.boxed())
+    }
+
     async fn accept(self, from: MemberId, opening: Opening) -> Result<RunStream, AttachError> {
         match opening {
             Opening::Run(request) => self.open(from, request).await,
@@ -132,7 +149,14 @@ impl Provider {
         let starting = || Refusal::Unavailable.because("the machine's region is starting");
         let open = self.0.machines.get().ok_or_else(starting)?;
 
-        let opened = open(from, request.machine, request.port).await;
+        let opened = match self.check_ban(request.machine) {
+            Ok(banned) => {
+                let stream = open(from, request.machine, request.port).await;
+                stream.map(|stream| Box::new(Watched::new(stream, banned, Box::new(drop::<u64>))) as RunStream)
+            }
+            Err(error) => Err(error),
+        };
+
         let path = format!("/v1/machines/{}/stream", request.machine);
         let entry = Entry { user: "user", route: "/v1/machines/{machine}/stream", path, rank: 0 };
         self.audit(from, entry, request.port.to_string(), &opened);
@@ -162,16 +186,18 @@ impl Provider {
         if !self.allows(&pool) {
             return Err(Refusal::Denied.because(refused));
         }
+        let banned = self.check_ban(key.task)?;
         if let Target::TimeLimit { limit_ms } = request.target {
             return self.extend(&*adapter, key, limit_ms).await;
         }
 
         let stream = adapter.attach(key, request.rank, request.target.clone()).await?;
         let mut pools = self.0.closed_pools.subscribe();
-        let closed = async move {
+        let pool_closed = async move {
             let _ = pools.wait_for(|closed| closed.contains(&pool)).await;
             refused
         };
+        let closed = futures::future::select(pool_closed.boxed(), banned).map(|first| first.factor_first().0);
         let (accounts, is_remote) = (self.0.accounts.clone(), from != self.0.me);
         let sent: Report = Box::new(move |bytes| {
             if is_remote {

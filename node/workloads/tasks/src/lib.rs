@@ -20,6 +20,8 @@ pub mod observer;
 #[doc(hidden)] // for the features that place data
 pub mod places;
 pub mod port;
+#[doc(hidden)] // for guests and machines
+pub mod pseudonyms;
 pub mod quotas;
 pub mod readiness;
 pub mod records;

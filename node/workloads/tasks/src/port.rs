@@ -165,7 +165,7 @@ impl TaskPort for Tasks {
     }
 
     async fn plan_document(&self, principal: &str, document: TaskDocument) -> Result<PlanView, ApiError> {
-        Ok(self.service.plan_in(Owner::parse(principal).project, document, &[]).await?.plan)
+        Ok(self.service.plan_in(Owner::parse(principal), document, &[]).await?.plan)
     }
 
     async fn resolve(&self, text: &str, viewer: &Rights, project: Option<&str>) -> Result<TaskId, ApiError> {

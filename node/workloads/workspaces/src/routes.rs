@@ -211,7 +211,7 @@ async fn place_volume(
     }
 
     let task = DocumentBody::json(&task).parse(state)?;
-    let mut plan = workspaces.tasks.plan_without_hold(owner.project, task).await?;
+    let mut plan = workspaces.tasks.plan_without_hold(*owner, task).await?;
     if !has_chips {
         // The editor is nearest in the node's own region.
         plan.offers.sort_by_key(|offer| offer.region != state.region().as_str());

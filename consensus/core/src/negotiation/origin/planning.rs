@@ -10,7 +10,7 @@ use super::spending::{keep_payable, name_whole_costs};
 use super::starts::add_carbon_price;
 use super::task::Phase;
 use super::{Due, Origin};
-use crate::admission::{RunKind, RunProfile, TaskNeeds};
+use crate::admission::{Guest, RunKind, RunProfile, TaskNeeds};
 use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::Action;
 use crate::negotiation::cause::Cause;
@@ -53,10 +53,17 @@ impl Origin {
     }
 
     /// Begins a plan.
-    pub(crate) fn plan(&mut self, now: Now, project: Option<&str>, mut request: PlanRequest, out: &mut Outbox) {
+    pub(crate) fn plan(
+        &mut self,
+        now: Now,
+        project: Option<&str>,
+        guest: Option<Guest>,
+        mut request: PlanRequest,
+        out: &mut Outbox,
+    ) {
         // A plan has no task yet, and so no record.
         let needs = TaskNeeds::implied_by(read_document(&request.document).ok().as_ref(), &request.need);
-        let profile = RunProfile { kind: RunKind::Batch, needs };
+        let profile = RunProfile { kind: RunKind::Batch, needs, guest };
         let needs = &profile.needs;
 
         crate::negotiation::volumes::pin(&mut request.scores, needs);

@@ -4,7 +4,7 @@ use super::fair_queue::Rank;
 use super::projects::Charge;
 use super::round::Round;
 use super::sizing::Sizing;
-use crate::admission::{Admission, RunProfile, TaskKind};
+use crate::admission::{Admission, Guest, RunProfile, TaskKind};
 use crate::custody::CustodyRecord;
 use crate::extension::{Extensions, Tag, tags};
 use crate::negotiation::cause::Cause;
@@ -230,6 +230,11 @@ impl Task {
     pub fn profile(&self) -> RunProfile {
         let mut profile = RunProfile::from(&self.admission);
         profile.needs.features = self.features;
+
+        // Without a guest, a provider would take a custodian that has adopted the task for its origin.
+        if self.custody.promised.member != self.custody.origin {
+            profile.guest.get_or_insert(Guest::unnamed(self.custody.origin));
+        }
         profile
     }
 

@@ -7,7 +7,7 @@ use super::hold::Hold;
 use super::lease::Lease;
 use super::leased::{LeasedTask, Terms};
 use super::{Due, Provider, Refusal, random_id, refuse};
-use crate::admission::{ReplicaGroup, RunProfile};
+use crate::admission::{Guest, ReplicaGroup, RunProfile};
 use crate::capability::CONTINUATION;
 use crate::extension::{Extended, Extensions, tags};
 use crate::negotiation::action::RunOrder;
@@ -63,7 +63,7 @@ impl<'a> AskFacts<'a> {
             };
         };
 
-        let RunProfile { kind, needs } = RunProfile::of_run(document, extensions);
+        let RunProfile { kind, needs, .. } = RunProfile::of_run(document, extensions);
         Self {
             // Few providers need the entry points, so those read them from the document.
             needs: JobNeeds { features: needs.features.0, entry_points: 0 },
@@ -125,11 +125,12 @@ impl Provider {
         self.resume_call(attempt);
     }
 
-    /// Checks that a pool supports `features`.
-    fn supports(&self, pool: &str, features: JobFeatures) -> Result<(), Refusal> {
-        // The driver differs by server class, which the origin has chosen from the catalogue.
-        let features = features.without(JobFeatures::CUDA_13);
-        match features.without(self.job_features(pool)).without(JobFeatures::SPOT) {
+    /// Checks that a pool supports `features`, and that the driver of its `class` does.
+    fn supports(&self, pool: &str, class: Option<&str>, features: JobFeatures) -> Result<(), Refusal> {
+        let too_new = self.details.get(pool).zip(class).map(|(details, class)| details.software.excluded_cuda(class));
+        let offered = self.job_features(pool).with(JobFeatures::CUDA_VERSIONS).without(too_new.unwrap_or_default());
+
+        match features.without(offered).without(JobFeatures::SPOT) {
             JobFeatures::NONE => Ok(()),
             missing => Err(refuse(ReasonCode::BackendUnsupported, unsupported(format_args!("pool {pool}"), missing))),
         }
@@ -143,8 +144,10 @@ impl Provider {
         extensions: &Extensions,
         (target, price): (&Target, u64),
     ) -> Result<RunProfile, Refusal> {
+        self.check_guest(Guest::of_request(buyer, extensions))?;
+
         let profile = checked_profile(need, document, extensions)?;
-        self.supports(&target.pool, profile.needs.features)?;
+        self.supports(&target.pool, Some(&target.class), profile.needs.features)?;
         self.take_funds(buyer, (target, price), profile.needs.run_time(need))?;
 
         Ok(profile)
@@ -154,13 +157,14 @@ impl Provider {
     fn keep_supported(&self, ask: &mut Ask, features: JobFeatures) -> Result<(), Refusal> {
         let mut first = Ok(());
         if features != JobFeatures::NONE {
-            first = ask.targets.first().map_or(Ok(()), |target| self.supports(&target.pool, features));
-            ask.targets.retain(|target| self.supports(&target.pool, features).is_ok());
+            first =
+                ask.targets.first().map_or(Ok(()), |target| self.supports(&target.pool, Some(&target.class), features));
+            ask.targets.retain(|target| self.supports(&target.pool, Some(&target.class), features).is_ok());
         }
         match first {
             Err(why) if ask.targets.is_empty() => {
                 // The origin names only pools with free capacity, so another pool may take the task later.
-                let is_elsewhere = self.capacity.specs().any(|pool| self.supports(&pool.name, features).is_ok());
+                let is_elsewhere = self.capacity.specs().any(|pool| self.supports(&pool.name, None, features).is_ok());
                 let detail = format!("{}, and the pools that do cannot take the task now", why.reason.detail);
                 Err(if is_elsewhere { Refusal::new(Reason::new(ReasonCode::Busy, detail), 1_000) } else { why })
             }
@@ -183,6 +187,12 @@ impl Provider {
         }
         if let Some(code) = self.supersede(now, from, attempt, out) {
             self.decline(now, from, attempt, (ask.mode, ask.round), refuse(code, ""), (Vec::new(), None), out);
+            return;
+        }
+        let guest = Guest::of_request(from, extensions);
+        if let Err(refusal) = self.check_guest(guest) {
+            self.end_keeping(ask.task);
+            self.decline(now, from, attempt, (ask.mode, ask.round), refusal, (Vec::new(), None), out);
             return;
         }
         let supported = self.keep_supported(&mut ask, JobFeatures(needs.features));
@@ -214,7 +224,7 @@ impl Provider {
         // An origin of an older release cannot ask for a listing.
         let is_declined_as_full = picked.as_ref().is_err_and(|refusal| is_full(refusal.reason.code));
         if is_admitted && terms.map_or(is_declined_as_full, |terms| terms.listed_ms > 0 && ask.mode == AskMode::Quote) {
-            self.list(wanted, &ask.targets, terms.as_ref(), rng);
+            self.list(wanted, guest, &ask.targets, terms.as_ref(), rng);
             self.review_changes(now, out);
             if is_declined_as_full {
                 // The review may have reserved servers for it.

@@ -25,9 +25,7 @@ impl Provider {
     /// Stops the runs of `task` that this region provides for other members. The eviction is persisted first, so that
     /// after a restart the run is not reported as cancelled, which would end the task.
     pub fn evict(&mut self, now: Now, task: TaskId, why: &str, out: &mut Outbox) {
-        let region = self.place.as_ref().map_or_else(|| self.me.to_string(), |place| place.region.to_string());
-        let separator = if why.is_empty() { "" } else { ": " };
-        let reason = Reason::new(ReasonCode::PolicyRefused, format!("{EVICTED_BY}{region}{separator}{why}"));
+        let reason = self.eviction_reason(why);
         let is_evictable = |lease: &&LeaseRecord| {
             lease.attempt.task == task && lease.origin != self.me && lease.phase != LeasePhase::Ended
         };
@@ -35,12 +33,27 @@ impl Provider {
         let attempts: Vec<Attempt> = records.filter(is_evictable).map(|lease| lease.attempt).collect();
         for attempt in attempts {
             self.bar(now, task, reason.clone());
-            let Some(lease) = self.leases.get_mut(&attempt) else { continue };
-            lease.record_mut().outcome = Some(RunOutcome { reason: Some(reason.clone()), ..RunOutcome::default() });
-            lease.extensions.set(tags::CAUSE, &Cause::Eviction);
-            lease.write(out);
-            out.run_after(lease.persist, RunOrder::Cancel(attempt));
+            self.evict_run(attempt, &reason, out);
         }
+    }
+
+    pub(super) fn own_region(&self) -> String {
+        self.place.as_ref().map_or_else(|| self.me.to_string(), |place| place.region.to_string())
+    }
+
+    pub(super) fn eviction_reason(&self, why: &str) -> Reason {
+        let region = self.own_region();
+        let separator = if why.is_empty() { "" } else { ": " };
+        Reason::new(ReasonCode::PolicyRefused, format!("{EVICTED_BY}{region}{separator}{why}"))
+    }
+
+    pub(super) fn evict_run(&mut self, attempt: Attempt, reason: &Reason, out: &mut Outbox) {
+        let Some(lease) = self.leases.get_mut(&attempt) else { return };
+
+        lease.record_mut().outcome = Some(RunOutcome { reason: Some(reason.clone()), ..RunOutcome::default() });
+        lease.extensions.set(tags::CAUSE, &Cause::Eviction);
+        lease.write(out);
+        out.run_after(lease.persist, RunOrder::Cancel(attempt));
     }
 
     /// Declines `task` with `reason` for a while.

@@ -101,6 +101,9 @@ impl Provider {
         let charging = terms.charging.filter(|_| may_buyer_know_terms(&record.custodians, out));
         let mut extensions = SpotTerms::tag(terms.spot, ChargingTerms::tag(charging.as_ref()));
         extensions.set(tags::RUN_PROFILE, &profile);
+        if profile.guest.map_or(origin, |guest| guest.origin) != self.me {
+            extensions.set(tags::LEASE_HOSTS, &self.hosts_of(&record));
+        }
         if let Some(booking) = &terms.span.booking {
             extensions.set(tags::BOOKING, booking);
         }

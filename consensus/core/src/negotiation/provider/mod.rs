@@ -12,7 +12,7 @@
 //! This file has the state and its maintenance. The submodules are:
 //!
 //! - Leases: `asked` handles asks and awards, `leased` commits and ends leases, and `renewing` renews them. `absence`
-//!   keeps runs through outages, and `eviction` ends them for the operator.
+//!   keeps runs through outages, `eviction` ends them for the operator, and `bans` refuses a guest.
 //! - Admission: `fitting` checks it, `account` tracks each origin, and `partners` enforces its quota. `shared` tracks a
 //!   platform's other users, and `platform` declines what it would not start.
 //! - Servers: `domains` keeps gangs within one network, and `setbacks` avoids the hosts that failed a task. `reclaim`
@@ -24,6 +24,7 @@ mod account;
 mod adopt;
 mod answers;
 mod asked;
+mod bans;
 mod calendar;
 mod charging;
 pub(super) mod confined;
@@ -181,6 +182,7 @@ pub struct Provider {
     loans: BTreeMap<Attempt, fetching::Loan>,
     /// Recently evicted tasks, with the reason for which they are declined.
     pub(super) evicted: BTreeMap<TaskId, Reason>,
+    bans: bans::Bans,
     /// For each task, the manual pools that recently did not fulfil its work order, with the reason.
     failed_orders: BTreeMap<TaskId, BTreeMap<String, Reason>>,
     failed_starts: BTreeMap<TaskId, platform::FailedStarts>,
@@ -260,6 +262,7 @@ impl Provider {
             hosts: hosts::Hosts::default(),
             loans: BTreeMap::new(),
             evicted: BTreeMap::new(),
+            bans: BTreeMap::new(),
             failed_orders: BTreeMap::new(),
             failed_starts: BTreeMap::new(),
             setbacks: BTreeMap::new(),

@@ -2,8 +2,12 @@
 
 use super::net::Net;
 use super::{submission, task, task_id};
-use crate::negotiation::{Attempt, HostInput, Input, NegotiationConfig, RunNotice};
+use crate::admission::{Admission, Guest, Pseudonym};
+use crate::extension::{Extensions, tags};
+use crate::negotiation::{Attempt, BookingOrder, HostInput, Input, NegotiationConfig, RunNotice};
+use crate::time::Timestamp;
 use cpi::reason::ReasonCode;
+use std::collections::BTreeMap;
 
 /// An origin without servers, a cheap region and an expensive one.
 pub(super) fn cheap_and_expensive(config: NegotiationConfig) -> Net {
@@ -114,4 +118,85 @@ fn a_displaced_task_uses_no_attempt_and_may_return_after_a_restart_of_the_provid
     net.start(1);
     assert_eq!(placed_again(&mut net), Some(1));
     assert!(!net.nodes[1].runs.contains_key(&run));
+}
+
+/// A user of the first node.
+fn guest(net: &Net, number: u8) -> Guest {
+    let origin = net.nodes[0].machine.as_ref().expect("it is up").me();
+    Guest { origin, pseudonym: Some(Pseudonym([number; Pseudonym::BYTES])) }
+}
+
+fn submit_as(net: &mut Net, n: u64, guest: Guest) -> Option<usize> {
+    let submission = submission(n, &task());
+    let admission = Admission { guest: Some(guest), ..Admission::of_submission(&submission, &Extensions::default()) };
+
+    net.feed_extended(0, Input::Submit(Box::new(submission)), Extensions::of(tags::ADMISSION, &admission));
+    net.settle();
+    net.holder(0, task_id(n))
+}
+
+#[test]
+fn a_banned_guest_is_stopped_and_goes_elsewhere_until_the_ban_is_lifted() {
+    for commit_if in [true, false] {
+        let mut net = cheap_and_expensive(NegotiationConfig { commit_if, ..NegotiationConfig::default() });
+        let banned = guest(&net, 1);
+        let other = guest(&net, 2);
+        assert_eq!(submit_as(&mut net, 1, banned), Some(1));
+        assert_eq!(submit_as(&mut net, 2, other), Some(1));
+
+        net.update(1, |machine, now| {
+            machine.set_bans(BTreeMap::from([(banned, "mining".to_owned())]));
+            assert_eq!(machine.stop_guest(now, other), 0, "it is not banned");
+            assert_eq!(machine.stop_guest(now, banned), 1);
+        });
+        assert_eq!(placed_again(&mut net), Some(2));
+        assert_eq!(net.holder(0, task_id(2)), Some(1));
+
+        let reason = net.nodes[0].disk.ended_runs[0].reason.clone().expect("a reason");
+        assert_eq!(reason.detail, "evicted by the operator of region-1: its user is banned there: mining");
+        assert_eq!(submit_as(&mut net, 3, banned), Some(2));
+        assert_eq!(submit_as(&mut net, 4, other), Some(1));
+
+        net.update(1, |machine, _| machine.set_bans(BTreeMap::new()));
+        assert_eq!(submit_as(&mut net, 5, banned), Some(1));
+    }
+}
+
+#[test]
+fn a_banned_guest_neither_buys_nor_extends_a_booking() {
+    let mut net = cheap_and_expensive(NegotiationConfig::default());
+    let banned = guest(&net, 1);
+    let other = guest(&net, 2);
+    let pool = net.nodes[1].pools[0].spec.clone();
+
+    let order = |number: u64, guest: Guest, until: Timestamp| {
+        let place = (pool.name.clone(), pool.classes[0].name.clone(), 1);
+        let price = (u64::MAX, pool.price.currency.clone());
+        let order = BookingOrder::new(task_id(number), place, (Timestamp(0), until), price);
+        BookingOrder { pseudonym: guest.pseudonym, ..order }
+    };
+
+    net.update(1, |machine, now| {
+        let hours = |count: u64| Timestamp(now.wall.0 + count * 3_600_000);
+        let sold = machine.sell_booking(now, banned.origin, &order(1, banned, hours(1))).unwrap();
+        assert_eq!(sold.guest(), banned);
+        machine.set_bans(BTreeMap::from([(banned, "mining".to_owned())]));
+
+        let mut sell = |order: BookingOrder| machine.sell_booking(now, banned.origin, &order).map_err(|why| why.detail);
+        let refusal = Err("its user is banned in region-1: mining".to_owned());
+        assert_eq!(sell(order(1, banned, hours(1))), Ok(sold), "a repeated order");
+        assert_eq!(sell(order(1, banned, hours(2))), refusal);
+        assert_eq!(sell(order(2, banned, hours(1))), refusal);
+        assert_eq!(sell(order(1, other, hours(2))).map(|booking| booking.until()), Ok(hours(2)));
+    });
+}
+
+#[test]
+fn an_origin_without_pseudonyms_is_one_guest() {
+    let mut net = cheap_and_expensive(NegotiationConfig::default());
+    let named = guest(&net, 1);
+    net.update(1, |machine, _| machine.set_bans(BTreeMap::from([(Guest::unnamed(named.origin), String::new())])));
+
+    assert_eq!(submit(&mut net, 1, 1), Some(2));
+    assert_eq!(submit_as(&mut net, 2, named), Some(1));
 }

@@ -246,6 +246,7 @@ fn book(net: &mut Net) -> Booking {
         is_cancelled: false,
         terms: None,
         cancellation: None,
+        pseudonym: None,
     };
 
     let all = [(("default".to_owned(), "b".to_owned()), booking.clone())].into();

@@ -1,4 +1,4 @@
-//! Stops the hosted machines that may not go on: after a long silence, at a drain's deadline, or without money.
+//! Stops the hosted machines that may not go on: after a long silence, at a drain's deadline, without money, or banned.
 //!
 //! A lapsed lease alone changes nothing. The machine runs, and its owner pays.
 
@@ -76,7 +76,9 @@ impl Hosting {
             let is_silent = silences.is_confirmed(hosted.id);
             let account = (Holder::Region(hosted.owner), hosted.price.currency.clone());
             let is_charged = hosted.charging == Charging::Rent && hosted.price.running_micro > 0;
+            let ban = self.parts.guests.ban_of(hosted.guest()).filter(|ban| ban.stop).map(|ban| ban.refusal().detail);
             let causes = [
+                (ban.is_some(), ban.as_deref().unwrap_or_default()),
                 (hosted.is_abandoned, "its owner has left the federation"),
                 (left_ms == Some(0), "its pool was drained"),
                 (is_charged && exhausted.contains(&account), "its region's prepaid balance is spent"),

@@ -27,6 +27,7 @@ use cpi::resource::Quantity;
 use node_api::access::Owner;
 use node_api::machines::{MachineState, RENT_USER};
 use node_api::time::now;
+use node_guests::MachineTrace;
 use node_storage::internal::restore;
 use node_storage::{Table, tables};
 use node_supply::operations::sight;
@@ -69,6 +70,9 @@ impl Hosting {
             // A provider gets the ends of its sales to other regions back from their buyers.
             hosted.rent.repeat(if hosted.owner == self.me() { usize::MAX } else { 1 });
             self.machines.save(hosted.id, &hosted).await?;
+            if hosted.state().exists() {
+                self.trace(&hosted);
+            }
         }
         self.count().await?;
 
@@ -126,9 +130,26 @@ impl Hosting {
         Ok(())
     }
 
+    /// Records a machine of another region's user.
+    fn trace(&self, hosted: &Hosted) {
+        if hosted.owner == self.me() {
+            return;
+        }
+
+        self.parts.guests.trace.note_machine(MachineTrace {
+            id: hosted.id,
+            guest: hosted.guest(),
+            pool: hosted.place.pool.clone(),
+            hosts: std::iter::once(&hosted.handle).chain(&hosted.addresses).cloned().collect(),
+            created_at: hosted.created_at,
+            ended_at: hosted.ended_at,
+        });
+    }
+
     /// Stores a machine, and then passes its periods to billing.
     pub async fn save(&self, hosted: &mut Hosted) -> Result<(), Reason> {
         self.machines.save(hosted.id, hosted).await?;
+        self.trace(hosted);
         self.count().await?;
 
         let rental = Rental::To(hosted.owner);
@@ -227,6 +248,7 @@ impl Hosting {
 
         Ok(Hosted {
             backend,
+            pseudonym: order.pseudonym,
             principal: Owner { user: RENT_USER, project: &project }.to_string(),
             place: order.place.clone(),
             price: order.price.clone(),
@@ -308,6 +330,11 @@ impl Hosting {
     async fn admit_change(&self, hosted: &Hosted, action: Action) -> Result<Action, Reason> {
         if hosted.steps.len() >= STEPS_MAX || !hosted.state().exists() {
             return Err(Reason::new(ReasonCode::Contended, format!("the machine is {}", hosted.state().name())));
+        }
+
+        // A banned guest may still stop its machine, and so stop paying.
+        if action != Action::Stop {
+            self.parts.guests.check(hosted.guest())?;
         }
 
         match action {

@@ -4,6 +4,7 @@ use super::{Hosted, Hosting};
 use crate::protocol::{Offer, Offers, Order, Place, Price, Query, growth};
 use crate::terms::{self, Image};
 use crate::{busy, of_growth};
+use consensus_core::admission::Guest;
 use consensus_core::negotiation::{MachineNeed, Negotiator, Target, in_words, price_in_words};
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -141,6 +142,10 @@ impl Hosting {
 
     pub(super) async fn offers(&self, buyer: MemberId, query: Query) -> Result<Offers, Reason> {
         self.parts.negotiation.check_open()?;
+        if let Err(ban) = self.parts.guests.check(Guest { origin: buyer, pseudonym: query.pseudonym }) {
+            return Ok(Offers { offers: Vec::new(), refusals: vec![ban] });
+        }
+
         let mut pools = self.renting_pools()?;
         pools.retain(|name, _| query.pool.as_ref().is_none_or(|asked| asked == name));
 
@@ -179,6 +184,8 @@ impl Hosting {
         image: Option<&str>,
     ) -> Result<Admitted, Reason> {
         self.parts.negotiation.check_open()?;
+        self.parts.guests.check(Guest { origin: buyer, pseudonym: order.pseudonym })?;
+
         let place = order.place.clone();
         let gone = || Reason::new(ReasonCode::BackendUnsupported, format!("pool {:.64} rents no machines", place.pool));
         let terms = self.renting_pools()?.remove(&place.pool).ok_or_else(gone)?;

@@ -3,6 +3,7 @@
 use crate::protocol::{Action, Charging, Place, Price, Report, Status};
 use crate::rent::{Rate, Rent};
 use crate::store::Recent;
+use consensus_core::admission::{Guest, Pseudonym};
 use consensus_core::operation::{Observation, ObservedState};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
@@ -34,6 +35,9 @@ pub(crate) struct Hosted {
     pub id: TaskId,
     /// The region that pays.
     pub owner: MemberId,
+    /// The user there who created it.
+    #[serde(default)]
+    pub pseudonym: Option<Pseudonym>,
     pub backend: String,
     /// The principal of its operations.
     pub principal: String,
@@ -95,6 +99,7 @@ impl Hosted {
         Self {
             id,
             owner,
+            pseudonym: None,
             backend: String::new(),
             principal: String::new(),
             place: Place::default(),
@@ -126,6 +131,10 @@ impl Hosted {
     /// The name of an owner that has left the federation. The members' table no longer has it, but the principal does.
     pub fn former_owner(&self) -> Option<&str> {
         Owner::parse(&self.principal).project.strip_prefix(GUEST_PROJECT_PREFIX).filter(|_| self.is_abandoned)
+    }
+
+    pub fn guest(&self) -> Guest {
+        Guest { origin: self.owner, pseudonym: self.pseudonym }
     }
 
     pub fn is_deleting(&self) -> bool {

@@ -3,6 +3,7 @@
 use super::{Machines, Owned, invalid};
 use crate::protocol::{Action, Creation, OFFERS, Offer, Query, Status, new_id};
 use crate::{boot, refused, terms, words};
+use consensus_core::admission::Pseudonym;
 use consensus_core::negotiation::MachineNeed;
 use cpi::ids::MemberId;
 use cpi::reason::{Reason, ReasonCode};
@@ -76,7 +77,12 @@ impl Machines {
         Ok(need)
     }
 
-    async fn query_for(&self, new: &NewMachine) -> Result<Query, ApiError> {
+    /// The name by which providers know a user. Each call keeps it resolvable for another retention period.
+    pub(super) fn pseudonym_of(&self, owner: Owner<'_>) -> Result<Option<Pseudonym>, Reason> {
+        Ok(self.parts.negotiation.pseudonyms().of_user(owner).map_err(crate::failed)?.pseudonym)
+    }
+
+    async fn query_for(&self, owner: &Owner<'_>, new: &NewMachine) -> Result<Query, ApiError> {
         check_amounts(new.cpu_milli, new.memory_bytes)?;
         if let Some(image) = &new.image {
             terms::check_image_name("image", image).map_err(ApiError::field)?;
@@ -91,7 +97,7 @@ impl Machines {
         };
         let storage_bytes = new.storage_bytes.unwrap_or(0);
         let need = MachineNeed { cpu_milli: new.cpu_milli, memory_bytes: new.memory_bytes, storage_bytes, ..chips };
-        Ok(Query { need, image: new.image.clone(), pool: new.pool.clone() })
+        Ok(Query { need, image: new.image.clone(), pool: new.pool.clone(), pseudonym: self.pseudonym_of(*owner)? })
     }
 
     /// The regions that may provide a project's machine.
@@ -185,7 +191,7 @@ impl Machines {
         let may_shrink = new.cpu_milli.is_none() && new.memory_bytes.is_none();
         let creation = Creation { image: new.image.clone(), ssh_keys, may_shrink };
 
-        let query = self.query_for(new).await?;
+        let query = self.query_for(owner, new).await?;
         let offers = self.offers(self.providers(owner.project, new.region.as_deref())?, &query).await?;
 
         // A hard budget in one currency rules out the offers in any other.

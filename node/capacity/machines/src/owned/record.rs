@@ -3,6 +3,7 @@
 use crate::protocol::{Action, Change, Charging, Order, Report, Status, new_id};
 use crate::rent::{Bounds, Rent};
 use crate::store::Recent;
+use consensus_core::admission::Pseudonym;
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::Reason;
@@ -122,7 +123,7 @@ impl Owned {
         self.request = Some(Request { id: new_id(), action, made_at: at });
     }
 
-    pub fn order(&self, now: Timestamp) -> Order {
+    pub fn order(&self, pseudonym: Option<Pseudonym>, now: Timestamp) -> Order {
         let change = self.request.as_ref().map(|request| Change {
             id: request.id,
             action: request.action.clone(),
@@ -130,7 +131,14 @@ impl Owned {
         });
 
         let Status { place, price, .. } = &self.status;
-        Order { id: self.id, place: place.clone(), price: price.clone(), change, period: self.rent.last(now) }
+        Order {
+            id: self.id,
+            place: place.clone(),
+            price: price.clone(),
+            change,
+            period: self.rent.last(now),
+            pseudonym,
+        }
     }
 
     /// Takes the request that `order` has carried. A user may have replaced it meanwhile.

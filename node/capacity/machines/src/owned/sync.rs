@@ -9,6 +9,7 @@ use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use futures::FutureExt as _;
 use futures::future::join_all;
+use node_api::access::Owner;
 use node_api::machines::MachineState;
 use node_api::time::now;
 use node_mesh::CallError;
@@ -133,7 +134,8 @@ impl Machines {
         drop(turn);
 
         let asked_at = now();
-        let order = before.order(asked_at);
+        let pseudonym = self.pseudonym_of(Owner { user: &before.created_by, project: &before.project })?;
+        let order = before.order(pseudonym, asked_at);
         let response = if before.was_refused() || before.is_finished() {
             None
         } else if before.has_lost_provider {

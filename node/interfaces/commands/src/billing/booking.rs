@@ -36,6 +36,7 @@ const COLUMNS: &[Column] = &[
     wide("PROJECT", "project", Kind::Text),
     column("STATE", "state", Kind::Text),
     column("BUYER", "buyer", Kind::Text),
+    wide("GUEST", "guest", Kind::Text),
     column("REGION", "terms.region", Kind::Text),
     wide("POOL", "terms.pool", Kind::Text),
     column("SERVERS", "terms.servers", Kind::Text),
@@ -206,9 +207,15 @@ impl Wanted {
             ("region", self.provider.clone()),
         ];
         let offers = client.get_as::<BookingOffers>("/v1/booking-offers", query).await?;
-        if !offers.unreachable.is_empty() {
-            output.say(format!("no response from {}", offers.unreachable.join(", ")));
-        } else if offers.items.is_empty() {
+        for (region, why) in &offers.refusals {
+            output.say(format!("{region} refused: {why}"));
+        }
+
+        let mut silent = offers.unreachable.clone();
+        silent.retain(|region| !offers.refusals.contains_key(region));
+        if !silent.is_empty() {
+            output.say(format!("no response from {}", silent.join(", ")));
+        } else if offers.items.is_empty() && offers.refusals.is_empty() {
             output.say(
                 "no bookable server class is that large, or sold for that long (90 days by default), or its \
                 provider's terms allow less of it; see `causeway pool list`",

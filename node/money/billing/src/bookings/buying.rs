@@ -7,10 +7,12 @@ use super::{Bookings, Rows};
 use crate::inbox::now;
 use crate::rows::{quoted, unstored};
 use consensus_billing::{SignedBooking, SignedPurchase};
+use consensus_core::admission::Pseudonym;
 use consensus_core::negotiation::{BookedPeriod, Booking, BookingOrder};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use futures::StreamExt as _;
+use node_api::access::Owner;
 use node_api::problem::{ApiError, Code};
 use node_mesh::CallError;
 use node_storage::{Table, tables};
@@ -190,10 +192,19 @@ impl Bookings {
         Ok(Policy::of(self.records(), &self.accounts.members, project)?)
     }
 
+    /// The name by which providers know a user. Each call keeps it resolvable for another retention period.
+    pub(super) fn pseudonym_of(&self, owner: Owner<'_>) -> Result<Option<Pseudonym>, ApiError> {
+        Ok(self.negotiation.pseudonyms().of_user(owner).map_err(unstored)?.pseudonym)
+    }
+
     /// Sends a booking's pending request, or reads it, and stores the response.
     pub(super) async fn exchange(&self, id: TaskId) -> Result<Bought, ApiError> {
         let row = self.bought.lock().await.get(&id).cloned();
         let mut row = row.ok_or_else(|| ApiError::not_found("booking"))?;
+
+        // A booking may last longer than the time for which an idle user is remembered.
+        self.pseudonym_of(Owner { user: &row.user, project: &row.project })?;
+
         let request = row.pending.clone().unwrap_or(Request::Read(id));
         let record =
             Bought { pending: None, copy: None, delivery: None, problem: None, is_billed: false, ..row.clone() };
@@ -267,6 +278,7 @@ impl Bookings {
         self.policy(project)?.check_provider(row.provider)?;
 
         row.order.until = until;
+        row.order.pseudonym = self.pseudonym_of(Owner { user, project })?;
         row.order.price_hour_micro_max = price.or(sold.periods.last().map(|it| it.price_hour_micro)).unwrap_or(0);
         (row.pending, row.problem) = (Some(Request::Order(row.order.clone())), None);
         let mut reservation = self.reserve_order(&rows, &row, user, sold.until()).await?;

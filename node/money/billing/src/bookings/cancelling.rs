@@ -82,7 +82,11 @@ impl Bookings {
     ) -> Result<Cancellation, ApiError> {
         let earliest = signed_until(&self.accounts.store, sale).map_err(internal)?;
         let at = made_at.unwrap_or_else(now).max(earliest).min(now());
-        let whole_fee = if sale.is_cancelled { 0 } else { sale.cancellation_fee(at) };
+
+        // A provider must not earn a fee for a booking that its own ban has made useless.
+        let guest = sale.guest();
+        let is_banned = self.negotiate(move |machine, _| machine.ban_refusal(guest).is_some()).await?;
+        let whole_fee = if sale.is_cancelled || is_banned { 0 } else { sale.cancellation_fee(at) };
 
         // No fee is due for servers that the buyer lacks, or is about to.
         let servers = sale.servers.len().max(1);

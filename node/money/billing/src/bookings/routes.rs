@@ -4,7 +4,7 @@ use super::Bookings;
 use super::buying::{self, Bought, CALLS_MAX};
 use super::selling::OFFERS;
 use crate::inbox::now;
-use crate::rows::{detached, quoted};
+use crate::rows::{detached, quoted, unstored};
 use axum::extract::State;
 use consensus_billing::commitment::Commitment;
 use consensus_core::internal::CancellationTerms;
@@ -145,6 +145,7 @@ async fn offers(
         Some(region) => vec![bookings.member(region)?],
         None => bookings.accounts.members.load().iter().filter(|(_, it)| it.active).map(|(id, _)| *id).collect(),
     };
+    query.pseudonym = Some(bookings.negotiation.pseudonyms().name_of(creator.caller.user()).map_err(unstored)?);
     if let Ok(owner) = creator.owner(&state, Permission::View) {
         let policy = bookings.policy(owner.project)?;
         if asked.region.is_some() {
@@ -162,7 +163,13 @@ async fn offers(
         match response {
             Ok(offers) => found.extend(offers.into_iter().filter(|offer| offer.provider == member)),
             Err(CallError::Unsupported { .. }) => {}
-            Err(_) => result.unreachable.push(bookings.accounts.members.region(member)),
+            Err(error) => {
+                let region = bookings.accounts.members.region(member);
+                if let CallError::Refused { message, .. } = error {
+                    result.refusals.insert(region.clone(), message);
+                }
+                result.unreachable.push(region);
+            }
         }
     }
     // The provider's clock gives the start of an offer for now.
@@ -240,12 +247,11 @@ async fn create(
     let place = (new.pool, new.class, new.servers);
     let mut order = BookingOrder::new(TaskId(id), place, span, (new.price_hour_micro_max, new.currency));
     order.terms_max = Some(new.cancellation.map_or(CancellationTerms::MAX, CancellationTerms::from));
+    order.pseudonym = bookings.pseudonym_of(owner)?;
     let (row, user) = (Bought::new((owner.project, owner.user), &new.name, provider, order), owner.user.to_owned());
     let create = async move {
         let row = bookings.create(row, has_start).await?;
-        crate::labels::note_booking(bookings.records(), row.order.id, user, &row.name)
-            .await
-            .map_err(crate::rows::unstored)?;
+        crate::labels::note_booking(bookings.records(), row.order.id, user, &row.name).await.map_err(unstored)?;
         Ok(bookings.purchase_view(&row))
     };
     detached(create).await.map(Json)

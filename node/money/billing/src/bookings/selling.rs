@@ -6,6 +6,7 @@ use super::{Bookings, Rows};
 use crate::inbox::now;
 use crate::rows::{detached, unstored};
 use consensus_billing::{SignedBooking, SignedPurchase};
+use consensus_core::admission::Guest;
 use consensus_core::internal::Cancellation;
 use consensus_core::negotiation::{Booking, BookingOrder, BookingQuery};
 use consensus_core::time::Timestamp;
@@ -77,8 +78,12 @@ pub(super) fn current(rows: &Rows<Sold>) -> Vec<Booking> {
 impl Bookings {
     pub(super) fn serve(&self) {
         self.mesh.serve(OFFERS, self.clone(), |this, buyer, query: BookingQuery| async move {
-            let offers = this.negotiate(move |machine, now| machine.booking_offers(now, buyer, &query)).await;
-            offers.map(|offers| offers.into_iter().take(OFFERS_MAX).collect()).map_err(|error| error.detail)
+            let guest = Guest { origin: buyer, pseudonym: query.pseudonym };
+            let offers = this.negotiate(move |machine, now| match machine.ban_refusal(guest) {
+                Some(ban) => Err(ban.detail),
+                None => Ok(machine.booking_offers(now, buyer, &query).into_iter().take(OFFERS_MAX).collect()),
+            });
+            offers.await.unwrap_or_else(|error| Err(error.detail))
         });
         self.mesh.serve(CHANGE, self.clone(), |this, buyer, (request, purchase): (Request, SignedPurchase)| {
             this.handle_change((buyer, purchase), request, None)

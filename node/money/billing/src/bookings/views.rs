@@ -52,6 +52,7 @@ impl Bookings {
     pub(super) fn sale_view(&self, booking: &Booking) -> BookingView {
         let mut view = BookingView::default();
         (view.id, view.buyer) = (booking.id.to_string(), self.accounts.members.region(booking.buyer));
+        view.guest = (booking.buyer != self.accounts.me).then(|| booking.guest().name(&view.buyer));
         (view.state, view.terms) = (state_of(booking), self.terms(booking));
         view.cancellation_fee_micro = (!booking.is_over(now())).then(|| booking.cancellation_fee(now()));
         view.cancelled = booking.cancellation.map(cancellation_view);

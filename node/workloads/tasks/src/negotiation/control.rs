@@ -3,6 +3,7 @@
 use super::batches::BatchSize;
 use super::views::{PoolSnapshot, ProviderRun, QueueState};
 use crate::admission::Slot;
+use consensus_core::admission::Guest;
 use consensus_core::custody::Durability;
 use consensus_core::extension::Extended;
 use consensus_core::negotiation::{
@@ -20,7 +21,7 @@ type Update = Box<dyn FnOnce(&mut Negotiator, Now) + Send>;
 /// A request to the driver.
 pub(super) enum Control {
     Submit(Box<SubmitRequest>, BatchSize),
-    Plan(String, Box<PlanRequest>, oneshot::Sender<Extended<PlanResult>>),
+    Plan(String, Option<Guest>, Box<PlanRequest>, oneshot::Sender<Extended<PlanResult>>),
     Cancel(TaskId, String, oneshot::Sender<()>),
     Feed(Box<Input>),
     Switch(Switch, oneshot::Sender<()>),

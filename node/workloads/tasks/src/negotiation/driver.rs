@@ -32,7 +32,7 @@ use arc_swap::ArcSwap;
 use consensus_core::capability::Capabilities;
 use consensus_core::custody;
 use consensus_core::custody::Durability;
-use consensus_core::extension::{Extended, Extensions};
+use consensus_core::extension::{Extended, Extensions, tags};
 use consensus_core::negotiation::recovery::submission_proof;
 use consensus_core::negotiation::{
     Attempt, Digest, Input, Message, Negotiator, PersistId, PlanResult, Record, RowExtensions,
@@ -316,10 +316,13 @@ impl Driver {
         match control {
             Control::Submit(request, BatchSize::ONE) => self.submit(*request),
             Control::Submit(request, size) => self.batch.push(Instant::now(), *request, size),
-            Control::Plan(project, request, answer) => {
+            Control::Plan(project, guest, request, answer) => {
                 self.plans.retain(|_, waiting| !waiting.is_closed());
                 self.plans.insert(request.plan, answer);
-                self.input(Input::ProjectPlan(project, request));
+
+                let extensions = guest.map(|guest| Extensions::of(tags::GUEST, &guest)).unwrap_or_default();
+                let plan = Input::ProjectPlan(project, request);
+                self.update(|machine, now| machine.handle_extended(now, plan, extensions));
             }
             Control::Cancel(task, principal, answer) => {
                 self.input(Input::Cancel { task, principal });

@@ -7,7 +7,9 @@ use super::read_model::TaskReadModel;
 use super::scorer::Scorer;
 use super::views::{NegotiationGauges, PoolSnapshot, PoolState, ProviderRun, QueueState};
 use crate::admission::{Admission, Slot};
+use crate::pseudonyms::Pseudonyms;
 use arc_swap::ArcSwap;
+use consensus_core::admission::Guest;
 use consensus_core::custody::Durability;
 use consensus_core::extension::{Extended, Extensions};
 use consensus_core::internal::Shared;
@@ -36,6 +38,7 @@ pub struct NegotiationHandle {
     pub(super) work: Shared<mpsc::Sender<Control>>,
     pub(super) read_model: Shared<Arc<TaskReadModel>>,
     pub(super) admission: Shared<Admission>,
+    pub(super) pseudonyms: Shared<Pseudonyms>,
     pub(super) scorer: Option<Shared<Scorer>>,
     pub(super) refusal: Arc<OnceLock<&'static str>>,
     pub(super) funds: Arc<ArcSwap<BTreeMap<String, BTreeMap<String, u64>>>>,
@@ -66,6 +69,12 @@ impl NegotiationHandle {
 
     pub(crate) fn admission(&self) -> &Admission {
         &self.admission
+    }
+
+    /// The names by which providers know this region's users.
+    #[doc(hidden)]
+    pub fn pseudonyms(&self) -> &Pseudonyms {
+        &self.pseudonyms
     }
 
     /// The latest snapshot of the gauges for metrics.
@@ -118,20 +127,21 @@ impl NegotiationHandle {
 
     /// Collects offers and refusals for a task without submitting it.
     pub async fn plan(&self, request: PlanRequest) -> Result<PlanResult, HandleError> {
-        Ok(self.plan_in(DEFAULT_PROJECT, request).await?.value)
+        Ok(self.plan_in(DEFAULT_PROJECT, None, request).await?.value)
     }
 
-    /// Like [`Self::plan`], among the pools that the budgets of `project` allow.
+    /// Like [`Self::plan`], among the pools that the budgets of `project` allow, and that have not banned `guest`.
     pub(crate) async fn plan_in(
         &self,
         project: &str,
+        guest: Option<Guest>,
         mut request: PlanRequest,
     ) -> Result<Extended<PlanResult>, HandleError> {
         if let Some(scorer) = &self.scorer {
             request.scores = scorer.ask(&request.need, &request.wishes, self.pools()).await;
         }
         let (answer, waiting) = oneshot::channel();
-        self.send(&self.work, Control::Plan(project.to_owned(), Box::new(request), answer)).await?;
+        self.send(&self.work, Control::Plan(project.to_owned(), guest, Box::new(request), answer)).await?;
         waiting.await.map_err(|_| HandleError::Stopped)
     }
 

@@ -2,6 +2,7 @@
 
 use super::control::Control;
 use super::{NegotiationHandle, TaskReadModel};
+use crate::pseudonyms::Pseudonyms;
 use consensus_core::internal::Shared;
 use consensus_core::negotiation::Negotiator;
 use consensus_core::time::{Monotonic, Now};
@@ -19,6 +20,7 @@ pub fn without_driver(
         gauges: Shared::default(),
         work: Shared::new(control.clone()),
         control: Shared::new(control),
+        pseudonyms: Shared::new(Pseudonyms::new(machine.me(), read_model.records().records().clone())),
         read_model: Shared::new(Arc::new(read_model)),
         admission: Shared::default(),
         scorer: None,

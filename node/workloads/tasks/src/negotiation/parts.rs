@@ -14,6 +14,7 @@ use super::results::ResultFetcher;
 use super::traces::Traces;
 use super::undecided::Undecided;
 use super::views::NegotiationGauges;
+use crate::pseudonyms::Pseudonyms;
 use crate::records::{TaskRecords, TaskRecordsError};
 use arc_swap::ArcSwap;
 use consensus_core::envelope::Federation;
@@ -131,6 +132,7 @@ pub fn start_prepared(
         work: Shared::new(work),
         read_model: Shared::new(Arc::clone(&read_model)),
         admission: Shared::default(),
+        pseudonyms: Shared::new(Pseudonyms::new(parts.me, parts.records.records().clone())),
         scorer: None,
         refusal: Arc::default(),
         funds: Arc::default(),

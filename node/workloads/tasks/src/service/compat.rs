@@ -40,6 +40,6 @@ impl TaskService {
 
     /// Collects offers and refusals from all regions. Capacity for the best offer is held for a limited time.
     pub async fn plan(&self, spec: TaskSpec) -> Result<PlanView, TaskError> {
-        Ok(self.plan_in(DEFAULT_PROJECT, spec.into(), &[]).await?.plan)
+        Ok(self.plan_in(node_api::access::Owner { user: "", project: DEFAULT_PROJECT }, spec.into(), &[]).await?.plan)
     }
 }

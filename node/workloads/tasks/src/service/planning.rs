@@ -13,40 +13,43 @@ use cpi::ids::{ContentDigest, PlanId, TaskId};
 use cpi::reason::ReasonCode;
 use cpi::task::TaskDocument;
 use cpi::task::job::{CapacityKind, StartTime};
+use node_api::access::Owner;
 use node_api::spot::{StartView, StartsView};
 use node_api::tasks::PlanView;
 use node_api::tasks::purchase::{PricedPlanView, PurchasePrice, PurchaseView};
 use std::collections::BTreeMap;
 
 impl TaskService {
-    /// Makes a plan that only `project` can submit, and holds its best offer. `hidden` are the inputs that the caller may not
+    /// Makes a plan that only its project can submit, and holds its best offer. `hidden` are the inputs that the caller may not
     /// read; the plan reveals neither their sizes nor which regions have them. If the project's quota has no room for
     /// the task, the plan is not feasible and holds nothing.
     pub(crate) async fn plan_in(
         &self,
-        project: &str,
+        owner: Owner<'_>,
         spec: TaskDocument,
         hidden: &[ContentDigest],
     ) -> Result<PricedPlanView, TaskError> {
-        self.make_plan(project, spec, hidden, true).await
+        self.make_plan(owner, spec, hidden, true).await
     }
 
     /// A plan that will not be submitted. It holds nothing, so the task that follows it need not wait for its capacity.
     #[doc(hidden)]
-    pub async fn plan_without_hold(&self, project: &str, spec: TaskDocument) -> Result<PlanView, TaskError> {
-        Ok(self.make_plan(project, spec, &[], false).await?.plan)
+    pub async fn plan_without_hold(&self, owner: Owner<'_>, spec: TaskDocument) -> Result<PlanView, TaskError> {
+        Ok(self.make_plan(owner, spec, &[], false).await?.plan)
     }
 
     async fn make_plan(
         &self,
-        project: &str,
+        owner: Owner<'_>,
         mut spec: TaskDocument,
         hidden: &[ContentDigest],
         may_hold: bool,
     ) -> Result<PricedPlanView, TaskError> {
+        let project = owner.project;
         self.pin_datasets(project, &mut spec).await?;
         self.plan_environment(project, &mut spec, hidden).await?;
-        let admitted = self.admit(Candidate::of_project(project, &spec, Purpose::Preview { hidden })).await?;
+
+        let admitted = self.admit(Candidate::of_user(owner, &spec, Purpose::Preview { hidden })).await?;
 
         let name = project.to_owned();
         let document = admitted.document.clone();
@@ -177,12 +180,12 @@ impl TaskService {
         let with_paths = |request: &PlanRequest| {
             expanded(spec, TaskId(request.plan.0)).map(|document| PlanRequest { document, ..request.clone() })
         };
-        let mut result = negotiation.plan_in(project, with_paths(&request)?).await?;
+        let mut result = negotiation.plan_in(project, admitted.record.guest, with_paths(&request)?).await?;
         while let Some(need) =
             result.value.smaller_need_extended(&result.extensions, &ceiling, &request.need, &request.wishes)
         {
             (request.plan, request.need) = (PlanId(new_id(self.parts.mesh.me())), need);
-            result = negotiation.plan_in(project, with_paths(&request)?).await?;
+            result = negotiation.plan_in(project, admitted.record.guest, with_paths(&request)?).await?;
         }
         let result = result.value;
         let Some(choice) = &result.choice else {

@@ -7,6 +7,7 @@ use consensus_core::negotiation::{Attempt, ChipNeed, Need, SpotHistory, TaskPric
 use cpi::ids::TaskId;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
+use node_api::access::Owner;
 use node_api::tasks::purchase::{PurchasePrice, PurchaseView};
 use tokio::sync::broadcast::error::RecvError;
 
@@ -50,9 +51,10 @@ impl TaskService {
             return self.recorded_purchase(&spec, &task);
         }
 
-        let project = self.get(id)?.project;
+        let task = self.get(id)?;
+        let owner = Owner { user: Owner::parse(&task.principal).user, project: &task.project };
         let purpose = if quote { Purpose::Preview { hidden: &[] } } else { Purpose::Estimate { hidden: &[] } };
-        let admitted = self.admit(Candidate::of_project(&project, &spec, purpose)).await?;
+        let admitted = self.admit(Candidate::of_user(owner, &spec, purpose)).await?;
         if !quote {
             return Ok(unplaced(&spec, &admitted.need, 0));
         }

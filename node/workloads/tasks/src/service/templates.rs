@@ -8,6 +8,7 @@ use consensus_core::extension::tags;
 use consensus_core::negotiation::{TaskRecord, read_document};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
+use node_api::access::Owner;
 use node_api::tasks::ReasonView;
 use node_artifacts::ArtifactStore;
 use node_telemetry::internal::spawn_blocking;
@@ -53,10 +54,10 @@ impl TaskService {
 
     /// Why a task of a checked template could not start now, if it could not. No capacity is held.
     #[doc(hidden)]
-    pub async fn obstacle_to(&self, project: &str, spec: &TaskDocument) -> Result<Option<String>, TaskError> {
+    pub async fn obstacle_to(&self, owner: Owner<'_>, spec: &TaskDocument) -> Result<Option<String>, TaskError> {
         let cause = |reason: ReasonView| if reason.detail.is_empty() { reason.sentence } else { reason.detail };
-        let admitted = self.admit(Candidate::of_project(project, spec, Purpose::Preview { hidden: &[] })).await?;
-        let name = project.to_owned();
+        let admitted = self.admit(Candidate::of_user(owner, spec, Purpose::Preview { hidden: &[] })).await?;
+        let name = owner.project.to_owned();
         let need = admitted.least_need.clone();
         if let Some(quota) = self.parts.negotiation.inspect(move |machine| machine.quota_obstacle(&name, &need)).await?
         {

@@ -33,6 +33,7 @@ pub(super) use tenants::Span;
 
 use super::Provider;
 use super::fitting::FitRequest;
+use crate::admission::Guest;
 use crate::negotiation::amount::total_of;
 use crate::negotiation::booking::Booking;
 use crate::negotiation::capacity::{CapacityTable, Seat, Slot};
@@ -79,6 +80,7 @@ impl Way {
 #[derive(Debug)]
 struct Listed {
     claim: Claim,
+    guest: Guest,
     ways: Vec<Way>,
     /// When it was first and last asked for, and when it is dropped.
     since: Monotonic,
@@ -205,6 +207,7 @@ impl Provider {
     pub(super) fn list(
         &mut self,
         wanted: FitRequest<'_>,
+        guest: Guest,
         targets: &[Target],
         terms: Option<&QueueTerms>,
         rng: &mut ChaCha8Rng,
@@ -223,7 +226,8 @@ impl Provider {
             Some(listed) => {
                 let is_same = listed.is_callable && listed.ways == ways && listed.reserves == reserves;
                 let (since, is_callable) = (listed.since, terms.is_some());
-                *listed = Listed { claim, ways, since, asked: now, until, is_callable, reserves, missed_calls: 0 };
+                *listed =
+                    Listed { claim, guest, ways, since, asked: now, until, is_callable, reserves, missed_calls: 0 };
                 if is_same && now.since_ms(calendar.next_review) < REVIEW_EVERY_MS {
                     return;
                 }
@@ -236,7 +240,8 @@ impl Provider {
                     return;
                 }
                 let (is_callable, missed_calls) = (terms.is_some(), 0);
-                let listed = Listed { claim, ways, since: now, asked: now, until, is_callable, reserves, missed_calls };
+                let listed =
+                    Listed { claim, guest, ways, since: now, asked: now, until, is_callable, reserves, missed_calls };
                 calendar.listed.insert(task, listed);
                 calendar.loads.insert((from, claim.project), claim.load);
             }
@@ -257,6 +262,17 @@ impl Provider {
             self.calendar.reservations.retain(|reservation| reservation.holder.task != task);
             self.calendar.reviewed_changes = None;
             self.end_call(task);
+        }
+    }
+
+    /// Removes the tasks of banned guests, and releases the servers that are kept for them.
+    pub(super) fn unlist_banned(&mut self) {
+        let banned = self.calendar.listed.values().filter(|listed| self.bans.contains_key(&listed.guest));
+        let banned: Vec<_> = banned.map(|listed| (listed.claim.origin, listed.claim.task)).collect();
+
+        for (origin, task) in banned {
+            self.unlist(origin, task);
+            self.end_keeping(task);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::Place;
 use super::dependants::Suitability;
+use crate::admission::Guest;
 use crate::negotiation::amount::{elapsed_in_words, price_in_words, total_of};
 use crate::negotiation::booking::{BookedPeriod, Booking, BookingOrder, BookingQuery};
 use crate::negotiation::cost::amount_in_words;
@@ -151,6 +152,7 @@ impl Provider {
             is_cancelled: false,
             terms: Some(self.cancellation_terms(place, buyer)),
             cancellation: None,
+            pseudonym: None,
         }
     }
 
@@ -219,6 +221,8 @@ impl Provider {
             }
             _ => {}
         }
+        self.check_guest(Guest { origin: buyer, pseudonym: order.pseudonym }).map_err(|refusal| refusal.reason)?;
+
         let (pool, class) = known.as_ref().map_or((&order.pool, &order.class), |known| (&known.pool, &known.class));
         let Some(place) = self.place_of(pool, class) else {
             return refuse(ReasonCode::ChipUnavailable, "the region has no such pool and server class".to_owned());
@@ -269,6 +273,7 @@ impl Provider {
             Some(known) => Booking { periods: [&known.periods[..], &[period]].concat(), ..known },
             None => Booking {
                 terms: order.terms_max.and(Some(terms)),
+                pseudonym: order.pseudonym,
                 ..self.booking(order.id, buyer, place, servers, period)
             },
         };

@@ -8,7 +8,7 @@
 //! it reads, and its project's policy, narrow that need. The negotiator then chooses the default amounts, and lists the
 //! prices from which `quoting` makes the quote.
 //!
-//! Admission stores nothing and reserves nothing. Datasets and the environment must be resolved before it.
+//! Admission reserves nothing, and stores only the user's pseudonym. Datasets and the environment must be resolved before it.
 
 mod quoting;
 mod reading;
@@ -16,7 +16,7 @@ mod reading;
 use super::restrictions::Confinement;
 use super::{TaskError, TaskService, document_of};
 use bytes::Bytes;
-use consensus_core::admission::{Admission, Quote, TaskKind, TaskNeeds, TaskOwner};
+use consensus_core::admission::{Admission, Guest, Quote, TaskKind, TaskNeeds, TaskOwner};
 use consensus_core::negotiation::{ListPrice, Need, Preferences};
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
@@ -52,9 +52,14 @@ pub(crate) struct Candidate<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    /// An ordinary task of `project` whose user does not matter, because it will not be stored.
+    /// An ordinary task of `owner`.
+    pub fn of_user(owner: Owner<'a>, spec: &'a TaskDocument, purpose: Purpose<'a>) -> Self {
+        Self { owner, kind: TaskKind::Batch, spec, purpose }
+    }
+
+    /// An ordinary task of `project` whose user does not matter, because it is neither stored nor offered to providers.
     pub fn of_project(project: &'a str, spec: &'a TaskDocument, purpose: Purpose<'a>) -> Self {
-        Self { owner: Owner { user: "", project }, kind: TaskKind::Batch, spec, purpose }
+        Self::of_user(Owner { user: "", project }, spec, purpose)
     }
 }
 
@@ -79,6 +84,9 @@ pub(crate) struct AdmittedTask {
 pub(crate) fn expanded(spec: &TaskDocument, task: TaskId) -> Result<Bytes, TaskError> {
     let mut expanded = spec.clone();
     expanded.expand_paths(&PathVariables::of(spec).with_task(task));
+
+    // Providers know no sweeps, so a plan asks them about one element.
+    expanded.select_sweep_element(0);
     document_of(&expanded)
 }
 
@@ -104,11 +112,23 @@ impl TaskService {
         let record = Admission {
             kind: kind.clone(),
             owner: TaskOwner { project: owner.project.to_owned(), user: owner.user.to_owned() },
+            guest: self.guest_of(&candidate)?,
             needs: TaskNeeds::of(spec),
             restrictions: confinement.restrictions.clone(),
             quote: quoting::quote_of(&candidate, &prices),
         };
         Ok(AdmittedTask { record, document, need, least_need, wishes, prices, inherited, confinement })
+    }
+
+    /// The name by which providers will know a candidate's user, if it has one.
+    fn guest_of(&self, candidate: &Candidate<'_>) -> Result<Option<Guest>, TaskError> {
+        let pseudonyms = self.parts.negotiation.pseudonyms();
+        let guest = match candidate.kind {
+            _ if candidate.owner.user.is_empty() => return Ok(None),
+            TaskKind::Probe => pseudonyms.of_probe(),
+            _ => pseudonyms.of_user(candidate.owner),
+        };
+        guest.map(Some).map_err(|error| TaskError::Records(error.into()))
     }
 
     /// Narrows `need` and `wishes` to where the task may run, and returns what it inherits.
