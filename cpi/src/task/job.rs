@@ -10,6 +10,7 @@ mod json;
 mod models;
 mod notify;
 mod omitted;
+mod sweep;
 mod variables;
 mod volumes;
 
@@ -24,6 +25,8 @@ pub(super) use json::{InputKind, is_upload};
 pub use models::{Hub, ModelInput, ModelSource};
 pub use notify::{Notification, NotifyEvent};
 pub use omitted::Amount;
+#[doc(hidden)]
+pub use sweep::{Sweep, SweepError};
 pub use variables::{ARRAY_ID_VARIABLE, ARRAY_INDEX_VARIABLE, PathVariables};
 pub use volumes::{LastingVolume, VolumeSite};
 
@@ -120,6 +123,11 @@ pub struct JobOptions {
     /// Runs the task once for each index.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub array: Option<TaskArray>,
+    /// Runs the task once for each combination of values, as in `lr=0.1,0.01` and `seed=1..5`. An element has its value
+    /// in place of `{lr}`, and as a variable.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sweep: Vec<String>,
     /// Tasks that must succeed first, by id, short id or name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,

@@ -102,6 +102,7 @@ pub(super) const TASK: &[Field] = &[
     optional("checkpoint", Shape::Checkpoint, "{ path: checkpoints, every: 30m }"),
     optional("shared_folder", Shape::Folder, "checkpoints"),
     optional("array", Shape::Array, "{ indices: 0-999, concurrency: 10 }"),
+    optional("sweep", TEXTS, r#"["lr=0.1,0.01", "seed=1..5"]"#),
     optional("after", TEXTS, "[prepare]"),
     optional("after_any", TEXTS, "[sweep]"),
     optional("max_failures", U32, "5"),

@@ -1,6 +1,6 @@
 //! The canonical JSON form of a [`TaskDocument`]: one flat object, with all kinds of inputs and outputs in their lists.
 
-use super::{DATASET_SCHEME, DatasetOutput, Hub, JobOptions, TaskDocument, TaskInput, is_url};
+use super::{DATASET_SCHEME, DatasetOutput, Hub, JobOptions, Sweep, TaskDocument, TaskInput, is_url};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::{Map, Value, from_value, json, to_value};
 
@@ -20,6 +20,7 @@ const OPTION_FIELDS: &[&str] = &[
     "start",
     "price_per_tonne",
     "array",
+    "sweep",
     "after",
     "after_any",
     "max_failures",
@@ -136,6 +137,7 @@ fn split(mut fields: Map<String, Value>) -> serde_json::Result<TaskDocument> {
     });
     let options = OPTION_FIELDS.iter().filter_map(|name| fields.remove_entry(*name)).collect();
     let mut job: JobOptions = from_value(Value::Object(options))?;
+    job.array = job.array.take().or_else(|| Sweep::of(&job.sweep).map(|sweep| sweep.array()));
     job.own_shards = own_shards.map_or(Ok(false), from_value)?;
     job.checkpoint_paths = checkpoint_paths.map_or(Ok(Vec::new()), from_value)?;
     if let Some(Value::Array(inputs)) = fields.get_mut("inputs") {

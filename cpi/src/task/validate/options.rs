@@ -2,7 +2,7 @@
 
 use super::{Check, VARIABLE_NAME, is_variable_name};
 use crate::task::TaskSpec;
-use crate::task::job::JobOptions;
+use crate::task::job::{JobOptions, Sweep};
 use std::collections::BTreeSet;
 
 /// Maximum `grace_period`: one hour.
@@ -58,6 +58,7 @@ impl Check<'_> {
             }
             self.unless(array.concurrency != Some(0), "array.concurrency", "at least 1");
         }
+        self.sweep(task, job);
         self.unless(job.max_failures != Some(0), "max_failures", "at least 1, which stops at the first failure");
         let message = "this is for arrays; `retry.max_attempts` limits the runs of one task";
         self.unless(job.max_failures.is_none() || job.array.is_some(), "max_failures", message);
@@ -77,6 +78,25 @@ impl Check<'_> {
             for (index, earlier) in tasks.iter().enumerate() {
                 self.task_reference(&format!("{field}[{index}]"), earlier);
             }
+        }
+    }
+
+    fn sweep(&mut self, task: &TaskSpec, job: &JobOptions) {
+        let sweep = match Sweep::parse(&job.sweep) {
+            Ok(_) if job.sweep.is_empty() => return,
+            Ok(sweep) => sweep,
+            Err(error) => return self.wrong("sweep", error.to_string()),
+        };
+
+        let is_taken = |name: &&str| task.env.contains_key(*name) || job.secrets.iter().any(|secret| secret == name);
+        if let Some(name) = sweep.names().find(is_taken) {
+            self.wrong("sweep", format!("`env` or `secrets` sets {name} too; remove one of them"));
+        }
+
+        let count = sweep.combinations();
+        let last = job.array.as_ref().and_then(|array| array.indices().ok()?.pop());
+        if last.is_some_and(|index| index as usize >= count) {
+            self.wrong("array.indices", format!("0 to {}, because the sweep has {count} combinations", count - 1));
         }
     }
 

@@ -16,6 +16,7 @@ pub const BATCH_FIELDS: &[&str] = &[
     "outputs",
     "checkpoint",
     "shared_folder",
+    "sweep",
     "array",
     "after",
     "after_any",

@@ -59,10 +59,17 @@ pub(super) fn render(columns: &[Column], items: &[Value], output: &Output, width
         constraints.push((!wraps).then_some(ColumnConstraint::ContentWidth));
         is_empty.push(cells().all(|cell| cell.is_empty()));
     }
+
+    // What all rows have in common does not tell them apart.
+    let is_uniform = |column: &Column| items.windows(2).all(|pair| text(&pair[0], column) == text(&pair[1], column));
+    let tells_apart: Vec<bool> = columns.iter().map(|column| !is_uniform(column)).collect();
+
     let mut order: Vec<usize> = (1..columns.len()).rev().collect();
     order.sort_by_key(|&at| {
         let secondary = SECONDARY.iter().position(|title| *title == columns[at].title);
-        (!is_empty[at], secondary.unwrap_or(usize::MAX), ESSENTIAL.contains(&columns[at].title))
+        let is_essential = ESSENTIAL.contains(&columns[at].title);
+        let is_kept_long = tells_apart[at] || ["STATE", "REASON"].contains(&columns[at].title) && items.len() > 1;
+        (!is_empty[at], secondary.unwrap_or(usize::MAX), is_kept_long, is_essential)
     });
     // The last column's padding is trimmed.
     let width = width.saturating_add(PADDING as u16);

@@ -11,7 +11,7 @@ use consensus_core::schedule::{Element, Schedule, Snapshot};
 use consensus_core::time::Timestamp;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::{JobOptions, PathVariables, TaskArray, TaskInput};
+use cpi::task::job::{JobOptions, PathVariables, Sweep, TaskArray, TaskInput};
 use serde::{Deserialize, Serialize};
 
 /// The concurrency limit of an array that states none.
@@ -49,6 +49,8 @@ pub(crate) struct DeferredTask {
     pub schedule: Schedule,
     /// The document's `array`.
     pub array: Option<TaskArray>,
+    /// The document's `sweep`.
+    pub sweep: Option<Sweep>,
     /// The index of each element, ascending. Empty for a single task.
     pub indices: Indices,
     /// The dependencies that need not succeed.
@@ -93,6 +95,7 @@ impl DeferredTask {
             after_any: any_end.filter_map(|id| id.parse().ok()).collect(),
             sources: job.task_inputs.iter().filter_map(source).collect(),
             build: crate::service::environments::awaited_build(&job),
+            sweep: Sweep::of(&job.sweep),
             array: job.array,
             space_wait: None,
             row,

@@ -8,6 +8,7 @@ use consensus_core::negotiation::TaskState;
 use cpi::ids::{MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
+use cpi::task::job::Sweep;
 use node_api::problem::{ApiError, Code};
 use node_api::tasks::checkpoint::{CheckpointTierView, TaskCheckpointList};
 use node_api::time::{now_ms, rfc3339};
@@ -97,6 +98,12 @@ impl TaskService {
         }
         if source.job.array.is_none() {
             self.resume_source(task, selector).await?.ok_or_else(missing)?.add_to(spec);
+        } else if Sweep::of(&spec.job.sweep) != Sweep::of(&source.job.sweep) && spec.job.array.is_some() {
+            let why = format!(
+                "the sweep differs from that of task {task}, so an element would get the checkpoint of other values: \
+                 keep the sweep, or name one element, as in {task}.0"
+            );
+            return Err(ApiError::parameter("resume", why));
         } else if spec.job.array.is_some() && selector.is_none() {
             ResumeSource { task, digest: None, is_selected: false }.add_to(spec);
         } else {

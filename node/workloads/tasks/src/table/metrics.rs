@@ -112,7 +112,8 @@ fn flatten(prefix: &str, value: &Value, metrics: &mut Metrics) {
             continue;
         }
 
-        match value.as_f64() {
+        let quoted = || value.as_str()?.trim().parse().ok().filter(|number: &f64| number.is_finite());
+        match value.as_f64().or_else(quoted) {
             Some(number) => drop(metrics.insert(name, number)),
             None => flatten(&format!("{name}."), value, metrics),
         }
@@ -128,6 +129,8 @@ mod tests {
         let json = r#"{"loss": NaN, "say \"NaN\"": 1, "eval": {"acc": 0.5, "max": -Infinity}, "tag": "a", "log": [1]}"#;
         let expected = [("eval.acc".to_owned(), 0.5), ("say \"NaN\"".to_owned(), 1.0)];
         assert_eq!(parse(json.as_bytes()), Metrics::from(expected));
+
+        assert_eq!(parse(br#"{"loss": "0.25", "best": "inf"}"#), Metrics::from([("loss".to_owned(), 0.25)]));
 
         for other in ["", "[1]", "0.5", "{\"loss\": "] {
             assert!(parse(other.as_bytes()).is_empty(), "{other}");

@@ -2,7 +2,7 @@
 
 use super::TaskGroup;
 use crate::checkpoints::ResumeSource;
-use cpi::task::job::JobFeatures;
+use cpi::task::job::{JobFeatures, PathVariables};
 use cpi::task::{TaskDocument, script_of};
 use std::collections::BTreeMap;
 
@@ -22,12 +22,42 @@ pub(super) fn of_document(document: &TaskDocument, group: Option<&TaskGroup>) ->
     }
 
     let document = ResumeSource::removed_from(document);
-    let mut words = words_of(&document.command);
+    let words = expanded_words(&document);
+    let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
     words.extend(document.job.args.iter().flatten().map(String::as_str));
 
     let variables = document.env.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let variables = variables.filter(|(name, _)| !is_set_by_causeway(name, group));
-    collect(options(&words).into_iter().chain(variables))
+
+    // A sweep itself has all values of a parameter, and placeholders for them in its command.
+    let swept: Vec<(&str, &str)> = document.job.sweep.iter().filter_map(|entry| entry.split_once('=')).collect();
+    let is_placeholder = |value: &str| swept.iter().any(|(name, _)| value.contains(&format!("{{{}}}", name.trim())));
+    let is_script = script_in(&document.command).is_some();
+    let is_known = |value: &str| !(is_placeholder(value) || (is_script && is_computed(value)));
+
+    let options = options(&words).into_iter().filter(|(_, value)| is_known(value));
+    let variables = variables.filter(|(_, value)| !is_placeholder(value));
+    collect(options.chain(variables).chain(swept.iter().copied()))
+}
+
+/// The words of the command. In a script, the task's own variables have their values.
+fn expanded_words(document: &TaskDocument) -> Vec<String> {
+    let variables = PathVariables::of(document);
+    let is_script = script_in(&document.command).is_some();
+
+    // A value that is left out under its own name must not appear under an option's.
+    let is_private = |word: &str| document.env.keys().any(|name| is_credential(name) && word.contains(name.as_str()));
+    let expand = |word: &str| if is_script && !is_private(word) { variables.expand(word) } else { word.to_owned() };
+    words_of(&document.command).into_iter().map(expand).collect()
+}
+
+/// Whether only the shell knows the value of a word of a script.
+fn is_computed(value: &str) -> bool {
+    value.contains(['$', '`', '(', ')'])
+}
+
+fn is_credential(name: &str) -> bool {
+    name.to_lowercase().split(['-', '_', '.', '/']).any(|word| CREDENTIALS.contains(&word))
 }
 
 fn is_set_by_causeway(variable: &str, group: Option<&TaskGroup>) -> bool {
@@ -35,14 +65,17 @@ fn is_set_by_causeway(variable: &str, group: Option<&TaskGroup>) -> bool {
     variable.starts_with("CAUSEWAY_") || (is_replica && (variable == "PORT" || variable.starts_with("SERVICE_")))
 }
 
-/// The words of a command, or those of the script that it passes to a shell.
-fn words_of(command: &[String]) -> Vec<&str> {
-    let script = script_of(command).or(match command {
+/// The script that a command passes to a shell.
+fn script_in(command: &[String]) -> Option<&str> {
+    script_of(command).or(match command {
         [shell, option, script, ..] if shell.ends_with("sh") && option.ends_with('c') => Some(script.as_str()),
         _ => None,
-    });
+    })
+}
 
-    match script {
+/// The words of a command, or those of its script.
+fn words_of(command: &[String]) -> Vec<&str> {
+    match script_in(command) {
         Some(script) => {
             let own = script.lines().take_while(|line| !line.starts_with(IMPORT_WRAPPER));
             let lines = own.filter(|line| !line.trim_start().starts_with('#'));
@@ -77,7 +110,7 @@ fn collect<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Parameters {
         let is_name = name.starts_with(char::is_alphabetic)
             && name.len() <= TEXT_CHARS_MAX
             && name.chars().all(|letter| letter.is_alphanumeric() || "-_./".contains(letter));
-        is_name && !name.to_lowercase().split(['-', '_', '.', '/']).any(|word| CREDENTIALS.contains(&word))
+        is_name && !is_credential(name)
     };
 
     let shown = pairs.filter(|(name, _)| is_shown(name)).take(PARAMETERS_MAX);
@@ -92,6 +125,17 @@ mod tests {
         let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
         let found = collect(options(&words_of(&command)).into_iter());
         found.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn a_table_has_real_values_and_no_unexpanded_text() {
+        let script = "lrs=(0.1 0.01); train --seed $CAUSEWAY_ARRAY_INDEX --lr ${lrs[0]} --auth $HF_TOKEN --n {n}";
+        let env = serde_json::json!({ "CAUSEWAY_ARRAY_INDEX": "7", "HF_TOKEN": "private" });
+        let task = serde_json::json!({ "name": "t", "command": ["sh", "-c", script], "env": env, "sweep": ["n=1,2"] });
+
+        let found = of_document(&serde_json::from_value(task).unwrap(), None);
+        let found: Vec<String> = found.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        assert_eq!(found, ["n=1,2", "seed=7"]);
     }
 
     #[test]

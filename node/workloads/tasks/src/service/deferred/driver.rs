@@ -245,6 +245,9 @@ impl TaskService {
             self.take_element_inputs(&mut spec, index).await?;
         }
         spec.expand_paths(&variables);
+        if let Some((_, index)) = place {
+            spec.select_sweep_element(index);
+        }
         (spec.job.array, spec.job.max_failures) = (None, None);
         (spec.job.after, spec.job.after_any) = (Vec::new(), Vec::new());
         Ok(spec)

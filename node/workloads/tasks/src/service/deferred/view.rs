@@ -159,8 +159,9 @@ impl TaskService {
         }
     }
 
-    /// The outputs of an array's elements, in a folder for each index. With `wait`, as in [`Self::await_results`].
+    /// The outputs of an array's elements, in a folder for each of them. With `wait`, as in [`Self::await_results`].
     pub(crate) async fn array_artifacts(&self, id: TaskId, wait: bool) -> Result<Vec<ArtifactView>, TaskError> {
+        let sweep = self.deferred().read(id, |task| task.sweep.clone()).flatten();
         let mut all = Vec::new();
         for (index, element) in self.deferred().read(id, DeferredTask::created).unwrap_or_default() {
             tokio::task::coop::consume_budget().await;
@@ -171,7 +172,8 @@ impl TaskService {
             if wait {
                 self.await_results(element).await?;
             }
-            let below = |path: &str| join(&index.to_string(), path);
+            let folder = sweep.as_ref().map_or_else(|| index.to_string(), |sweep| sweep.folder(index));
+            let below = |path: &str| join(&folder, path);
             all.extend(self.view(&task).artifacts.into_iter().map(|file| ArtifactView {
                 path: below(&file.path),
                 archive_of: file.archive_of.as_deref().map(below),
