@@ -76,7 +76,10 @@ impl Slot {
     }
 
     pub fn serves(&self, model: &str) -> bool {
-        self.route.models.iter().chain(&self.listed).any(|name| name == model)
+        let has = |model: &str| self.route.models.iter().chain(&self.listed).any(|name| name == model);
+
+        // SGLang lists an adapter as `sql`, but applies it only for `base:sql`.
+        has(model) || model.split_once(':').is_some_and(|(base, adapter)| has(base) && has(adapter))
     }
 
     pub fn rank(&self, need: &Need<'_>, now: Instant) -> Rank {
