@@ -181,4 +181,31 @@ mod tests {
         start();
         assert!(!home.join("train.py").exists());
     }
+
+    #[test]
+    fn a_new_upload_replaces_untouched_files_and_names_the_edited_ones() {
+        let run = tempfile::tempdir().unwrap();
+        let home = run.path().join("home");
+        std::fs::create_dir_all(run.path().join("src")).unwrap();
+        std::fs::create_dir(&home).unwrap();
+
+        let upload = |version: &str| {
+            for file in ["edited.py", "src/my model.py"] {
+                std::fs::write(run.path().join(file), version).unwrap();
+            }
+
+            let mut shell = std::process::Command::new("sh");
+            shell.args(["-c", PREPARE, "workspace", version]).env("HOME", &home).env(READY_FILE_VARIABLE, READY_FILE);
+            assert!(shell.current_dir(run.path()).status().unwrap().success());
+        };
+        let read = |file: &str| std::fs::read_to_string(home.join(file)).unwrap();
+
+        upload("first");
+        std::fs::write(home.join("edited.py"), "mine").unwrap();
+        upload("second");
+
+        assert_eq!([read("edited.py"), read("src/my model.py")], ["mine", "second"]);
+        let kept = read(".causeway-workdir-kept");
+        assert!(kept.starts_with("edited.py was changed") && kept.lines().count() == 1, "{kept}");
+    }
 }
