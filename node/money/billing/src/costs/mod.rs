@@ -97,8 +97,14 @@ impl Accounts {
     pub(crate) fn task_charges(&self, task: TaskId) -> Result<Charges, ApiError> {
         let mut charges = Charges { cost: self.cost(task)?.totals, ..Charges::default() };
         for (_, row) in self.runs_of(task).map_err(internal)? {
+            let is_confirmed = state_of(&row) == Some(ReceiptState::Confirmed);
             let Run::Purchase(bought) = row else { continue };
-            let run_ms = bought.estimated_ms(self.estimated_until(task, &bought));
+
+            // As in a month's costs. The buyer's own record of a lost run lacks time that both have signed for.
+            let signed = bought.receipts.agreed().into_iter().flat_map(|receipt| receipt.charges());
+            let billed_ms = u64::try_from(signed.map(|charge| charge.sums.billed_ms).sum::<i128>()).unwrap_or(0);
+            let estimated_ms = bought.estimated_ms(self.estimated_until(task, &bought));
+            let run_ms = if is_confirmed && billed_ms > 0 { billed_ms } else { billed_ms.max(estimated_ms) };
             charges.run_ms = Some(charges.run_ms.unwrap_or(0).saturating_add(run_ms));
 
             let receipt = bought.receipts.agreed().filter(|receipt| receipt.quantity.chip_milli > 0);
