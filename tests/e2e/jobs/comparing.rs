@@ -25,4 +25,19 @@ pub(super) async fn a_sweep_is_fetched_later_and_sorted_by_its_own_results(ring:
     let table = cli("ps --array train.sh --sort loss --columns lr,loss", 0);
     assert_eq!(table.split_whitespace().collect::<Vec<_>>(), ["LR", "LOSS", "0.1", "4", "0.1", "5", "0.1", "-"]);
     ring.wait_for_output(0, "cost", "train.sh").await;
+
+    // The local state must not reach a new run, and a resumed one needs no option again.
+    let script = r#"mkdir -p state; echo $1 >> state/steps; echo "{\"steps\": $(wc -l < state/steps)}" > metrics.json"#;
+    std::fs::write(folder.path().join("fit.sh"), script).unwrap();
+    std::fs::create_dir(folder.path().join("state")).unwrap();
+    std::fs::write(folder.path().join("state/steps"), "old\n").unwrap();
+
+    cli("run --name rates --sweep lr=0.1,0.01 --checkpoint state --fetch metrics.json -- sh fit.sh {lr}", 0);
+    assert!(folder.path().join("1-lr=0.01/metrics.json").exists());
+    let table = cli("ps --array rates --sort lr --columns name,steps", 0);
+    let cells: Vec<&str> = table.split_whitespace().collect();
+    assert_eq!(cells, ["NAME", "STEPS", "rates[lr=0.01]", "1", "rates[lr=0.1]", "1"]);
+
+    cli("run --resume rates.1", 0);
+    assert_eq!(std::fs::read_to_string(folder.path().join("metrics.json")).unwrap(), "{\"steps\": 2}\n");
 }

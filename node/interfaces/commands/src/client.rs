@@ -569,6 +569,12 @@ async fn problem_of(response: Response) -> CliError {
         };
         let mut problem = node_api::problem::ApiError::new(code, format!("the node returned status {status}"))
             .into_problem(&path, "-".to_owned(), "");
+        if status == 413 {
+            problem.detail = "a proxy in front of the node refused the request as too large (status 413)".to_owned();
+            problem.hint =
+                "Ask its operator to lift the limit on request bodies; in nginx, `client_max_body_size 0`.".to_owned();
+        }
+
         problem.status = status;
         problem.retry_after_s = retry_after_s.or(problem.retry_after_s);
         problem

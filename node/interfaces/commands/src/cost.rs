@@ -1,15 +1,17 @@
-//! `causeway cost`: what a month's money was spent on, or what one task has cost.
+//! `causeway cost`: what a month's money was spent on, or what one task, service, workspace or machine has cost.
 
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
 use crate::money::{totals_text, totals_with_state};
 use crate::output::{Column, Format, Kind, column, wide};
+use crate::owner::Owner;
 use crate::task::table::{chip_hours_text, time_text};
 use crate::{Context, ListArgs, Reply};
 use clap::Args;
 use consensus_billing::period::Period;
+use node_api::billing::CostView;
 use node_api::tasks::array::SHORT_ID_CHARS;
-use node_api::tasks::table::{SpendingView, TaskRow};
+use node_api::tasks::table::{SpendingView, TaskRow, TaskSums, add_cost};
 use serde_json::json;
 
 const COLUMNS: &[Column] = &[
@@ -39,7 +41,7 @@ const ONE_TASK: &[Column] = &[
     after_help = "Examples:\n  causeway cost\n  causeway cost --month 2026-01 --user alice\n  causeway cost sweep"
 )]
 pub struct CostArgs {
-    /// Only this task or array, over its whole life: its id, short id or name.
+    /// Only this task, array, service, workspace or machine, over its whole life: its name, or a task's id.
     #[arg(conflicts_with_all = ["month", "user"])]
     task: Option<String>,
     /// The month, such as 2026-01. Default: the current one.
@@ -66,7 +68,18 @@ fn is_table(context: &Context) -> bool {
 
 async fn show_task(context: &Context, task: &str) -> Result<(), CliError> {
     let path = format!("/v1/tasks/{}/row", encode(task));
-    let row = context.client()?.get_as::<TaskRow>(&path, Vec::new()).await?;
+    let row = match context.client()?.get_as::<TaskRow>(&path, Vec::new()).await {
+        Ok(row) => row,
+        Err(error) => return show_owner(context, Owner::instead_of_task(context, task, error).await?).await,
+    };
+
+    // Programs that read a workspace's latest run keep its fields.
+    if is_table(context)
+        && let Some(workspace) = Owner::of_run(context, task, &row.task.id).await
+    {
+        return show_owner(context, workspace).await;
+    }
+
     let Some(cost) = &row.cost else {
         let message = format!("you lack the permission `cost` in project {}", row.task.project);
         return Err(CliError::Failed { message, exit: Exit::Denied });
@@ -74,8 +87,7 @@ async fn show_task(context: &Context, task: &str) -> Result<(), CliError> {
 
     let mut item = row.json.clone();
     if is_table(context) {
-        let amount = if cost.totals.is_empty() { "nothing so far".to_owned() } else { totals_with_state(&cost.totals) };
-        item["amount"] = json!(amount);
+        item["amount"] = json!(amount_text(&cost.totals));
         item["time"] = json!(time_text(row.run_ms));
         item["chip_hours"] = json!(chip_hours_text(row.chip_ms));
     }
@@ -88,6 +100,54 @@ async fn show_task(context: &Context, task: &str) -> Result<(), CliError> {
         context.output.say("the build of its environment is charged separately; `causeway cost` lists it as env-…");
     }
     Ok(())
+}
+
+/// Sums the costs of all its runs, month by month since it was made.
+async fn show_owner(context: &Context, owner: Owner) -> Result<(), CliError> {
+    let client = context.client()?;
+    let project = owner.view["project"].as_str().map(str::to_owned).or(context.project());
+
+    // A provider's month may end up to a day before or after that of UTC.
+    let day = jiff::SignedDuration::from_hours(24);
+    let month_of = |at: jiff::Timestamp| at.strftime("%Y-%m").to_string().parse::<Period>().map_err(anyhow::Error::new);
+    let created: jiff::Timestamp =
+        crate::output::text_at(&owner.view, "created_at").parse().map_err(anyhow::Error::new)?;
+    let last = month_of(created.max(jiff::Timestamp::now()) + day)?;
+
+    let mut sums = TaskSums::default();
+    let mut month = month_of(created - day)?;
+    while month <= last {
+        let query = vec![("month", Some(month.to_string())), ("project", project.clone())];
+        let spending = Reply::<SpendingView>::parse(client.list("/v1/costs", query, true).await?)?;
+
+        let own = spending.items.iter().filter(|item| item.kind == owner.kind.noun());
+        for item in own.filter(|item| item.name.as_ref() == Some(&owner.name)) {
+            sums.run_ms = sums.run_ms.saturating_add(item.run_ms);
+            sums.chip_ms = sums.chip_ms.saturating_add(item.chip_ms);
+            add_cost(&mut sums.cost, &item.cost);
+        }
+        month = month.next();
+    }
+
+    let mut item = json!({
+        "kind": owner.kind.noun(), "name": owner.name, "state": owner.view["state"],
+        "run_ms": sums.run_ms, "chip_ms": sums.chip_ms, "cost": { "totals": sums.cost },
+    });
+    if is_table(context) {
+        item["amount"] = json!(amount_text(&sums.cost));
+        item["time"] = json!(time_text(sums.run_ms));
+        item["chip_hours"] = json!(chip_hours_text(sums.chip_ms));
+    }
+    context.output.one(&item, ONE_TASK, "name")?;
+
+    if let Some(volume) = owner.view["volume"].as_str().filter(|_| is_table(context)) {
+        context.output.say(format!("its home is charged separately; `causeway cost` lists it as volume {volume}"));
+    }
+    Ok(())
+}
+
+fn amount_text(totals: &[CostView]) -> String {
+    if totals.is_empty() { "nothing so far".to_owned() } else { totals_with_state(totals) }
 }
 
 async fn show_month(context: &Context, arguments: CostArgs) -> Result<(), CliError> {

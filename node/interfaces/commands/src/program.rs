@@ -21,7 +21,7 @@ pub enum UserVerb {
     /// Follows a task that was submitted earlier, and fetches its outputs as `run` does.
     #[doc(hidden)]
     Attach(task::attach::AttachArgs),
-    /// Shows what this month's money was spent on, or what one task has cost.
+    /// Shows what this month's money was spent on, or what one task, service, workspace or machine has cost.
     #[doc(hidden)]
     Cost(crate::cost::CostArgs),
     /// Lists the accelerators on offer: model, memory, free, start, price.
@@ -187,6 +187,10 @@ pub fn finish(result: Result<Exit, CliError>, context: &Context, is_plan: bool) 
     };
     let mut stderr = std::io::stderr().lock();
     let _ = writeln!(stderr, "error: {}", terminal::lines(&error.to_string()));
+    if let (CliError::NoNode(_), Some(region)) = (&error, context.region_flag()) {
+        let hint = format!("--region selects a node on this machine; to choose where work runs, write --in {region}");
+        let _ = writeln!(stderr, "hint: {}", terminal::line(&hint));
+    }
     if let Some(hint) = error.hint() {
         let _ = writeln!(stderr, "hint: {}", terminal::lines(&hint));
     }

@@ -6,7 +6,7 @@ use crate::output::{Column, Format, Kind, column, print, wide};
 use crate::service_address::{add_url, curl_line};
 use crate::task::document::{check_task, check_task_regions};
 use crate::task::failover::TaskClient;
-use crate::task::files::read_inputs;
+use crate::task::files::{SavedState, read_inputs};
 use crate::task::logs::{LogOptions, print_logs};
 use crate::task::work::WorkArgs;
 use crate::{Client, Context, ListArgs, Reply, confirm, read_text, service_key};
@@ -225,7 +225,7 @@ async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {
     arguments.work.amend(&mut parsed, file)?;
     check_task_regions(file, &parsed, context).await?;
     let mut task = check_task(file, parsed, context).await?;
-    let inputs = read_inputs(&mut task, file, arguments.work.links, output)?;
+    let inputs = read_inputs(&mut task, file, arguments.work.links, SavedState::Send, output)?;
     if spec.surge == Some(0) && spec.min_replicas <= 1 {
         output.say(
             "note: with `surge: 0`, an update of a single replica takes the service down until the new one is ready",

@@ -194,6 +194,12 @@ pub(crate) async fn run(command: MachineCommand, context: &Context) -> Result<Ex
     Ok(Exit::Ok)
 }
 
+/// Stops a machine of the project, for `causeway cancel`.
+pub(crate) async fn stop(name: &str, wait: bool, context: &Context) -> Result<(), CliError> {
+    let machine = Named { name: name.to_owned(), detach: !wait };
+    switch(machine.change(Verb::Stop, false), context, &context.client()?).await
+}
+
 async fn create(arguments: CreateArgs, context: &Context, client: &Client) -> Result<(), CliError> {
     let output = &context.output;
     let ssh_keys = match arguments.ssh_key.as_slice() {

@@ -1,6 +1,8 @@
 //! `causeway run`: runs a command as a task, without a document.
 
 use super::document::check_task;
+use super::files::SavedState;
+use super::inherit::{Inherited, Overrides};
 use super::spread::Spread;
 use super::submit::{SubmitOptions, submit};
 use super::work::{WorkArgs, parse_fields, remove_empty_fields};
@@ -8,7 +10,7 @@ use crate::Context;
 use crate::exit::{CliError, Exit};
 use crate::output::print;
 use adapter_contract::dictionary;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use cpi::task::{ChipRequest, RANKS_MAX};
 use node_api::prices::PricedPool;
 use node_api::tasks::table::NAME_SEPARATOR;
@@ -25,7 +27,10 @@ const NAME_PART_CHARS_MAX: usize = 29;
     Ctrl-C leaves the task running: `causeway attach` comes back to it, and `causeway cancel` stops it.\n\n\
     Examples:\n  causeway run --gpus A100:1 --memory 32G -- python train.py\n  \
     causeway run --gpus H800:64 --time 14d --checkpoint ckpt -- torchrun train.py\n  \
-    causeway run --env SEED=7 --fetch results/ -- ./simulate --out results")]
+    causeway run --env SEED=7 --fetch results/ -- ./simulate --out results\n  \
+    causeway run --sweep lr=0.1,0.01 --sweep seed=1..5 --fetch metrics.json -- python train.py --lr {lr} --seed {seed}")]
+#[command(group(ArgGroup::new("has_outputs").args(["fetch", "resume"]).multiple(true)))]
+#[command(group(ArgGroup::new("has_elements").args(["array", "sweep", "resume"]).multiple(true)))]
 pub struct CommandArgs {
     /// The task's name. Default: the script's or the program's with a random end, as in train.py~k3f9.
     #[arg(long)]
@@ -48,7 +53,7 @@ pub struct CommandArgs {
     #[arg(long, value_name = "PATH")]
     fetch: Vec<String>,
     /// Download into this folder; with --detach, `causeway attach` will. Default: the current one.
-    #[arg(long, value_name = "DIR", requires = "fetch")]
+    #[arg(long, value_name = "DIR", requires = "has_outputs")]
     output: Option<PathBuf>,
     /// Save this folder periodically, and restore it if the task runs again. Repeatable; `.` is everything but the inputs.
     #[arg(long, value_name = "DIR")]
@@ -67,6 +72,9 @@ pub struct CommandArgs {
     /// Run once for each index, as in 0-99 or 0-99%10.
     #[arg(long, value_name = "INDICES")]
     array: Option<String>,
+    /// Run once for each value, as in lr=0.1,0.01 or seed=1..5, which replaces {lr} in the command. Repeat it for all combinations.
+    #[arg(long, value_name = "NAME=VALUES")]
+    sweep: Vec<String>,
     /// Start after this task has succeeded.
     #[arg(long, value_name = "TASK")]
     after: Vec<String>,
@@ -74,7 +82,7 @@ pub struct CommandArgs {
     #[arg(long, value_name = "TASK")]
     after_any: Vec<String>,
     /// Start no more elements once this many have failed.
-    #[arg(long, value_name = "N", requires = "array")]
+    #[arg(long, value_name = "N", requires = "has_elements")]
     max_failures: Option<u32>,
     /// Send a message to this mail address, or to the webhook in this secret, when the task ends or is interrupted.
     #[arg(long, value_name = "TO", value_delimiter = ',')]
@@ -94,14 +102,14 @@ pub struct CommandArgs {
     /// Print the equivalent task document; nothing is submitted.
     #[arg(long, conflicts_with = "dry_run")]
     print: bool,
-    /// The program and its arguments. No shell reads them.
-    #[arg(trailing_var_arg = true, required_unless_present = "image", value_name = "COMMAND")]
+    /// The program and its arguments. No shell reads them, unless they are quoted as one word.
+    #[arg(trailing_var_arg = true, required_unless_present_any = ["image", "resume"], value_name = "COMMAND")]
     command: Vec<String>,
 }
 
 /// Runs the command.
-pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliError> {
-    if let Some(file) = arguments.command.first()
+pub async fn run(mut arguments: CommandArgs, context: &Context) -> Result<Exit, CliError> {
+    if let Some(file) = arguments.command.first().filter(|_| arguments.script().is_none())
         && [".yaml", ".yml", ".json"].iter().any(|suffix| file.ends_with(suffix))
     {
         let hint = Some(format!("causeway task run {file} --wait --logs"));
@@ -110,6 +118,11 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
 
     let mut document = arguments.document()?;
     arguments.spread_chips(&mut document, context).await?;
+
+    let resumed = arguments.resume.resolve(context).await?;
+    if let Some(id) = &resumed {
+        document = arguments.inherit(id, document, context).await?;
+    }
 
     let mut parsed = parse_fields(&document)?;
     if let Some(number) = arguments.work.max_runtime.as_ref().filter(|time| time.bytes().all(|b| b.is_ascii_digit())) {
@@ -122,7 +135,9 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
     }
     super::environment::suggest(&task, &context.output);
     let wait = !arguments.detach;
-    let output = (!arguments.fetch.is_empty()).then(|| arguments.output.unwrap_or_else(|| ".".into()));
+    let inherits_outputs = resumed.is_some() && task.outputs.len() > task.job.dataset_outputs.len();
+    let output =
+        (!arguments.fetch.is_empty() || inherits_outputs).then(|| arguments.output.unwrap_or_else(|| ".".into()));
     let dry_run = arguments.dry_run;
     let options = SubmitOptions {
         wait,
@@ -130,8 +145,9 @@ pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliE
         output,
         dry_run,
         links: arguments.work.links,
+        saved: SavedState::LeaveOut,
         no_summary: true,
-        has_default_time_limit: arguments.work.max_runtime.is_none(),
+        has_default_time_limit: arguments.work.max_runtime.is_none() && resumed.is_none(),
         has_default_name: arguments.name.is_none(),
         idempotency_key: arguments.idempotency_key,
         resume: arguments.resume,
@@ -145,7 +161,8 @@ impl CommandArgs {
     fn document(&self) -> Result<Value, CliError> {
         let mut document = json!({
             "name": self.name.clone().unwrap_or_else(|| self.default_name()),
-            "command": self.command,
+            "command": self.script().is_none().then_some(&self.command),
+            "run": self.script(),
             "workdir": self.workdir()?,
             "ranks": self.ranks,
             "retry": self.retry.map(retry_policy),
@@ -162,6 +179,7 @@ impl CommandArgs {
             "shared_folder": self.shared_folder,
             "start": self.start,
             "array": self.array,
+            "sweep": self.sweep,
             "after": self.after,
             "after_any": self.after_any,
             "max_failures": self.max_failures,
@@ -174,6 +192,33 @@ impl CommandArgs {
         }
         if cfg!(windows) {
             super::slashes::convert(&mut document, &|path| Path::new(path).exists());
+        }
+        Ok(document)
+    }
+
+    /// The command as a shell script, if it is one word that is not a program's name, as in `'make && make test'`.
+    fn script(&self) -> Option<&str> {
+        let [word] = &self.command[..] else { return None };
+        let is_script = word.contains(|c: char| c.is_whitespace() || ";&|<>$`".contains(c));
+        let is_file = Path::new(self.work.workdir.as_deref().unwrap_or(".")).join(word).is_file();
+        (is_script && !is_file).then_some(word)
+    }
+
+    /// Applies `own`, the document of the flags, to the settings of the task `id`.
+    async fn inherit(&self, id: &str, mut own: Value, context: &Context) -> Result<Value, CliError> {
+        let command = !self.command.is_empty();
+        let overrides = Overrides { command, gpus: self.work.gpus.is_some(), sweep: !self.sweep.is_empty() };
+        let inherited = Inherited::load(context, id, overrides).await?;
+        if !command && self.name.is_none() {
+            own["name"] = json!(inherited.name);
+        }
+
+        let mut document = inherited.fields.clone();
+        self.work.apply_fields(&mut document, own, "")?;
+
+        let settings = inherited.summary(&document);
+        if !settings.is_empty() {
+            context.output.say(format!("inherited from {}:\n  {}", inherited.name, settings.join("\n  ")));
         }
         Ok(document)
     }
@@ -212,10 +257,13 @@ impl CommandArgs {
             let last = path.rsplit(['/', '\\']).next().unwrap_or_default();
             last.chars().filter(|c| !c.is_control()).take(NAME_PART_CHARS_MAX).collect()
         };
-        let program = self.command.first().or(self.work.image.as_ref()).map(last_part).filter(|name| !name.is_empty());
+        let of_script = self.script().map(|script| script.split_whitespace().map(str::to_owned).collect());
+        let command: Vec<String> = of_script.unwrap_or_else(|| self.command.clone());
+
+        let program = command.first().or(self.work.image.as_ref()).map(last_part).filter(|name| !name.is_empty());
         let program = program.unwrap_or_else(|| "run".to_owned());
 
-        match script_in(&self.command).map(last_part) {
+        match script_in(&command).map(last_part) {
             Some(script) if !self.detach && std::io::stdout().is_terminal() => script,
             // Shell scripts may refer to a task by its program's name.
             Some(script) if !self.print => format!("{program}{NAME_SEPARATOR}{script}"),
@@ -280,6 +328,19 @@ mod tests {
 
         assert_eq!(document("--retry 0").unwrap()["retry"], json!({ "max_attempts": 1 }));
         assert_eq!(document("--budget EUR2").unwrap().get("retry"), None);
+    }
+
+    #[test]
+    fn one_quoted_word_runs_in_a_shell() {
+        let fields = |words: &[&str]| {
+            let line = ["run", "--no-workdir"].iter().chain(words);
+            let matches = CommandArgs::augment_args(clap::Command::new("run")).get_matches_from(line);
+            CommandArgs::from_arg_matches(&matches).unwrap().document().unwrap()
+        };
+
+        assert_eq!(fields(&["echo a && echo b"])["run"], "echo a && echo b");
+        assert_eq!(fields(&["echo", "a && b"])["command"], json!(["echo", "a && b"]));
+        assert_eq!(fields(&["./train"])["command"], json!(["./train"]));
     }
 
     #[test]

@@ -8,11 +8,13 @@ mod dataset;
 mod download;
 mod environment;
 mod inputs;
+mod metrics;
 mod names;
 mod partial;
 mod planned;
 mod project;
 mod reuse;
+mod saved;
 mod upload;
 
 pub(crate) use checkout::Checkout;
@@ -21,6 +23,8 @@ pub(crate) use download::{check_target, fetch_archive, fetch_outputs, fetch_outp
 pub(crate) use download::{lost_copy, repairing};
 pub(crate) use environment::usual_file;
 pub(crate) use inputs::{LinkArgs, read_inputs};
+pub(crate) use metrics::metrics_warning;
+pub(crate) use saved::SavedState;
 
 use crate::output::{Column, Kind, Output, column};
 use adapter_files::folder::Entry;

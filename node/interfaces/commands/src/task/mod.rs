@@ -15,6 +15,7 @@ pub(crate) mod follow;
 mod git;
 #[doc(hidden)] // for the fuzz targets
 pub mod import;
+mod inherit;
 pub(crate) mod logs;
 mod overview;
 pub(crate) mod places;
@@ -46,7 +47,7 @@ use cpi::ids::ContentDigest;
 use diff::diff;
 use document::read_task;
 use failover::{TaskClient, awaits_adoption};
-use files::{ARTIFACTS, fetch_outputs, read_inputs, warn_of_missing};
+use files::{ARTIFACTS, SavedState, fetch_outputs, read_inputs, warn_of_missing};
 use follow::{RECONNECT_TIMEOUT, is_ended, print_events, wait_for_end};
 use node_api::tasks::ticket::TicketView;
 use node_api::tasks::{ExplainView, PlanView, TaskView};
@@ -376,6 +377,7 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
             let is_shown = overview::is_shown(output);
             let name = crate::terminal::line(&before.name);
             let named = format!("{name} of {} ({}, {})", before.principal, before.short_id, before.state);
+            warn_of_replacement(&client).await;
             confirm(&format!("cancel {}", if is_shown { &named } else { &id }), yes)?;
             let mut task = cancel(&client, context.limit().unwrap_or(RECONNECT_TIMEOUT)).await?;
             if wait {
@@ -417,6 +419,17 @@ pub async fn run(mut command: TaskCommand, context: &Context) -> Result<Exit, Cl
     Ok(Exit::Ok)
 }
 
+/// Also with `--quiet`, because the user probably wants to stop paying.
+async fn warn_of_replacement(task: &TaskClient<'_>) {
+    let row = task.call(async |client| client.get(&task.path("/row"), Vec::new()).await).await.unwrap_or_default();
+    if let Some(service) = row["service"].as_str() {
+        task.output.warn_always(&format!(
+            "this is a replica of service {service}, which will replace it; `causeway cancel {service}` stops the \
+             service, and `causeway service down {service}` removes it"
+        ));
+    }
+}
+
 /// Cancels a task. If its origin is down, retries for up to `limit` until a custodian has adopted it.
 async fn cancel(task: &TaskClient<'_>, limit: Duration) -> Result<Reply<TaskView>, CliError> {
     let began = Instant::now();
@@ -450,7 +463,7 @@ async fn ticket(context: &Context, id: &str) -> Result<(), CliError> {
 
 async fn plan(context: &Context, file: &str, work: &work::WorkArgs) -> Result<Exit, CliError> {
     let mut spec = read_task(file, work, context).await?;
-    let inputs = read_inputs(&mut spec, file, work.links, &context.output)?;
+    let inputs = read_inputs(&mut spec, file, work.links, SavedState::Send, &context.output)?;
     let client = context.client()?;
     inputs.report_missing(&client, &context.output).await;
     let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;

@@ -1,7 +1,7 @@
 //! Prints the reports of a task's runs, and downloads the files that a run left behind.
 
 use super::failover::TaskClient;
-use super::files::fetch_results;
+use super::files::{fetch_results, metrics_warning};
 use crate::client::{Client, encode};
 use crate::exit::CliError;
 use crate::output::bytes;
@@ -34,7 +34,9 @@ async fn task_lines(node: &Client, task: &TaskView) -> Result<Vec<String>, CliEr
         let view = node.get(&format!("/v1/tasks/{}/document", encode(&task.id)), Vec::new()).await.unwrap_or_default();
         checkpoint = view["document"]["checkpoint"]["path"].as_str().filter(|path| *path != ".").map(str::to_owned);
     }
-    Ok(reports.iter().flat_map(|report| lines(report, task, checkpoint.as_deref())).collect())
+
+    let of_runs: Vec<String> = reports.iter().flat_map(|report| lines(report, task, checkpoint.as_deref())).collect();
+    Ok([of_runs, Vec::from_iter(metrics_warning(node, task).await)].concat())
 }
 
 /// The reports of one ended element, as the elements of an array run the same command.

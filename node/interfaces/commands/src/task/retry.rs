@@ -61,7 +61,7 @@ impl RetryArgs {
 /// The checkpoint that a new task starts from.
 #[derive(Debug, Default, Args)]
 pub(super) struct ResumeArgs {
-    /// Start from the latest checkpoint of this task, which must be in the same project.
+    /// Start from the latest checkpoint of this task, which must be in the same project. `run` takes its settings too.
     #[arg(long, value_name = "TASK")]
     resume: Option<String>,
     /// With --resume, start from this checkpoint: a number or digest from `task checkpoint --list`.
@@ -70,6 +70,14 @@ pub(super) struct ResumeArgs {
 }
 
 impl ResumeArgs {
+    /// The id of the task to continue, if any. It replaces the name, so that each later step means the same task.
+    pub async fn resolve(&mut self, context: &Context) -> Result<Option<String>, CliError> {
+        if let Some(name) = &mut self.resume {
+            *name = arrays::id_of(name, context).await?;
+        }
+        Ok(self.resume.clone())
+    }
+
     /// The parameters of the submission. A name is resolved now, because the new task may take it over.
     pub async fn query(&self, context: &Context) -> Result<Vec<(&'static str, Option<String>)>, CliError> {
         let Some(name) = &self.resume else { return Ok(Vec::new()) };

@@ -1,7 +1,8 @@
 //! The `task` verbs that also work at the top level.
 
 use super::table::{self, CompareArgs, TableArgs};
-use super::{TaskCommand, logs};
+use super::{TaskCommand, arrays, logs};
+use crate::owner::Owner;
 use crate::{CliError, Context, Exit, ListArgs};
 use clap::Subcommand;
 
@@ -36,10 +37,10 @@ pub enum Shortcut {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Prints a task's output: short for `task logs`.
+    /// Prints the output of a task or a service.
     #[non_exhaustive]
     Logs {
-        /// The task's id, short id or name.
+        /// The task's id, short id or name, or the name of a service or a workspace.
         id: String,
         #[command(flatten)]
         options: logs::LogOptions,
@@ -53,10 +54,10 @@ pub enum Shortcut {
         #[arg(long)]
         wait: bool,
     },
-    /// Cancels a task and stops its run: short for `task cancel`.
+    /// Stops a task, service, workspace or machine. It deletes no data.
     #[non_exhaustive]
     Cancel {
-        /// The task's id, short id or name.
+        /// The task's id, short id or name, or the name of a service, a workspace or a machine.
         id: String,
         /// Wait for the task to end.
         #[arg(long)]
@@ -74,7 +75,26 @@ impl Shortcut {
                 let arguments = TableArgs { state, name, placed_in, user, array, compare, list };
                 table::run(context, arguments).await.map(|()| Exit::Ok)
             }
+            Self::Logs { id, options } => match Self::owner_named(&id, context).await? {
+                Some(owner) => owner.print_logs(context, options).await,
+                None => super::run(TaskCommand::Logs { id, options }, context).await,
+            },
+            Self::Cancel { id, wait, yes } => match Self::owner_named(&id, context).await? {
+                Some(owner) => owner.stop(context, wait, yes).await,
+                None => super::run(TaskCommand::Cancel { id, wait, yes }, context).await,
+            },
             other => super::run(other.into(), context).await,
+        }
+    }
+
+    /// The service, workspace or machine of that name, if no task has it. Otherwise the task's command reports any error.
+    async fn owner_named(name: &str, context: &Context) -> Result<Option<Owner>, CliError> {
+        let silent = context.silenced();
+        let Err(error) = arrays::id_of(name, &silent).await else { return Ok(None) };
+
+        match Owner::instead_of_task(context, name, error).await {
+            Err(ambiguous @ CliError::Usage { .. }) => Err(ambiguous),
+            found => Ok(found.ok()),
         }
     }
 }

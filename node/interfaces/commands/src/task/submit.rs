@@ -2,7 +2,7 @@
 
 use super::document::read_task;
 use super::failover::TaskClient;
-use super::files::{LinkArgs, check_target, fetch_outputs_since, is_stdout, read_inputs, warn_of_missing};
+use super::files::{LinkArgs, SavedState, check_target, fetch_outputs_since, is_stdout, read_inputs, warn_of_missing};
 use super::follow::{Logs, wait_showing};
 use super::work::WorkArgs;
 use super::{COLUMNS, show_plan, verdict};
@@ -49,6 +49,8 @@ pub(super) struct SubmitOptions {
     pub output: Option<PathBuf>,
     #[arg(skip)]
     pub links: LinkArgs,
+    #[arg(skip)]
+    pub saved: SavedState,
     #[command(flatten)]
     pub resume: super::retry::ResumeArgs,
     /// Validate and plan only; nothing is submitted.
@@ -99,7 +101,7 @@ pub(super) async fn submit(
     // With the user's key, the task may be from an earlier submission.
     let submitted = arguments.idempotency_key.is_none().then(SystemTime::now);
     let git_commit = super::git::commit_of(&code_folder(&spec, file));
-    let mut inputs = read_inputs(&mut spec, file, arguments.links, output)?;
+    let mut inputs = read_inputs(&mut spec, file, arguments.links, arguments.saved, output)?;
     inputs.restore_times(&mut spec, arguments.plan.as_deref());
     let client = context.client()?;
     let origin = own_member(&client).await?;

@@ -2,7 +2,7 @@
 
 use crate::exit::CliError;
 use crate::task::document::{check_task, parse};
-use crate::task::files::read_inputs;
+use crate::task::files::{SavedState, read_inputs};
 use crate::task::work::{WorkArgs, canonical_fields, parse_fields, remove_empty_fields};
 use crate::{Client, Context};
 use node_api::workspaces::BATCH_FIELDS;
@@ -59,7 +59,7 @@ impl<'a> Draft<'a> {
         let mut task = check_task(source, parse_fields(&whole)?, context).await?;
 
         let before = json!(task);
-        let inputs = read_inputs(&mut task, self.file, work.links, &context.output)?;
+        let inputs = read_inputs(&mut task, self.file, work.links, SavedState::Send, &context.output)?;
         if let Some(client) = upload_to {
             inputs.upload(client, &context.output).await?;
         }

@@ -1,6 +1,7 @@
 //! Reads the local inputs of a task document (files, pipes, folders, patterns and `workdir`), and replaces them with
 //! digests.
 
+use super::saved::{EarlierFiles, SavedState};
 use super::upload::Inputs;
 use super::{progress, some_of, use_slashes};
 use crate::exit::CliError;
@@ -69,6 +70,7 @@ struct Reader<'a> {
     inputs: Inputs,
     index: FileIndex,
     links: LinkArgs,
+    earlier: EarlierFiles,
 }
 
 /// Hashes the local inputs of `spec` and fills in their digests and sizes. Nothing is sent. Paths are relative to the
@@ -77,6 +79,7 @@ pub(crate) fn read_inputs(
     spec: &mut TaskDocument,
     document: &str,
     links: LinkArgs,
+    saved: SavedState,
     output: &Output,
 ) -> Result<Inputs, CliError> {
     spec.expand_local_sources().map_err(CliError::usage)?;
@@ -84,7 +87,9 @@ pub(crate) fn read_inputs(
     let base = Path::new(document).parent().filter(|_| is_stored).unwrap_or(Path::new("")).to_owned();
     let bar = progress(output, None, "reading");
     let (is_stdin_used, pipes, inputs) = (is_stdin(document), BTreeMap::new(), Inputs::default());
-    let mut reader = Reader { output, base, is_stdin_used, pipes, bar, inputs, index: FileIndex::default(), links };
+    let earlier = EarlierFiles::of(spec, saved);
+    let index = FileIndex::default();
+    let mut reader = Reader { output, base, is_stdin_used, pipes, bar, inputs, index, links, earlier };
     let source = reader.locate(spec.job.workdir.as_deref().unwrap_or_default());
     reader.index.set_source(&source);
     let layout = super::environment::add_inputs(spec, links.follow_links, |from| reader.locate(from))?;
@@ -270,6 +275,12 @@ impl Reader<'_> {
         let mut listing = list(&selection, self.links.follow_links).map_err(|error| refused(label, &error))?;
         let found = &mut listing.scan;
         use_slashes(&mut found.entries);
+        if !*is_named {
+            for warning in self.earlier.apply(&mut found.entries) {
+                self.bar.suspend(|| self.output.warn_always(&warning));
+            }
+        }
+
         let is_replaced = || replaced.iter().any(|path| source.join(path).is_file());
         if pattern.is_some() && found.entries.is_empty() && !is_replaced() {
             return Err(CliError::usage(format!("{label}: nothing in {} matches", source.display())));

@@ -1,0 +1,128 @@
+//! The files of a `workdir` that an earlier run has probably written: a downloaded checkpoint, and folders of outputs.
+//!
+//! A program that finds them may skip its training and return the earlier model.
+
+use super::some_of;
+use adapter_files::folder::{Entry, EntryKind};
+use cpi::task::TaskDocument;
+use std::path::{Path, PathBuf};
+
+/// What happens to the files that the `workdir` has where the task saves its checkpoint.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum SavedState {
+    /// A document may provide a first state in this way.
+    #[default]
+    Send,
+    LeaveOut,
+}
+
+/// The places to which a task writes.
+pub(super) struct EarlierFiles {
+    checkpoints: Vec<PathBuf>,
+    outputs: Vec<PathBuf>,
+    saved: SavedState,
+}
+
+impl EarlierFiles {
+    pub fn of(task: &TaskDocument, saved: SavedState) -> Self {
+        let folder = task.job.checkpoint.iter().map(|checkpoint| &checkpoint.path);
+        let checkpoints = folder.chain(&task.job.checkpoint_paths).filter(|path| *path != ".");
+        let outputs = task.outputs.iter().map(|output| &output.path);
+
+        Self {
+            checkpoints: checkpoints.map(PathBuf::from).collect(),
+            outputs: outputs.map(PathBuf::from).collect(),
+            saved,
+        }
+    }
+
+    /// Removes the entries that are not to be sent, and returns the warnings for the user.
+    pub fn apply(&self, entries: &mut Vec<Entry>) -> Vec<String> {
+        let mut warnings = Vec::new();
+
+        for place in &self.checkpoints {
+            let is_saved = |entry: &Entry| entry.path.starts_with(place) && !is_placeholder(entry, place);
+            let files = files_among(entries, is_saved);
+            if files.is_empty() {
+                continue;
+            }
+
+            let (files, place) = (some_of(&files), place.display());
+            if self.saved == SavedState::LeaveOut {
+                entries.retain(|entry| !is_saved(entry));
+                warnings.push(format!(
+                    "the local checkpoint is not sent: {files}; only --resume TASK or --input {place} starts from one"
+                ));
+            } else {
+                warnings.push(format!(
+                    "the run starts with the local checkpoint: {files}; to start fresh, list {place} in .causewayignore"
+                ));
+            }
+        }
+
+        let is_checkpoint = |entry: &Entry| self.checkpoints.iter().any(|place| entry.path.starts_with(place));
+        let is_output = |entry: &Entry| {
+            let is_inside = |place: &PathBuf| entry.path.starts_with(place) && !is_placeholder(entry, place);
+            self.outputs.iter().any(|place| entry.path != *place && is_inside(place))
+        };
+
+        let files = files_among(entries, |entry| is_output(entry) && !is_checkpoint(entry));
+        if !files.is_empty() {
+            warnings.push(format!(
+                "the run starts with local files in its outputs: {}; to start fresh, list them in .causewayignore",
+                some_of(&files)
+            ));
+        }
+        warnings
+    }
+}
+
+/// Whether the entry only makes the folder `place` exist.
+fn is_placeholder(entry: &Entry, place: &Path) -> bool {
+    let is_the_folder = entry.path == place && matches!(entry.kind, EntryKind::Folder);
+    is_the_folder || [".gitkeep", ".gitignore", ".keep"].iter().any(|name| entry.path == place.join(name))
+}
+
+fn files_among(entries: &[Entry], is_wanted: impl Fn(&Entry) -> bool) -> Vec<PathBuf> {
+    let files = entries.iter().filter(|entry| !matches!(entry.kind, EntryKind::Folder) && is_wanted(entry));
+    files.map(|entry| entry.path.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use adapter_files::folder::{Selection, list};
+
+    /// The files that are sent, and the warnings.
+    fn sent(saved: SavedState) -> (Vec<PathBuf>, String) {
+        let workdir = tempfile::tempdir().unwrap();
+        for file in ["train.py", "model.txt", "ckpt/.gitkeep", "ckpt/step-1/state", "results/old.json"] {
+            let path = workdir.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "x").unwrap();
+        }
+
+        let outputs = serde_json::json!([{ "path": "model.txt" }, { "path": "results/" }]);
+        let task = serde_json::json!({ "name": "t", "checkpoint": { "path": "ckpt" }, "outputs": outputs });
+        let earlier = EarlierFiles::of(&serde_json::from_value(task).unwrap(), saved);
+
+        let folder = workdir.path();
+        let selection = Selection { folder, pattern: None, base: folder, replaced: &[], is_named: false };
+        let mut entries = list(&selection, false).unwrap().scan.entries;
+        let warnings = earlier.apply(&mut entries).join("\n");
+        (files_among(&entries, |_| true), warnings)
+    }
+
+    #[test]
+    fn a_local_checkpoint_is_left_out_or_named() {
+        let state = PathBuf::from("ckpt/step-1/state");
+
+        let (files, warnings) = sent(SavedState::LeaveOut);
+        assert!(!files.contains(&state) && files.len() == 4, "{files:?}");
+        assert!(warnings.contains(r#"not sent: "ckpt/step-1/state";"#), "{warnings}");
+        assert!(warnings.contains(r#"outputs: "results/old.json";"#), "{warnings}");
+
+        let (files, warnings) = sent(SavedState::Send);
+        assert!(files.contains(&state) && warnings.contains("starts with the local checkpoint"), "{warnings}");
+    }
+}
