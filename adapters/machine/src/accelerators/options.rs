@@ -58,6 +58,9 @@ pub struct DeviceOptions {
     pub check_command: Vec<String>,
     /// The time after which that check has failed, in ms. Default 15 minutes.
     pub check_timeout_ms: u64,
+    /// The time after which an idle machine repeats that check, in ms. Default 0: never.
+    #[doc(hidden)]
+    pub check_interval_ms: u64,
     #[doc(hidden)]
     pub fabric: Fabric,
 }
@@ -71,6 +74,7 @@ impl Default for DeviceOptions {
             chips: Vec::new(),
             check_command: Vec::new(),
             check_timeout_ms: 900_000,
+            check_interval_ms: 0,
             fabric: Fabric::default(),
         }
     }
@@ -110,6 +114,12 @@ impl DeviceOptions {
         }
         if !(1000..=3_600_000).contains(&self.check_timeout_ms) {
             return Err("check_timeout_ms: expected 1000 to 3600000".to_owned());
+        }
+        if self.check_interval_ms != 0 && !(1000..=31_536_000_000).contains(&self.check_interval_ms) {
+            return Err("check_interval_ms: expected 1000 to 31536000000 (a year), or 0 for never".to_owned());
+        }
+        if self.check_interval_ms != 0 && self.check_command.is_empty() {
+            return Err("check_interval_ms: there is no check to repeat; set check_command".to_owned());
         }
 
         let mut models = BTreeSet::new();
@@ -201,6 +211,8 @@ mod tests {
             ("fabric.env.CUDA_VISIBLE_DEVICES = 0", "set for each run"),
             ("check_command = ['dcgmi diag']", "separate words"),
             ("check_timeout_ms = 60", "check_timeout_ms"),
+            ("check_interval_ms = 24", "check_interval_ms: expected"),
+            ("check_interval_ms = 86400000", "set check_command"),
         ] {
             let error = toml::from_str::<DeviceOptions>(text).unwrap().check().unwrap_err();
             assert!(error.contains(cause), "{error}");

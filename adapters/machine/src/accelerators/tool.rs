@@ -4,13 +4,16 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{AccessFlags, Pid, access};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
+use tokio_util::sync::CancellationToken;
 
 /// `nvidia-smi -q` takes several seconds on a large machine without persistence mode.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+/// The time between SIGTERM and SIGKILL for an operator's command. `dcgmi diag` waits up to 25 s for its tests to stop.
+const STOP_TIME: Duration = Duration::from_secs(30);
 const OUTPUT_BYTES_MAX: u64 = 4 << 20;
 /// Searched after `PATH`, which a service often lacks.
 const USUAL_DIRS: [&str; 6] =
@@ -29,6 +32,19 @@ pub fn find(name: &str, dir: &Path) -> Option<PathBuf> {
 
 /// Kills a process group when dropped, so that a script's children do not outlive a timeout.
 struct Group(Option<Pid>);
+
+impl Group {
+    /// Sends SIGTERM, and waits until all of its processes have ended. A script usually ends before its children.
+    async fn terminate(&self, leader: &mut Child) {
+        let Some(group) = self.0 else { return };
+        let _ = killpg(group, Signal::SIGTERM);
+        let _ = leader.wait().await;
+
+        while killpg(group, None).is_ok() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
 
 impl Drop for Group {
     fn drop(&mut self) {
@@ -69,25 +85,65 @@ pub async fn output(program: &Path, arguments: &[&str]) -> Result<String, String
     Err(format!("failed ({status}): {}", cause.chars().take(200).collect::<String>()))
 }
 
-/// Runs an operator's command with its output in the file `log`, and then kills what it has left behind. The error is as
-/// that of [`output`].
-pub async fn run_logged(words: &[String], log: &Path, timeout: Duration) -> Result<(), String> {
-    let (program, arguments) = words.split_first().ok_or("is empty")?;
+/// Why an operator's command did not pass. The message completes a sentence that begins with the command's name.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    /// It was not started, or its end was not seen.
+    #[error("cannot be run: {program}: {source}")]
+    Io {
+        /// The command's first word.
+        program: String,
+        /// The cause.
+        source: io::Error,
+    },
+    /// It was stopped at its time limit.
+    #[error("did not end within {} s", .0.as_secs())]
+    Timeout(Duration),
+    /// The caller stopped it.
+    #[error("was interrupted")]
+    Interrupted,
+    /// It ended without success.
+    #[error("failed ({status}): {line:.200}")]
+    Failed {
+        /// How it ended.
+        status: ExitStatus,
+        /// The line of its output that most likely has the cause.
+        line: String,
+    },
+}
+
+/// Runs an operator's command with its output in the file `log`, and then kills what it has left behind.
+///
+/// At `timeout` or `interrupt` it gets SIGTERM first. `dcgmi` needs that to stop its tests, which run in a daemon.
+pub async fn run_logged(
+    words: &[String],
+    log: &Path,
+    timeout: Duration,
+    interrupt: &CancellationToken,
+) -> Result<(), CommandError> {
+    let program = words.first().map_or("", String::as_str);
+    let io_error = |source| CommandError::Io { program: program.to_owned(), source };
     let spawn = || {
         let file = std::fs::File::create(log)?;
         let mut command = Command::new(find(program, Path::new("")).unwrap_or_else(|| program.into()));
-        command.args(arguments).process_group(0).stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
+        command.args(words.iter().skip(1)).process_group(0);
+        command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
         command.spawn()
     };
-    let mut child = spawn().map_err(|error| format!("cannot be started: {program}: {error}"))?;
+    let mut child = spawn().map_err(io_error)?;
 
     let group = Group(child.id().map(|pid| Pid::from_raw(pid.cast_signed())));
-    let ended = tokio::time::timeout(timeout, child.wait()).await;
+    let ended = tokio::select! {
+        status = child.wait() => status.map_err(io_error),
+        () = tokio::time::sleep(timeout) => Err(CommandError::Timeout(timeout)),
+        () = interrupt.cancelled() => Err(CommandError::Interrupted),
+    };
+    if ended.is_err() {
+        let _ = tokio::time::timeout(STOP_TIME, group.terminate(&mut child)).await;
+    }
     drop(group);
 
-    let status = ended
-        .map_err(|_| format!("did not end within {} s", timeout.as_secs()))?
-        .map_err(|error| format!("cannot be awaited: {error}"))?;
+    let status = ended?;
     if status.success() {
         return Ok(());
     }
@@ -97,5 +153,5 @@ pub async fn run_logged(words: &[String], log: &Path, timeout: Duration) -> Resu
     let failed = text.lines().find(|line| line.to_ascii_lowercase().contains("fail"));
     let line = failed.or_else(|| text.lines().rfind(|line| line.contains(char::is_alphanumeric)));
     let cause = line.unwrap_or("it printed nothing").split_whitespace().collect::<Vec<_>>().join(" ");
-    Err(format!("failed ({status}): {:.200}", cause.replace(char::is_control, "")))
+    Err(CommandError::Failed { status, line: cause.replace(char::is_control, "") })
 }

@@ -26,6 +26,10 @@ pub(crate) const REFERENCE: SectionDoc = SectionDoc {
         },
         KeyDoc { name: "check_timeout_ms", doc: &[" Milliseconds after which that check has failed."] },
         KeyDoc {
+            name: "check_interval_ms",
+            doc: &[" Milliseconds after which the idle machine repeats that check, which yields to runs. 0: never."],
+        },
+        KeyDoc {
             name: "fabric",
             doc: &[
                 " The interfaces, adapters, variables and files for NCCL and HCCL. See docs/operate/accelerators.md.",

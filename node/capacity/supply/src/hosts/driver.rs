@@ -171,6 +171,9 @@ fn note_connection(hosts: &Hosts, machine: &Machine) {
         let is_planned = |state| matches!(state, HostState::Excluded | HostState::ShuttingDown);
         let in_maintenance =
             machine.is_drained || host.faults.iter().any(|fault| fault.chip.is_none() && is_planned(fault.state));
-        host.faults.iter_mut().for_each(|fault| fault.planned = in_maintenance || is_planned(fault.state));
+        let checking = host.faults.iter().position(|fault| host.is_only_checking(fault));
+        for (index, fault) in host.faults.iter_mut().enumerate() {
+            fault.planned = in_maintenance || is_planned(fault.state) || checking == Some(index);
+        }
     });
 }

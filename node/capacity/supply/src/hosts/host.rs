@@ -30,6 +30,11 @@ fn is_lasting(fault: &HostFault) -> bool {
     matches!(fault.state, HostState::Quarantined | HostState::Excluded)
 }
 
+/// The fault that a periodic check has found, until the operator's check passes again.
+fn quarantining_failure(report: &HostReport) -> Option<&Problem> {
+    report.check.as_ref().filter(|problem| problem.severity > Severity::Transient)
+}
+
 /// What survives a restart.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Row {
@@ -130,6 +135,9 @@ impl Host {
     pub fn apply(&mut self, report: HostReport) -> Vec<String> {
         self.set(MACHINE, HostState::ShuttingDown, report.is_shutting_down.then_some(""));
         self.apply_problem((HostPart::Disk, None), report.disk.as_ref());
+        if let Some(problem) = quarantining_failure(&report) {
+            self.set(MACHINE, HostState::Quarantined, Some(&problem.detail));
+        }
 
         let mut new_devices = Vec::new();
         for chip in &report.chips {
@@ -179,6 +187,12 @@ impl Host {
         self.set(MACHINE, HostState::Unavailable, reason.as_deref());
     }
 
+    /// Whether `fault` only reflects that the operator's check is running.
+    pub fn is_only_checking(&self, fault: &HostFault) -> bool {
+        let is_unavailable = part_of(fault) == MACHINE && fault.state == HostState::Unavailable;
+        is_unavailable && self.report.is_checking && self.report.check.is_none()
+    }
+
     fn chip(&self, id: &str) -> Option<&ChipReport> {
         self.report.chips.iter().find(|chip| chip.id == id)
     }
@@ -190,7 +204,8 @@ impl Host {
     /// Returns a chip, or else the machine and its disk, to service. A chip that is not there is forgotten. The error
     /// is what the latest check still found.
     pub fn put_back(&mut self, chip: Option<&str>) -> Result<(), String> {
-        if let Some(problem) = self.problem(chip) {
+        let failure = quarantining_failure(&self.report).filter(|_| chip.is_none());
+        if let Some(problem) = self.problem(chip).or(failure) {
             return Err(problem.detail.clone());
         }
         self.faults.retain(|fault| fault.chip.as_deref() != chip || (chip.is_none() && !is_lasting(fault)));
@@ -352,7 +367,24 @@ mod tests {
             assert_eq!(host.is_closed(), is_checking || has_failed);
             assert_eq!(host.cause_for(run, Severity::Transient).is_some(), has_failed);
             assert!(host.cause_for(run, Severity::Lost).is_none(), "its other runs continue");
+            assert_eq!(host.faults.iter().any(|fault| host.is_only_checking(fault)), is_checking && !has_failed);
         }
+    }
+
+    #[test]
+    fn a_failed_periodic_check_quarantines_until_it_passes_and_the_host_is_returned() {
+        let mut host = Host::default();
+        let mut failed = HostReport::default();
+        failed.check = Some(Severity::Broken.because("bad memory"));
+
+        host.apply(failed);
+        assert_eq!(host.put_back(None), Err("bad memory".to_owned()));
+
+        host.apply(HostReport::default());
+        assert!(host.is_closed());
+
+        host.put_back(None).unwrap();
+        assert!(!host.is_closed());
     }
 
     #[test]
