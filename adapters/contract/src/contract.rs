@@ -293,6 +293,13 @@ pub trait Adapter: Send + Sync + 'static {
         Ok(BTreeMap::new())
     }
 
+    /// Returns the platform's reason, by name, for each server of the pools that has failed. A server that is out of
+    /// service on purpose has not. Polled together with `inventory`.
+    #[doc(hidden)]
+    async fn dead_servers(&self) -> Result<BTreeMap<String, String>, AdapterError> {
+        Ok(BTreeMap::new())
+    }
+
     /// Reports the disk and chips of the machine on which the backend runs commands. Empty for other backends.
     async fn check_host(&self, request: HostRequest) -> Result<HostReport, AdapterError> {
         let _ = request;

@@ -135,6 +135,14 @@ impl Adapter for PluginAdapter {
         self.plugin_limits().await
     }
 
+    async fn dead_servers(&self) -> Result<BTreeMap<String, String>, AdapterError> {
+        let list =
+            |mut client: Client, request| async move { or_default(client.outages.list_dead_servers(request).await) };
+        let reply = self.call("list_dead_servers", proto::DeadServersRequest {}, list).await?;
+
+        Ok(reply.servers.into_iter().collect())
+    }
+
     async fn check_host(&self, request: HostRequest) -> Result<HostReport, AdapterError> {
         let extra_ms = RECHECK_TIMEOUT.as_millis() as u64;
         let get = |mut client: Client, request| async move { or_default(client.checks.get_checks(request).await) };

@@ -101,6 +101,11 @@ impl Adapter for KubernetesAdapter {
         Ok(self.inner.classes().limits(&limits))
     }
 
+    async fn dead_servers(&self) -> Result<BTreeMap<String, String>, AdapterError> {
+        self.inner.check_inventory()?;
+        Ok(self.inner.classes().dead.clone())
+    }
+
     async fn submit(&self, request: RunRequest) -> Result<RunStatus, AdapterError> {
         self.refresh();
         if !request.inputs.is_empty() || !request.outputs.is_empty() {

@@ -29,6 +29,8 @@ struct DeviceFacts {
     uuid: Option<String>,
     /// For a partition, the UUID of its chip.
     parent: Option<String>,
+    /// It draws on counters that it shares with its chip, so it exists only while it is allocated.
+    is_created_on_demand: bool,
     memory_bytes: Option<u64>,
     tainted: bool,
 }
@@ -54,6 +56,7 @@ impl SliceFacts {
                 attributes: names.filter_map(|name| Some((name.to_owned(), attribute(name)?))).collect(),
                 uuid: attribute("uuid"),
                 parent: attribute("parentUUID"),
+                is_created_on_demand: device["consumesCounters"].as_array().is_some_and(|sets| !sets.is_empty()),
                 memory_bytes: device["capacity"]["memory"]["value"].as_str().and_then(quantity::units),
                 tainted: device["taints"].as_array().into_iter().flatten().any(|taint| taint["effect"] != "None"),
             })
@@ -118,9 +121,19 @@ pub(super) fn by_node(
     slices.retain(|slice| newest.get(&(&slice.driver, &slice.pool)) == Some(&slice.generation));
     let allocated: BTreeSet<[&String; 3]> =
         cache.allocations.all.values().flat_map(|claim| &claim.0).map(<[String; 3]>::each_ref).collect();
-    // NVIDIA's driver may list a chip as well as its MIG instances.
-    let partitioned: BTreeSet<&String> =
-        slices.iter().flat_map(|slice| &slice.devices).filter_map(|device| device.parent.as_ref()).collect();
+    // NVIDIA's driver may list a chip as well as its MIG instances. With `DynamicMIG` it lists all possible ones, and
+    // the chip is whole unless one of them is allocated.
+    let mut partitioned: BTreeSet<&String> = BTreeSet::new();
+    let mut partly_allocated: BTreeSet<&String> = BTreeSet::new();
+    for slice in &slices {
+        for device in &slice.devices {
+            if !device.is_created_on_demand {
+                partitioned.extend(&device.parent);
+            } else if allocated.contains(&[&slice.driver, &slice.pool, &device.name]) {
+                partly_allocated.extend(&device.parent);
+            }
+        }
+    }
     let mut nodes: BTreeMap<String, BTreeMap<Selection, Count>> = BTreeMap::new();
     for slice in slices.iter().filter(|slice| !slice.devices.is_empty()) {
         let counts = nodes.entry(slice.node.clone()).or_default();
@@ -136,8 +149,9 @@ pub(super) fn by_node(
             };
             let count = counts.entry(selection).or_default();
             count.total += 1;
-            count.free +=
-                u64::from(!device.tainted && !allocated.contains(&[&slice.driver, &slice.pool, &device.name]));
+            let is_used = allocated.contains(&[&slice.driver, &slice.pool, &device.name])
+                || device.uuid.as_ref().is_some_and(|uuid| partly_allocated.contains(uuid));
+            count.free += u64::from(!device.tainted && !is_used);
             count.memory_bytes = device.memory_bytes;
         }
     }

@@ -121,6 +121,8 @@ pub(super) struct NodeFacts {
     /// The extended resources that it has, even if none is allocatable.
     pub capacity: Amounts,
     pub ready: bool,
+    /// Its kubelet has registered it, and has not been ready since.
+    pub is_joining: bool,
     pub cordoned: bool,
     pub taints: Vec<String>,
 }
@@ -339,7 +341,30 @@ impl ContainerFacts {
     }
 }
 
+/// The taints of a node that is being removed, or whose machine was switched off.
+const PLANNED_TAINTS: [&str; 4] = [
+    "ToBeDeletedByClusterAutoscaler",
+    "karpenter.sh/disrupted",
+    "node.cloudprovider.kubernetes.io/shutdown",
+    "node.kubernetes.io/out-of-service",
+];
+
+/// Whether the condition `Ready` is missing, or has been `False` since the node was created.
+fn is_joining(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let Some(ready) = conditions.find(|one| one.type_ == "Ready") else { return true };
+
+    let times = ms(&node.metadata.creation_timestamp).zip(ms(&ready.last_transition_time));
+    ready.status == "False" && times.is_some_and(|(created_ms, changed_ms)| changed_ms <= created_ms + 5000)
+}
+
 impl NodeFacts {
+    /// Whether it is not ready, although neither an operator nor an autoscaler has taken it out of service.
+    pub fn has_failed(&self) -> bool {
+        let is_planned = |taint: &String| taint.split_once('=').is_some_and(|(key, _)| PLANNED_TAINTS.contains(&key));
+        !self.ready && !self.is_joining && !self.cordoned && !self.taints.iter().any(is_planned)
+    }
+
     pub fn of(node: &Node) -> Self {
         let (spec, status) = (node.spec.as_ref(), node.status.as_ref());
         let conditions = status.and_then(|status| status.conditions.as_ref());
@@ -350,6 +375,7 @@ impl NodeFacts {
             allocatable: amounts(status.and_then(|status| status.allocatable.as_ref())),
             capacity: capacity.into_iter().filter(|(name, count)| name.contains('/') && *count > 0).collect(),
             ready: conditions.into_iter().flatten().any(|one| one.type_ == "Ready" && one.status == "True"),
+            is_joining: is_joining(node),
             cordoned: spec.and_then(|spec| spec.unschedulable).unwrap_or(false),
             taints: taints
                 .filter(|taint| taint.effect != "PreferNoSchedule")

@@ -51,6 +51,8 @@ pub(super) struct Inventory {
     unlabelled_accelerators: Vec<String>,
     /// Notes for the operator on what could not be mapped.
     pub notes: Vec<String>,
+    /// The reason, by the name of each of the pools' nodes that has failed.
+    pub dead: BTreeMap<String, String>,
 }
 
 /// The operator's declarations, which decide how nodes are mapped.
@@ -116,7 +118,12 @@ impl Layout {
         let (mut chip_notes, mut ignored, idle) = (BTreeSet::new(), BTreeSet::new(), Amounts::new());
         for (name, node) in &cache.nodes.all {
             let mut has_accelerators = devices::has_accelerators(node) || mapper.claimable.contains_key(name);
-            match mapper.node(name, node, used.get(name.as_str()).unwrap_or(&idle)) {
+            let mapped = mapper.node(name, node, used.get(name.as_str()).unwrap_or(&idle));
+            // A node whose chips have vanished with its kubelet cannot be mapped, but has failed too.
+            if node.has_failed() && !matches!(mapped, Ok(None)) {
+                found.dead.insert(name.clone(), "NotReady".to_owned());
+            }
+            match mapped {
                 Ok(Some(mapped)) => {
                     has_accelerators |= mapped.server.chip.is_some();
                     chip_notes.extend(mapped.devices.chip_note.clone());

@@ -3,6 +3,7 @@
 use super::{add_node, cache, inventory_of, pod, pool};
 use crate::cache::Change;
 use crate::dra::{AllocationFacts, SliceFacts};
+use crate::facts::NodeFacts;
 use adapter_contract::limits::PoolLimits;
 use cpi::resource::Firmness;
 use serde_json::json;
@@ -155,6 +156,60 @@ fn dra_devices_are_counted_once_and_allocations_subtracted() {
     cache.allocation(Change::Is("x/c".to_owned(), AllocationFacts::of(&claim)));
     let server = &inventory_of(&cache, json!({}), vec![pool("p")]).servers["n"];
     assert_eq!((server.class.as_str(), server.free.chip_milli), ("nva100p80-2-64c-256g-dra", 1000));
+}
+
+/// Shaped like the slices of NVIDIA's driver with `DynamicMIG`.
+#[test]
+fn a_chip_with_possible_partitions_is_whole_and_free_until_one_is_allocated() {
+    let mut cache = cache();
+    add_node(&mut cache, "n", json!({}), json!({}));
+
+    let device = |name: &str, kind: &str, attribute: &str, chip: &str| {
+        json!({ "name": name, "consumesCounters": [{ "counterSet": chip, "counters": { "memory-slice-0": { "value": "1" } } }],
+            "attributes": { "type": { "string": kind }, attribute: { "string": chip },
+                "productName": { "string": "NVIDIA A100 80GB PCIe" } } })
+    };
+    let devices = [
+        device("gpu-0", "gpu", "uuid", "a"),
+        device("gpu-0-mig-1g", "mig", "parentUUID", "a"),
+        device("gpu-1", "gpu", "uuid", "b"),
+        device("gpu-1-mig-1g", "mig", "parentUUID", "b"),
+    ];
+    let spec = json!({ "nodeName": "n", "driver": "gpu.nvidia.com", "pool": { "name": "n" }, "devices": devices });
+    cache.slice(Change::Is("s".to_owned(), SliceFacts::of(&json!({ "spec": spec }))));
+
+    let result = json!({ "driver": "gpu.nvidia.com", "pool": "n", "device": "gpu-1-mig-1g" });
+    let claim = json!({ "status": { "allocation": { "devices": { "results": [result] } } } });
+    cache.allocation(Change::Is("x/c".to_owned(), AllocationFacts::of(&claim)));
+
+    let server = &inventory_of(&cache, json!({}), vec![pool("p")]).servers["n"];
+    assert_eq!((server.total.chip_milli, server.free.chip_milli), (2000, 1000));
+}
+
+#[test]
+fn a_node_that_is_not_ready_is_dead_unless_it_is_joining_or_leaving() {
+    let created = "2026-01-01T00:00:00Z";
+    let later = "2026-01-02T00:00:00Z";
+    let scaled_down = json!({ "taints": [{ "key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule" }] });
+
+    let mut cache = cache();
+    for (name, ready, since, spec) in [
+        ("broken", "False", later, json!({})),
+        ("drained", "Unknown", later, json!({ "unschedulable": true })),
+        ("healthy", "True", later, json!({})),
+        ("joining", "False", created, json!({})),
+        ("scaled-down", "Unknown", later, scaled_down),
+        ("silent", "Unknown", later, json!({})),
+    ] {
+        let status = json!({ "allocatable": { "cpu": "64", "memory": "256Gi" },
+            "conditions": [{ "type": "Ready", "status": ready, "lastTransitionTime": since }] });
+        let node =
+            json!({ "metadata": { "name": name, "creationTimestamp": created }, "spec": spec, "status": status });
+        cache.node(Change::Is(name.to_owned(), Some(NodeFacts::of(&serde_json::from_value(node).unwrap()))));
+    }
+
+    let dead = inventory_of(&cache, json!({}), vec![pool("p")]).dead;
+    assert_eq!(Vec::from_iter(dead.keys()), ["broken", "silent"]);
 }
 
 #[test]

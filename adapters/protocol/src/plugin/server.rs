@@ -75,6 +75,7 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
     let checks = crate::wire::proto::checks_server::ChecksServer::from_arc(Arc::clone(&service));
     let exports = crate::wire::proto::exports_server::ExportsServer::from_arc(Arc::clone(&service));
     let images = crate::wire::proto::images_server::ImagesServer::from_arc(Arc::clone(&service));
+    let outages = crate::wire::proto::outages_server::OutagesServer::from_arc(Arc::clone(&service));
     let volumes = VolumesServer::from_arc(Arc::clone(&service));
     let tunnel = TunnelServer::from_arc(Arc::clone(&service));
     let dictionaries = super::dictionary::server(Arc::clone(&service));
@@ -92,6 +93,7 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
         .add_service(images)
         .add_service(exports)
         .add_service(dictionaries)
+        .add_service(outages)
 }
 
 pub(super) fn builder() -> Server {

@@ -30,6 +30,8 @@ pub(super) struct InventoryState {
     pub(super) offers: BTreeMap<String, Offer>,
     /// The limits that each plugin reported, by pool.
     pub(super) limits: BTreeMap<String, BTreeMap<String, PoolLimits>>,
+    /// The summaries of each plugin's dead servers, by the subject of their alert.
+    pub(super) dead_servers: BTreeMap<String, BTreeMap<String, String>>,
     /// When each plugin last reported.
     pub(super) reported_at: BTreeMap<String, jiff::Timestamp>,
     /// The plugins whose latest poll succeeded, and began after their pools last changed.

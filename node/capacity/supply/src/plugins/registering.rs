@@ -131,6 +131,7 @@ impl Plugins {
             seen.down.retain(|pool, _| !pools.contains(pool));
             seen.inventories.remove(name);
             seen.limits.remove(name);
+            seen.dead_servers.remove(name);
             seen.reported_at.remove(name);
         }
         // Its last poll may have been aborted partway through sending updates.

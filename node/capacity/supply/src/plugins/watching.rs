@@ -1,5 +1,6 @@
 //! Polls the health and inventory of pools and reports changes to the negotiator.
 
+use super::dead_servers::summarise;
 use super::inventory_state::{own_pools, shared_pools};
 use super::manager::{Plugins, lock};
 use super::manual::{NO_GATEWAY, is_manual};
@@ -118,6 +119,11 @@ impl Plugins {
         let reported = adapter.inventory().await.inspect_err(|_| drop(lock(&self.seen).confirmed.take(name)))?;
         let own = self.backends.pools_of(name);
         let limits = adapter.limits().await;
+
+        match adapter.dead_servers().await {
+            Ok(servers) => drop(lock(&self.seen).dead_servers.insert(name.to_owned(), summarise(name, &servers))),
+            Err(error) => tracing::debug!(adapter = name, %error, "failed to list dead servers; keeping the last list"),
+        }
 
         let capabilities = adapter.capabilities();
         let listed = if capabilities.streams_inventory { Platform::of(&adapter).await.map(Some) } else { Ok(None) };
