@@ -59,7 +59,7 @@ impl Directory {
     fn usable(&self, invitation: &Invitation) -> Option<Invitation> {
         let held = match self.users.get(&invitation.invited_by) {
             _ if invitation.invited_by == OPERATOR => Rights::all(),
-            Some(user) if !user.disabled => self.rights_of(&invitation.invited_by),
+            Some(user) if !user.disabled && user.suspended().is_none() => self.rights_of(&invitation.invited_by),
             _ => return None,
         };
         let given = self.rights_in(&invitation.role, &invitation.project).ok()?;

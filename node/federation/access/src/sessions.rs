@@ -111,7 +111,10 @@ impl Access {
         }
         self.change(&Caller::operator(), |directory| match directory.users.get(user) {
             Some(current) if current.password == stored && current.disabled => Err(refused("this user is disabled")),
-            Some(current) if current.password == stored => Ok(directory.begin_session(user, "password")),
+            Some(current) if current.password == stored => match current.suspended() {
+                Some(since) => Err(crate::tokens::suspended(user, since)),
+                None => Ok(directory.begin_session(user, "password")),
+            },
             _ => Err(wrong()),
         })
         .await

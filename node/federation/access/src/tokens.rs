@@ -1,6 +1,6 @@
 //! API tokens. A token is `cwk_ID.SECRET`; the node stores its hash. It has its user's current rights, within its scope.
 
-use crate::directory::{Change, Directory, Token};
+use crate::directory::{Change, Directory, Token, User};
 use crate::service::{Access, check_holds, check_text, invalid, missing, now};
 use jiff::{SignedDuration, Timestamp};
 use node_api::access::{IssuedToken, NewToken, Permission, Rights, TOKEN_PREFIX, TokenView, token_id};
@@ -28,6 +28,13 @@ const ENDED_KEPT: SignedDuration = SignedDuration::from_hours(30 * 24);
 fn refused(detail: impl Into<String>) -> ApiError {
     ApiError::new(Code::Unauthenticated, detail)
         .hint("Log in again with `causeway login`, or ask an administrator for a new token.")
+}
+
+/// The refusal of a user whom the identity provider has rejected.
+pub(crate) fn suspended(user: &str, since: Timestamp) -> ApiError {
+    let detail = format!("the tokens of {user} are suspended: the identity provider rejected the user at {since}");
+    ApiError::new(Code::Unauthenticated, detail)
+        .hint("They work again once the user logs in with single sign-on, as with `causeway login --sso`.")
 }
 
 impl Token {
@@ -81,11 +88,12 @@ impl Token {
         self.revoked.is_none() && now < self.ends()
     }
 
-    fn view(&self, id: &str) -> TokenView {
+    fn view(&self, id: &str, directory: &Directory) -> TokenView {
         let last_used = Some(self.last_used.load(Ordering::Relaxed)).filter(|second| *second > 0);
         let state = match (self.revoked, self.is_active(timestamp())) {
             (Some(_), _) => "revoked",
             (None, false) => "expired",
+            (None, true) if directory.suspended(&self.user).is_some() => "suspended",
             (None, true) => "active",
         };
         TokenView {
@@ -108,6 +116,10 @@ impl Directory {
     fn find_token(&self, text: &[u8]) -> Option<(&String, &Token)> {
         let found = self.tokens.get_key_value(token_id(str::from_utf8(text).ok()?)?);
         found.filter(|(_, token)| token.hash.ct_eq(&Sha256::digest(text)).into())
+    }
+
+    fn suspended(&self, user: &str) -> Option<Timestamp> {
+        self.users.get(user).and_then(User::suspended)
     }
 
     /// Whether the caller logged in, rather than presenting an API token.
@@ -165,6 +177,9 @@ impl Directory {
         if self.users.get(&token.user).is_none_or(|user| user.disabled) {
             return Err(refused(format!("user {} is disabled", token.user)).hint("Ask an administrator of the region."));
         }
+        if let Some(since) = self.suspended(&token.user) {
+            return Err(suspended(&token.user, since));
+        }
         let rights = self.rights_of(&token.user);
         let is_scoped = token.permissions.is_some() || token.project.is_some();
         Ok(if is_scoped { rights.limited(token.permissions, token.project.as_deref()) } else { rights })
@@ -206,12 +221,14 @@ impl Access {
     pub(crate) fn tokens(&self, caller: &Caller, user: Option<&str>) -> Vec<TokenView> {
         let directory = self.read();
         let wanted = |token: &Token| may_see(caller, token) && user.is_none_or(|user| token.user == user);
-        directory.tokens.iter().filter(|(_, token)| wanted(token)).map(|(id, token)| token.view(id)).collect()
+        let tokens = directory.tokens.iter().filter(|(_, token)| wanted(token));
+        tokens.map(|(id, token)| token.view(id, &directory)).collect()
     }
 
     pub(crate) fn token(&self, caller: &Caller, id: &str) -> Result<TokenView, ApiError> {
-        let token = self.read().tokens.get(id).filter(|token| may_see(caller, token)).map(|token| token.view(id));
-        token.ok_or_else(|| self.read().no_token(id))
+        let directory = self.read();
+        let token = directory.tokens.get(id).filter(|token| may_see(caller, token));
+        token.map(|token| token.view(id, &directory)).ok_or_else(|| directory.no_token(id))
     }
 
     /// Creates a token. Users create their own from a session, so that a leaked token cannot renew itself.
@@ -254,7 +271,7 @@ impl Access {
             let expires = created + SignedDuration::from_secs(ttl_s.cast_signed() + 1);
             let (id, text, token) = Token::generate(&user, name, false, expires);
             let token = Token { permissions, project, ..token };
-            let details = token.view(&id);
+            let details = token.view(&id, directory);
             Ok((directory.add_token(&id, token), IssuedToken { token: text, details }))
         })
         .await
@@ -265,7 +282,7 @@ impl Access {
         self.change(caller, |directory| {
             let (id, token) =
                 directory.find_token(text.as_bytes()).ok_or_else(|| ApiError::not_found("token with this text"))?;
-            let revoked = TokenView { state: "revoked".to_owned(), ..token.view(id) };
+            let revoked = TokenView { state: "revoked".to_owned(), ..token.view(id, directory) };
             Ok((directory.revoke_with_sessions(id), revoked))
         })
         .await

@@ -94,6 +94,9 @@ impl Access {
             let mut user = directory.managed_user(caller, name, "change this user")?.clone();
             user.description = change.description.unwrap_or(user.description);
             user.disabled = change.disabled.unwrap_or(user.disabled);
+            if let (Some(false), Some(link)) = (change.disabled, &mut user.external) {
+                link.suspended = None;
+            }
             let changed = self.user_view(name, &user);
             Ok((vec![Change::User(name.to_owned(), Some(user))], changed))
         })

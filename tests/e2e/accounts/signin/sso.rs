@@ -135,9 +135,13 @@ async fn a_device_login_ends_once_its_user_is_removed_at_the_provider() {
     let renewed = ring.wait_for(0, "/v1/tokens", |page| page["items"][0]["expires_at"] != first["expires_at"]).await;
     assert_eq!(renewed["items"][0]["state"], "active");
 
+    let token = ring.client(0).unwrap().post("/v1/tokens", json!({ "user": "zhao", "name": "ci" })).await.unwrap();
+    let path_of = |token: &Value| format!("/v1/tokens/{}", token["id"].as_str().unwrap());
+
     provider.set_accounts(&json!({ "u4": null }));
     ring.kill_and_restart(0).await.unwrap();
-    ring.wait_for(0, "/v1/tokens", has("/items/0/state", "revoked")).await;
+    ring.wait_for(0, &path_of(&first), has("/state", "revoked")).await;
+    ring.wait_for(0, &path_of(&token), has("/state", "suspended")).await;
 }
 
 async fn only_session(ring: &Ring) -> Value {

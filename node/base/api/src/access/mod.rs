@@ -233,7 +233,7 @@ pub struct TokenView {
     pub name: String,
     /// Whether it comes from a login.
     pub session: bool,
-    /// `active`, `expired` or `revoked`.
+    /// `active`, `expired`, `revoked`, or `suspended` while the identity provider rejects its user.
     pub state: String,
     /// Its scope. Null for all of the user's permissions.
     #[schema(value_type = Option<Vec<Permission>>)]

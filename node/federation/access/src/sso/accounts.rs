@@ -1,10 +1,13 @@
 //! The accounts of a provider's users. An account is found by issuer and subject, never by name or email address.
 
+use super::leavers::Verdict;
+use super::renewal::Login;
 use super::{Claims, claim, refused};
 use crate::Access;
 use crate::directory::{Change, Directory, User};
 use crate::service::{check_name, now};
 use crate::sessions::Started;
+use jiff::Timestamp;
 use node_api::auth::OPERATOR;
 use node_api::problem::ApiError;
 use node_config::OidcSection;
@@ -26,6 +29,28 @@ pub(crate) struct External {
     subject: String,
     /// The groups that the last login added, so that they are also left if their mapping is removed.
     groups: BTreeSet<String>,
+    /// When the provider rejected the user. None of the user's tokens works until the next login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<Timestamp>,
+    /// Lets the user be checked without a session that is renewed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) kept_login: Option<Login>,
+}
+
+impl User {
+    /// When the provider rejected the user, unless they have logged in since.
+    pub fn suspended(&self) -> Option<Timestamp> {
+        self.external.as_ref()?.suspended
+    }
+}
+
+impl Directory {
+    /// The change that edits a user's link to the provider, if there is one.
+    pub(super) fn change_link(&self, name: &str, edit: impl FnOnce(&mut External)) -> Option<Change> {
+        let mut user = self.users.get(name)?.clone();
+        edit(user.external.as_mut()?);
+        Some(Change::User(name.to_owned(), Some(user)))
+    }
 }
 
 /// What the provider states about a user.
@@ -83,11 +108,22 @@ fn stem(name: &str) -> Option<String> {
 }
 
 impl Access {
-    /// Whether `profile` is that of `user`, and still has all the groups that the last login added.
-    pub(super) fn is_backed_by(&self, user: &str, profile: &Profile) -> bool {
+    /// Returns a verdict and its cause, unless `profile` is that of `user` and has all groups that the last login added.
+    pub(super) fn mismatch(&self, user: &str, profile: &Profile, config: &OidcSection) -> Option<(Verdict, String)> {
         let directory = self.read();
         let link = directory.users.get(user).and_then(|user| user.external.as_ref());
-        link.is_some_and(|link| link.subject == profile.subject && link.groups.is_subset(&profile.groups))
+        let Some(link) = link.filter(|link| link.subject == profile.subject) else {
+            return Some((Verdict::Unclear, "the provider confirmed another subject".to_owned()));
+        };
+
+        let verdict_on = |group: &String| {
+            if config.groups.values().any(|mapped| mapped == group) {
+                (Verdict::Rejected, format!("the user has left the provider's group for {group}"))
+            } else {
+                (Verdict::Unclear, format!("`oidc.groups` no longer maps a group to {group}"))
+            }
+        };
+        link.groups.difference(&profile.groups).map(verdict_on).max()
     }
 
     /// Finds or creates the user's account, synchronises its groups and begins a session.
@@ -116,7 +152,11 @@ impl Access {
             if !missing.is_empty() {
                 tracing::warn!(groups = ?missing, "`oidc.groups` names groups that do not exist");
             }
-            let previous = user.external.take().map(|link| link.groups).unwrap_or_default();
+            if let Some(since) = user.suspended() {
+                audited::note("resumed_tokens_suspended_at", since.to_string());
+            }
+            let (previous, kept_login) =
+                user.external.take().map(|link| (link.groups, link.kept_login)).unwrap_or_default();
             let before = user.groups.clone();
             for group in previous.iter().chain(config.groups.values()) {
                 user.groups.remove(group);
@@ -130,7 +170,13 @@ impl Access {
                     audited::note(change, groups);
                 }
             }
-            user.external = Some(External { issuer: config.issuer.clone(), subject: profile.subject.clone(), groups });
+            user.external = Some(External {
+                issuer: config.issuer.clone(),
+                subject: profile.subject.clone(),
+                groups,
+                suspended: None,
+                kept_login,
+            });
             let (mut changes, started) = directory.begin_session(&name, "sso");
             changes.push(Change::User(name, Some(user)));
             Ok((changes, started))

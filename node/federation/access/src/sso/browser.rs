@@ -126,7 +126,10 @@ impl Sso {
         ];
         let metadata = self.0.provider.metadata().await?;
         let tokens: Tokens = self.0.provider.post(Endpoint::Token, &metadata.token_endpoint, &form).await??;
-        Ok((self.complete(key, &tokens, Some(&key.nonce())).await?, self.url_of(&return_to)?))
+
+        let started = self.complete(key, &tokens, Some(&key.nonce())).await?;
+        self.keep_login(&started, tokens.access_token.as_deref(), &tokens.issued).await?;
+        Ok((started, self.url_of(&return_to)?))
     }
 }
 

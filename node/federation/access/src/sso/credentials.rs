@@ -30,6 +30,8 @@ pub(super) enum Method {
     Form,
     /// `client_secret_basic` with `client_id` in the form, which the device endpoint of Ory Hydra requires.
     BasicAndId,
+    /// Only the id of a client that has a secret. Used only if the provider demands it for one grant.
+    IdOnly,
 }
 
 pub(super) struct Credentials {
@@ -79,8 +81,10 @@ impl Credentials {
             Some(secret) if method == Method::Form => {
                 form.append_pair("client_secret", secret);
             }
-            Some(secret) => request = request.basic_auth(encode(&self.id), Some(encode(secret))),
-            None => {}
+            Some(secret) if method != Method::IdOnly => {
+                request = request.basic_auth(encode(&self.id), Some(encode(secret)));
+            }
+            _ => {}
         }
         request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded").body(form.finish())
     }

@@ -110,7 +110,7 @@ impl Sso {
         match self.0.provider.post::<Tokens>(Endpoint::Token, &metadata.token_endpoint, &form).await? {
             Ok(tokens) => {
                 let started = self.complete(key, &tokens, None).await?;
-                self.begin_renewal(started, tokens.refresh_token).await.map(Polled::Approved)
+                self.begin_renewal(started, tokens.access_token.as_deref(), &tokens.issued).await.map(Polled::Approved)
             }
             Err(rejection) if rejection.error == "authorization_pending" => Ok(Polled::Pending(interval_s)),
             Err(rejection) if rejection.error == "slow_down" => {

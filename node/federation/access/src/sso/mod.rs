@@ -1,8 +1,8 @@
 //! Single sign-on: the node as an OpenID Connect client.
 //!
 //! Browsers use the authorisation code flow with PKCE, and the CLI uses the device flow. Both end in a verified ID token,
-//! from which the node finds or creates an account and begins its own session. Of the provider's tokens, it keeps only
-//! the refresh token of a device login (`renewal`).
+//! from which the node finds or creates an account and begins its own session. Of the provider's tokens, it keeps those
+//! with which it can check the user again (`renewal`).
 //!
 //! Anyone can begin a login, so the node stores nothing for one: its state is encrypted and carried by the client.
 
@@ -13,6 +13,8 @@ mod device;
 #[doc(hidden)] // for the fuzz targets
 pub mod fuzzing;
 mod id_token;
+mod leavers;
+mod overage;
 mod pending;
 mod provider;
 mod rejection;
@@ -121,7 +123,7 @@ impl Sso {
             more.append(&mut claims);
             claims = more;
         }
-        Ok(claims)
+        self.with_overage(claims, access_token).await
     }
 }
 

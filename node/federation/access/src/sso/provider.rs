@@ -1,8 +1,10 @@
 //! The HTTP client of the identity provider: discovery, signing keys, and its token, device and UserInfo endpoints.
 
-use super::credentials::{Credentials, Endpoint};
+use super::credentials::{Credentials, Endpoint, Method};
+use super::leavers::Probe;
 use super::rejection::Rejection;
 use super::{Claims, SsoError, quoted};
+use jiff::Timestamp;
 use jsonwebtoken::jwk::Jwk;
 use node_api::problem::{ApiError, Code};
 use node_config::{OidcSection, is_guarded};
@@ -51,7 +53,34 @@ struct KeySet {
 pub(super) struct Tokens {
     pub id_token: String,
     pub access_token: Option<String>,
+    #[serde(flatten)]
+    pub issued: Issued,
+}
+
+/// The refresh token and the lifetimes in a response of the token endpoint. Some providers quote their numbers.
+#[derive(Deserialize)]
+pub(super) struct Issued {
+    /// After a refresh, set only if the provider rotates it.
     pub refresh_token: Option<String>,
+    expires_in: Option<Value>,
+    /// Keycloak's name. It sends 0 for a token without a lifetime.
+    refresh_expires_in: Option<Value>,
+    refresh_token_expires_in: Option<Value>,
+}
+
+fn expiry(lifetime_s: Option<&Value>, now: Timestamp) -> Option<Timestamp> {
+    let lifetime_s = lifetime_s.and_then(|value| value.as_i64().or_else(|| value.as_str()?.parse().ok()))?;
+    Timestamp::from_second(now.as_second().saturating_add(lifetime_s)).ok().filter(|at| *at > now)
+}
+
+impl Issued {
+    pub fn access_expiry(&self, now: Timestamp) -> Option<Timestamp> {
+        expiry(self.expires_in.as_ref(), now)
+    }
+
+    pub fn refresh_expiry(&self, now: Timestamp) -> Option<Timestamp> {
+        expiry(self.refresh_expires_in.as_ref().or(self.refresh_token_expires_in.as_ref()), now)
+    }
 }
 
 #[derive(Default)]
@@ -175,7 +204,12 @@ impl Provider {
         secrets.extend(fields.iter().filter(|(name, _)| SECRET_FIELDS.contains(name)).map(|(_, value)| *value));
         let mut reported: Option<Rejection> = None;
         for method in self.credentials.methods(endpoint, &metadata.token_endpoint_auth_methods_supported) {
-            let (status, body) = send(what, self.credentials.fill(self.http.post(url), method, fields)).await?;
+            let request = |method| self.credentials.fill(self.http.post(url), method, fields);
+            let (mut status, mut body) = send(what, request(method)).await?;
+            if Rejection::parse(&body, &[]).is_some_and(|rejection| rejection.forbids_secret()) {
+                (status, body) = send(what, request(Method::IdOnly)).await?;
+            }
+
             let result = match Rejection::parse(&body, &secrets).filter(|_| !status.is_server_error()) {
                 None => Ok(parse(what, status, &body, &secrets)?),
                 Some(rejection) if rejection.may_concern_client() => {
@@ -205,6 +239,26 @@ impl Provider {
         let metadata = self.metadata().await?;
         let (Some(url), Some(token)) = (&metadata.userinfo_endpoint, access_token) else { return Ok(None) };
         get("UserInfo endpoint", self.http.get(url).bearer_auth(token), &[token]).await.map(Some)
+    }
+
+    /// Finds out whether an access token that has not expired was revoked.
+    pub async fn probe(&self, access_token: &str) -> Result<Probe, ApiError> {
+        let metadata = self.metadata().await?;
+        let Some(url) = &metadata.userinfo_endpoint else { return Ok(Probe::Impossible) };
+
+        let (status, _) = send("UserInfo endpoint", self.http.get(url).bearer_auth(access_token)).await?;
+        let is_refused = matches!(status, StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        Ok(if is_refused { Probe::Refused } else { Probe::NotRefused })
+    }
+
+    /// Posts to Microsoft Graph. Entra ID's UserInfo endpoint is part of it, so the token goes to no other host.
+    pub async fn ask_graph<T: DeserializeOwned>(&self, path: &str, token: &str, body: &Value) -> Result<T, ApiError> {
+        let metadata = self.metadata().await?;
+        let url = metadata.userinfo_endpoint.as_ref().and_then(|url| reqwest::Url::parse(url).ok()?.join(path).ok());
+        let url = url.ok_or_else(|| unavailable("it has no UserInfo endpoint"))?;
+
+        let request = self.http.post(url).bearer_auth(token).header(header::CONTENT_TYPE, "application/json");
+        get("Graph API", request.body(body.to_string()), &[token]).await
     }
 }
 

@@ -26,6 +26,21 @@ impl Rejection {
         Some(Self::new(error, error_description, secrets))
     }
 
+    /// Whether its description contains `text`.
+    pub fn mentions(&self, text: &str) -> bool {
+        self.error_description.as_ref().is_some_and(|description| description.contains(text))
+    }
+
+    /// Whether a refresh token will not work again.
+    pub fn refuses_grant(&self) -> bool {
+        matches!(self.error.as_str(), "invalid_grant" | "access_denied" | "interaction_required")
+    }
+
+    /// Entra ID treats a device login as that of a public client, also if the client has a secret for browsers.
+    pub fn forbids_secret(&self) -> bool {
+        self.mentions("AADSTS700025")
+    }
+
     /// Whether the cause may be the client's credentials, or the way in which they were sent.
     pub fn may_concern_client(&self) -> bool {
         matches!(self.error.as_str(), "invalid_client" | "unauthorized_client" | "invalid_request")

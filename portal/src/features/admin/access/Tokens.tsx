@@ -49,6 +49,7 @@ const t = texts({
 
 const states = enumeration({
   active: ['Active', '有效', 'success'],
+  suspended: ['Suspended', '已暂停', 'warning'],
   expired: ['Expired', '已过期'],
   revoked: ['Revoked', '已撤销'],
 });

@@ -73,6 +73,31 @@ async fn only_mapped_groups_follow_the_provider() {
 }
 
 #[tokio::test]
+async fn graph_supplies_the_groups_that_entra_id_leaves_out() {
+    const CHECK: &str = "/v1.0/me/checkMemberGroups";
+    let (mut fixture, operator) = (Fixture::start().await, Caller::operator());
+    let research = NewGroup { name: "research".to_owned(), ..NewGroup::default() };
+    fixture.access.create_group(&operator, research).await.unwrap();
+
+    let id = |number: u32| format!("{number:08x}-0000-0000-0000-000000000000");
+    fixture.configure(|config| config.groups = (0..21).map(|number| (id(number), "research".to_owned())).collect());
+    fixture.mock.respond("/token", json!({ "access_token": "opaque" }));
+    fixture.mock.respond("/userinfo", json!({ "sub": "1" }));
+    fixture.mock.respond(CHECK, json!({ "value": [id(20)] }));
+
+    let overage = json!({ "_claim_names": { "groups": "src1" } });
+    fixture.log_in(overage.clone()).await.unwrap();
+    assert_eq!(fixture.mock.requests(CHECK).len(), 2, "at most 20 groups in a request");
+
+    fixture.mock.respond(CHECK, Value::Null);
+    assert_fails(fixture.log_in(overage.clone()).await, Code::Unavailable, "Graph API returned status 502");
+    fixture.configure(|config| config.groups = [("ml".to_owned(), "research".to_owned())].into());
+    assert_fails(fixture.log_in(overage).await, Code::Unavailable, "not an object id");
+
+    assert_eq!(fixture.access.user(&operator, "alice").unwrap().groups, ["research"]);
+}
+
+#[tokio::test]
 async fn user_info_supplies_missing_claims_of_the_same_subject() {
     let fixture = Fixture::start().await;
     fixture.mock.respond("/token", json!({ "access_token": "opaque" }));

@@ -55,6 +55,20 @@ async fn a_refused_client_tries_each_method_and_reports_the_description_without_
 }
 
 #[tokio::test]
+async fn the_secret_is_left_out_only_for_a_grant_for_which_entra_id_forbids_it() {
+    let fixture = confidential(json!([])).await;
+    fixture.mock.respond("/token", json!({ "access_token": "a" }));
+
+    let url = format!("{}/token", fixture.mock.issuer);
+    let form = [("grant_type", "refresh_token"), ("refresh_token", "public")];
+    let endpoint = crate::sso::credentials::Endpoint::Token;
+    assert!(fixture.sso.0.provider.post::<Value>(endpoint, &url, &form).await.unwrap().is_ok());
+
+    fixture.log_in(json!({})).await.unwrap();
+    assert_eq!(sent(&fixture, "/token"), ["basic", "id", "basic"]);
+}
+
+#[tokio::test]
 async fn errors_of_the_callback_and_of_user_info_are_reported() {
     let fixture = Fixture::start().await;
     let mut callback = fixture.begin(json!({}), valid).await.unwrap();

@@ -29,6 +29,14 @@ async fn serve(
     let mut shared = shared.lock().unwrap();
     let authorization = headers.get("authorization").map_or("", |value| value.to_str().unwrap());
     shared.requests.push((uri.path().to_owned(), format!("{authorization} {body}")));
+
+    // Entra ID's response to a secret with the refresh token of a device login.
+    let has_secret = authorization.starts_with("Basic") || body.contains("client_secret=");
+    if has_secret && body.contains("refresh_token=public") {
+        let error = json!({ "error": "invalid_client", "error_description": "AADSTS700025: Client is public" });
+        return (StatusCode::UNAUTHORIZED, error.to_string());
+    }
+
     match shared.responses.get(uri.path()) {
         None | Some(Value::Null) => (StatusCode::BAD_GATEWAY, String::new()),
         Some(response) if response.get("error").is_some() => (StatusCode::BAD_REQUEST, response.to_string()),
