@@ -10,7 +10,7 @@ import ssl
 import urllib.parse
 import urllib.request
 
-from common import SETTINGS, read, say, write
+from common import CONDA, SETTINGS, read, say, write
 
 PYPI = "https://pypi.org/simple"
 MIRROR = None
@@ -54,6 +54,11 @@ def configure(tool):
     # pip takes the best version of all indexes. A project of uv has its own rules.
     if tool != "uv":
         os.environ.setdefault("UV_INDEX_STRATEGY", "unsafe-best-match")
+
+    # conda and Poetry would otherwise trust only their own authorities.
+    if "SSL_CERT_FILE" in os.environ and (tool == "poetry" or os.path.basename(CONDA) == "conda"):
+        os.environ.setdefault("REQUESTS_CA_BUNDLE", os.environ["SSL_CERT_FILE"])
+
     os.environ.setdefault("UV_HTTP_TIMEOUT", "300")
     os.environ.update(UV_LINK_MODE="copy", PIP_DISABLE_PIP_VERSION_CHECK="1", PIP_ROOT_USER_ACTION="ignore")
 

@@ -172,8 +172,6 @@ def poetry_install(uv, with_project):
         run(failure, uv, "--directory", SCRATCH, "pip", "install", "-q", "--python", tools + "/bin/python", *packages)
 
     os.environ.update(VIRTUAL_ENV=PREFIX, POETRY_VIRTUALENVS_CREATE="false", POETRY_KEYRING_ENABLED="false")
-    if "SSL_CERT_FILE" in os.environ:
-        os.environ.setdefault("REQUESTS_CA_BUNDLE", os.environ["SSL_CERT_FILE"])
 
     selection = options("--extras", SETTINGS["extras"]) + options("--with", SETTINGS["groups"])
     selection += [] if with_project else ["--no-root"]
