@@ -1,4 +1,4 @@
-//! What keeps a machine from being created or from growing, and what a drain does to one that runs.
+//! What keeps a machine from being created or from growing, and what a ban and a drain do to one that runs.
 
 use super::{Federation, GIB, ORIGIN, PROVIDER, id_of, patch, request};
 use crate::money::tariffs::prints;
@@ -59,6 +59,18 @@ async fn every_refusal_has_its_reason_and_a_drain_names_and_stops_a_machine() {
     let refusal = growth.unwrap_err().to_string();
     assert!(refusal.contains("the quota of project default"), "{refusal}");
     assert!(refusal.contains("the machine needs 2 (beyond what the machine has now)"), "{refusal}");
+
+    // A ban stops the machine, and keeps it stopped until it is lifted.
+    let traced = ring.get(PROVIDER, &format!("/v1/guest-runs?task={id}")).await.unwrap();
+    let guest = traced["items"][0]["guest"].as_str().unwrap();
+    prints(ring, PROVIDER, &format!("guest ban {guest} --stop --reason mining -y"), 0, "");
+    federation.wait_for_state("box", "stopped").await;
+    assert!(!federation.platform.machines()[&id].is_running);
+
+    prints(ring, ORIGIN, "machine start box", 1, "its user is banned in that region: mining");
+    prints(ring, PROVIDER, &format!("guest unban {guest}"), 0, "");
+    prints(ring, ORIGIN, "machine start box", 0, "");
+    federation.wait_for_state("box", "ready").await;
 
     // Without a deadline, a drain only waits.
     ring.wait_for_output(PROVIDER, "pool drain vms --timeout 2s", &id).await;
