@@ -160,7 +160,7 @@ impl Sso {
                 return Ok(());
             }
             Verdict::Unclear => (
-                format!("the sessions of {user} were ended, who may have left; API tokens that still work"),
+                format!("{user} may have left, and was logged out; API tokens that still work"),
                 format!("If the user has left, run `causeway user disable {user}`, which stops the tokens too."),
             ),
             Verdict::Rejected => (
