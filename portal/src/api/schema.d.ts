@@ -738,6 +738,14 @@ export interface paths {
 		put: operations["groups_add_member"];
 		delete: operations["groups_remove_member"];
 	};
+	"/v1/guest-runs": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["guests_runs"];
+	};
 	"/v1/guests": {
 		parameters: {
 			query?: never;
@@ -1831,6 +1839,38 @@ export interface paths {
 		};
 		post: operations["members_vote"];
 	};
+	"/v1/pseudonyms": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		get: operations["guests_list"];
+	};
+	"/v1/pseudonyms/{guest}/ban": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["guests_ban"];
+	};
+	"/v1/pseudonyms/{guest}/resolve": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["guests_resolve"];
+	};
+	"/v1/pseudonyms/{guest}/unban": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["guests_lift"];
+	};
 	"/v1/quotas": {
 		parameters: {
 			query?: never;
@@ -2859,6 +2899,14 @@ export interface paths {
 		};
 		put: operations["workers_set_network"];
 	};
+	"/v1/workers/{worker}/readmit": {
+		parameters: {
+			query?: never;
+			header?: never;
+			path?: never;
+		};
+		post: operations["workers_readmit"];
+	};
 	"/v1/workers/{worker}/uncordon": {
 		parameters: {
 			query?: never;
@@ -3235,6 +3283,12 @@ export interface components {
 			currency: string;
 			debits_micro: number;
 		};
+		BanView: {
+			banned_at: string;
+			banned_by: string;
+			reason: string;
+			stop: boolean;
+		};
 		Batch: {
 			results: components["schemas"]["BatchResult"][];
 		};
@@ -3282,6 +3336,9 @@ export interface components {
 		};
 		BookingOffers: {
 			items: components["schemas"]["BookingOfferView"][];
+			refusals?: {
+				[key: string]: string;
+			};
 			unreachable: string[];
 		};
 		BookingParty: "buyer" | "provider";
@@ -3299,6 +3356,7 @@ export interface components {
 			buyer: string;
 			cancellation_fee_micro?: number | null;
 			cancelled?: components["schemas"]["CancellationView"] | null;
+			guest?: string | null;
 			id: string;
 			name?: string | null;
 			problem?: string | null;
@@ -4222,6 +4280,16 @@ export interface components {
 			members: string[];
 			name: string;
 		};
+		GuestRunView: {
+			ended_at?: string | null;
+			fence?: string | null;
+			guest: string;
+			hosts: string[];
+			kind: components["schemas"]["GuestWork"];
+			pool: string;
+			started_at: string;
+			task: string;
+		};
 		GuestView: {
 			class: string;
 			fence: string;
@@ -4232,6 +4300,7 @@ export interface components {
 			server: number;
 			task: string;
 		};
+		GuestWork: "task" | "replica" | "workspace" | "machine";
 		HeldDatasetView: {
 			label: string;
 			place: string;
@@ -4743,6 +4812,12 @@ export interface components {
 		NewApprovalThreshold: {
 			above_micro: number;
 		};
+		NewBan: {
+			grace_s?: number | null;
+			reason?: string;
+			stop?: boolean;
+			unseen?: boolean;
+		};
 		NewBooking: {
 			cancellation?: components["schemas"]["CancellationTermsView"] | null;
 			class: string;
@@ -5220,6 +5295,7 @@ export interface components {
 				buyer: string;
 				cancellation_fee_micro?: number | null;
 				cancelled?: components["schemas"]["CancellationView"] | null;
+				guest?: string | null;
 				id: string;
 				name?: string | null;
 				problem?: string | null;
@@ -5533,6 +5609,20 @@ export interface components {
 				description: string;
 				members: string[];
 				name: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_GuestRunView: {
+			items: {
+				ended_at?: string | null;
+				fence?: string | null;
+				guest: string;
+				hosts: string[];
+				kind: components["schemas"]["GuestWork"];
+				pool: string;
+				started_at: string;
+				task: string;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -5959,6 +6049,17 @@ export interface components {
 				created_at: string;
 				description: string;
 				name: string;
+			}[];
+			next_page_token?: string | null;
+			total?: number | null;
+		};
+		Page_PseudonymView: {
+			items: {
+				ban?: components["schemas"]["BanView"] | null;
+				guest: string;
+				last_started_at?: string | null;
+				origin: string;
+				running: number;
 			}[];
 			next_page_token?: string | null;
 			total?: number | null;
@@ -7025,6 +7126,13 @@ export interface components {
 			proposed: components["schemas"]["ChangeView"][];
 			warnings: string[];
 		};
+		PseudonymView: {
+			ban?: components["schemas"]["BanView"] | null;
+			guest: string;
+			last_started_at?: string | null;
+			origin: string;
+			running: number;
+		};
 		PublishedRelease: components["schemas"]["ReleaseView"] & {
 			warnings?: string[];
 		};
@@ -7333,6 +7441,12 @@ export interface components {
 			page_token?: string | null;
 			path?: string | null;
 			prefix?: string | null;
+		};
+		ResolvedPseudonym: {
+			guest: string;
+			is_probe: boolean;
+			projects: string[];
+			user?: string | null;
 		};
 		ResolvedView: {
 			description?: components["schemas"]["Description"];
@@ -8073,6 +8187,7 @@ export interface components {
 			shared_folder?: string | null;
 			stall_timeout?: components["schemas"]["DurationText"] | null;
 			start?: components["schemas"]["StartTime"] | null;
+			sweep?: string[];
 			user?: components["schemas"]["ImageUser"] | null;
 			variants?: components["schemas"]["Variant"][];
 			volumes?: components["schemas"]["ScratchVolume"][];
@@ -12207,6 +12322,38 @@ export interface operations {
 			404: components["responses"]["E404"];
 			409: components["responses"]["E409"];
 			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	guests_runs: {
+		parameters: {
+			query?: {
+				guest?: string;
+				task?: string;
+				host?: string;
+				since?: string;
+				until?: string;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_GuestRunView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
 			429: components["responses"]["E429"];
 			500: components["responses"]["E500"];
 			503: components["responses"]["E503"];
@@ -17800,6 +17947,130 @@ export interface operations {
 			507: components["responses"]["E507"];
 		};
 	};
+	guests_list: {
+		parameters: {
+			query?: {
+				origin?: string;
+				banned?: boolean;
+				limit?: number;
+				page_token?: string;
+			};
+			header?: never;
+			path?: never;
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["Page_PseudonymView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	guests_ban: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				guest: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["NewBan"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PseudonymView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	guests_resolve: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				guest: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["ResolvedPseudonym"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
+	guests_lift: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				guest: string;
+			};
+		};
+		requestBody?: never;
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["PseudonymView"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+		};
+	};
 	quotas_list: {
 		parameters: {
 			query?: {
@@ -22645,6 +22916,43 @@ export interface operations {
 				};
 				content: {
 					"application/json": components["schemas"]["NetworkedWorker"];
+				};
+			};
+			400: components["responses"]["E400"];
+			401: components["responses"]["E401"];
+			403: components["responses"]["E403"];
+			404: components["responses"]["E404"];
+			409: components["responses"]["E409"];
+			412: components["responses"]["E412"];
+			413: components["responses"]["E413"];
+			415: components["responses"]["E415"];
+			422: components["responses"]["E422"];
+			429: components["responses"]["E429"];
+			500: components["responses"]["E500"];
+			503: components["responses"]["E503"];
+			507: components["responses"]["E507"];
+		};
+	};
+	workers_readmit: {
+		parameters: {
+			query?: never;
+			header?: never;
+			path: {
+				worker: string;
+			};
+		};
+		requestBody: {
+			content: {
+				"application/json": components["schemas"]["Nothing"];
+			};
+		};
+		responses: {
+			200: {
+				headers: {
+					[name: string]: unknown;
+				};
+				content: {
+					"application/json": components["schemas"]["WorkerView"];
 				};
 			};
 			400: components["responses"]["E400"];
