@@ -21,7 +21,7 @@ from regions import Federation, Region
 from run import ISOLATED, enter_folder, isolate
 from shell import Failure, run, wait_for
 from sites.slurm_ssh import GUESTS, SlurmSsh
-from task import Task
+from task import Task, wait_for_pool
 
 OUTAGE_S = 600
 PORT = 27500
@@ -83,12 +83,15 @@ def users(federation: Federation, site: SlurmSsh) -> None:
 
     file = site.folder / "task.json"
     document = {
+        "name": "private",
         "run": 'echo secret >file; echo secret >"$HOME/file"; echo secret >"$TMPDIR/file"; '
         'echo "ready $PWD/file $HOME/file $TMPDIR/file /proc/$$/environ"; sleep 3000',
         "resources": {"cpu": 1, "memory": "1G"},
         "placement": {"regions": [site.provider.name]},
     }
     file.write_text(json.dumps(document))
+    for region in origins.values():
+        wait_for_pool(region)
     tasks = {user: region.run("task", "run", file, "-o", "name").strip() for user, region in origins.items()}
 
     def enter(user: str, *command: str) -> str:
@@ -112,7 +115,7 @@ def users(federation: Federation, site: SlurmSsh) -> None:
         print(f"{owner} reads its {len(files[owner])} files, and {other} is denied each")
 
     for user, region in origins.items():
-        region.run("task", "cancel", tasks[user])
+        region.run("task", "cancel", tasks[user], "--yes")
     wait_for("the jobs to end", lambda: not run("squeue", "--noheader"))
 
 

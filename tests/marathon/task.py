@@ -29,6 +29,16 @@ class Progress(NamedTuple):
     first_at: float
 
 
+def wait_for_pool(origin: Region) -> None:
+    """A task that is submitted before the site's pool is on sale gets a quote of zero."""
+
+    def is_on_sale() -> bool:
+        pools = origin.json("pool", "list")["items"]
+        return any(pool["cpu_core_hour_micro"] > 0 and pool["classes"] and not pool["cordoned"] for pool in pools)
+
+    wait_for("the site's pool to be on sale", is_on_sale)
+
+
 class Task:
     def __init__(self, name: str, origin: Region, site: Site, steps: int = 0) -> None:
         self.origin = origin
@@ -62,12 +72,8 @@ class Task:
     def submit(self, document: dict[str, Any]) -> None:
         file = self.folder / "task.json"
         file.write_text(json.dumps(document))
-        wait_for("the site's pool to be on sale", self.is_pool_on_sale)
+        wait_for_pool(self.origin)
         self.id = self.origin.run("task", "run", file, "-o", "name").strip()
-
-    def is_pool_on_sale(self) -> bool:
-        pools = self.origin.json("pool", "list")["items"]
-        return any(pool["cpu_core_hour_micro"] > 0 and not pool["cordoned"] for pool in pools)
 
     def has_succeeded(self) -> bool:
         status = self.origin.json("task", "status", self.id)
