@@ -14,12 +14,12 @@ from sites.base import PRICE, Site
 
 REST = "127.0.0.1:6820"
 REBOOT_S = 20
-# Long enough for the adapter to read the partitions again, and for the origin to get the new catalogue.
-DISCOVERY_S = 45
 
 
 class Slurm(Site):
     user = "daemon"
+    # Long enough for the adapter to read the partitions again, and for the origin to get the new catalogue.
+    discovery_s = 45
     # Slurm may keep a job's nodes until it has noticed the dead one, which takes five minutes and more.
     recovery_timeout_s = 900
 
@@ -154,7 +154,7 @@ class Slurm(Site):
     @contextmanager
     def time_limit(self) -> Iterator[None]:
         run("scontrol", "update", "partition=train", f"MaxTime={self.time_limit_minutes()}")
-        time.sleep(DISCOVERY_S)
+        time.sleep(self.discovery_s)
         yield
         run("scontrol", "update", "partition=train", "MaxTime=UNLIMITED")
-        time.sleep(DISCOVERY_S)
+        time.sleep(self.discovery_s)

@@ -22,6 +22,8 @@ def sshd_root() -> Path:
 
 class SlurmSsh(Slurm):
     user = "causeway"
+    # With commands, the adapter reads the partitions only every 75 s.
+    discovery_s = 120
     # With a password, a login needs it as well as the key.
     password: str | None = None
     flags: tuple[str, ...] = ("--advertise", HEAD)
