@@ -73,11 +73,12 @@ impl Accounts {
         notes
     }
 
-    /// Tries the logins that polls do not use, so that the health shows when one is back.
-    pub async fn retry_lost_logins(&self) {
+    /// Renews the logins that polls do not use, so that the health shows a lost one before a job needs it.
+    pub async fn renew_logins(&self) {
         for account in self.others.values() {
-            if account.outage().is_some() {
-                let _ = account.probe().await;
+            // If the host is unreachable, each attempt would only wait for its timeout.
+            if self.main.outage().is_none() {
+                account.renew_login().await;
             }
         }
     }

@@ -49,7 +49,7 @@ const FRESH_AGE: Duration = Duration::from_millis(150);
 const HOLD_TIMEOUT: Duration = Duration::from_secs(7);
 /// The longest interval between polls meanwhile.
 const HOLD_POLL_MAX: Duration = Duration::from_secs(1);
-/// How long `open` waits for the first jobs, nodes and limits before it returns without them.
+/// When `open` returns without the first jobs, nodes and limits. The node waits 10 s for it.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The interval between reads of the QOS and association limits.
 const ACCOUNTING_INTERVAL: Duration = Duration::from_secs(60);
@@ -98,6 +98,7 @@ impl SlurmAdapter {
         site: Site,
         pools: Vec<PoolSpec>,
     ) -> Result<Arc<Self>, AdapterError> {
+        let deadline = tokio::time::Instant::now() + OPEN_TIMEOUT;
         check_pool_names(&config, &site, &pools)?;
         let before = config.owner.is_none().then_some(DEFAULT_OWNER);
         let owner =
@@ -123,12 +124,12 @@ impl SlurmAdapter {
             accounts,
             converter,
         });
-        adapter.start().await;
+        adapter.start(deadline).await;
         Ok(adapter)
     }
 
-    /// Loads the jobs, nodes and limits for up to [`OPEN_TIMEOUT`], and keeps them current in the background.
-    async fn start(self: &Arc<Self>) {
+    /// Loads the jobs, nodes and limits until `deadline` at the latest, and keeps them current in the background.
+    async fn start(self: &Arc<Self>, deadline: tokio::time::Instant) {
         let this = Arc::clone(self);
         let first = tokio::spawn(async move {
             // Errors are reported in the health. Negotiate first, so that the requests do not each do it.
@@ -137,7 +138,7 @@ impl SlurmAdapter {
             let reservations = this.nodes.refresh_reservations(Duration::ZERO);
             let _ = tokio::join!(jobs, nodes, reservations, this.nodes.refresh_accounting());
         });
-        let _ = tokio::time::timeout(OPEN_TIMEOUT, first).await;
+        let _ = tokio::time::timeout_at(deadline, first).await;
         self.repeat(|this| async move {
             let every = this.jobs.poller.background_pace(this.poll());
             if this.jobs.poll(every / 2).await.is_ok() && this.nodes.error().is_some() {
@@ -159,7 +160,7 @@ impl SlurmAdapter {
             RESERVATIONS_INTERVAL.max(this.accounts.main.poll_interval_min() * 4)
         });
         self.repeat(|this| async move {
-            this.accounts.retry_lost_logins().await;
+            this.accounts.renew_logins().await;
             this.poll()
         });
         if self.config.rules_dir.is_some() {
@@ -466,23 +467,37 @@ impl Adapter for SlurmAdapter {
         let source = self.source(&request, &ticket).await?;
         let signal_seconds = source["signal_seconds"].as_u64().unwrap_or(0);
         let document = self.converter.submission(&request.pool, &source)?;
-        // Cancel the run's placeholder job, so that the run can use the capacity.
         let hold = hold_name(&request.key);
         let age = self.jobs.poller.background_pace(self.poll()) * 2;
-        if self.jobs.named(&hold, age).await?.values().any(is_live) {
-            self.jobs.cancel(&hold).await?;
-        }
-        let options = self.options_of(&request);
-        let user = options.user.as_deref();
-        let send = async {
-            if request.ranks == 1
-                && let Some(sent) = self.gatherer.join(&request.pool, user, source).await
-            {
-                return sent;
+        let user = self.options_of(&request).user;
+        let pool = request.pool.clone();
+        let is_single = request.ranks == 1;
+
+        let jobs = Arc::clone(&self.jobs);
+        let gatherer = Arc::clone(&self.gatherer);
+        let accounts = Arc::clone(&self.accounts);
+        let submission = async move {
+            // Cancel the run's placeholder job, so that the run can use the capacity.
+            if jobs.named(&hold, age).await?.values().any(is_live) {
+                jobs.cancel(&hold).await?;
             }
-            self.accounts.of(user).submit(&document).await
+            let user = user.as_deref();
+            let send = async {
+                if is_single && let Some(sent) = gatherer.join(&pool, user, source).await {
+                    return sent;
+                }
+                accounts.of(user).submit(&document).await
+            };
+            jobs.submit(&name, user, signal_seconds, send, age).await
         };
-        self.jobs.submit(&name, user, signal_seconds, send, age).await?;
+
+        if self.site.commands.is_some() {
+            // A slow login node may need longer than the node waits. The node's retry then finds the job.
+            let outcome = tokio::spawn(submission).await;
+            outcome.map_err(|error| AdapterError::passing(ReasonCode::AdapterDown, error.to_string()))??;
+        } else {
+            submission.await?;
+        }
         Ok(RunStatus { key: request.key, state: RunState::Starting })
     }
 

@@ -86,6 +86,7 @@ impl Jobs {
         send: impl Future<Output = SubmitOutcome>,
         age: Duration,
     ) -> Result<(), AdapterError> {
+        let asked = Instant::now();
         let turn = self.turn(name);
         let _turn = turn.lock().await;
         // After an unanswered submission, the job may have appeared since the last poll.
@@ -93,7 +94,8 @@ impl Jobs {
         if self.named(name, age).await?.values().any(is_live) {
             return Ok(());
         }
-        lock(&self.cancelled).remove(name);
+        // A cancellation that arrived during this call applies to the new job too.
+        lock(&self.cancelled).retain(|cancelled, at| cancelled != name || *at > asked);
         {
             // Record this before sending, because the caller may be cancelled before the response.
             let mut unanswered = lock(&self.unanswered);

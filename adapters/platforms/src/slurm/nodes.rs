@@ -18,6 +18,8 @@ use tokio::sync::mpsc;
 const QUEUE: usize = 64;
 /// Maximum age of a cached snapshot that is served without waiting for a refresh.
 const STALE_MAX: Duration = Duration::from_secs(10);
+/// The same as a number of polls, if the transport limits their rate.
+const STALE_POLLS_MAX: u32 = 8;
 /// A submission waits for the reservations, and must itself be answered within 10 s.
 const RESERVATIONS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -59,7 +61,7 @@ impl Nodes {
     }
 
     /// Reads the reservations, unless that was tried within `age`. After a failure, the last ones stay in use.
-    pub async fn refresh_reservations(&self, age: Duration) {
+    pub async fn refresh_reservations(self: &Arc<Self>, age: Duration) {
         {
             let mut asked = lock(&self.reservations_asked);
             if asked.is_some_and(|at| at.elapsed() < age) {
@@ -67,9 +69,16 @@ impl Nodes {
             }
             *asked = Some(Instant::now());
         }
-        if let Ok(Ok(reservations)) = tokio::time::timeout(RESERVATIONS_TIMEOUT, self.transport.reservations()).await {
-            *lock(&self.reservations) = reservations;
-        }
+
+        // A late response still serves later jobs.
+        self.transport.keep_credentials();
+        let this = Arc::clone(self);
+        let refresh = tokio::spawn(async move {
+            if let Ok(reservations) = this.transport.reservations().await {
+                *lock(&this.reservations) = reservations;
+            }
+        });
+        let _ = tokio::time::timeout(RESERVATIONS_TIMEOUT, refresh).await;
     }
 
     fn maintenance<'a>(&'a self, reservations: &'a [Reservation], pool: &str) -> Maintenance<'a> {
@@ -113,7 +122,8 @@ impl Nodes {
     /// [`STALE_MAX`], waits for the refresh.
     pub async fn newest(self: &Arc<Self>, age: Duration) -> Result<Arc<Cluster>, AdapterError> {
         let now = Instant::now();
-        let Some(cluster) = self.cached(now, STALE_MAX.max(age)) else { return self.cluster(age).await };
+        let stale_max = STALE_MAX.max(self.transport.poll_interval_min() * STALE_POLLS_MAX);
+        let Some(cluster) = self.cached(now, stale_max.max(age)) else { return self.cluster(age).await };
         if self.cached(now, age).is_none() && self.refresh_lock.try_lock().is_ok() {
             let this = Arc::clone(self);
             // Ignore background refresh errors; callers see them once the cache expires.

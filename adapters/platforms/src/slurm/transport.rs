@@ -27,6 +27,9 @@ pub(super) trait Transport: Send + Sync {
         None
     }
 
+    /// Logs in again if necessary, without a request to Slurm. A failure becomes the [`Self::outage`].
+    async fn renew_login(&self) {}
+
     /// Notes for the health.
     fn notes(&self) -> Vec<String>;
 

@@ -182,6 +182,12 @@ impl Transport for Commands {
         self.shell.login.as_ref()?.outage().or_else(|| self.relay.as_ref()?.outage())
     }
 
+    async fn renew_login(&self) {
+        if let Some(login) = &self.shell.login {
+            let _ = login.connect().await;
+        }
+    }
+
     fn notes(&self) -> Vec<String> {
         self.shell.login.iter().filter_map(|login| login.advice()).collect()
     }
