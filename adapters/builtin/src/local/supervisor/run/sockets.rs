@@ -49,7 +49,14 @@ impl Supervision<'_> {
             return Ok(());
         }
 
-        bind_control(&self.control, self.name)?;
+        match bind_control(&self.control, self.name) {
+            // A socket takes an inode. A run that has used them up must be stopped, and not lose its supervisor.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                self.bind_at_ms = Some(clock::boot_ms() + BIND_DELAY_MS);
+                return Ok(());
+            }
+            bound => bound?,
+        }
         self.bind_entry();
 
         // The node writes these files before it sends to the socket, so no message is missed.
