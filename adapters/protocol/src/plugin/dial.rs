@@ -185,8 +185,16 @@ pub(super) fn dial_out(
                     lock(&record.nodes).connected(&address);
                     let (stream, end) = Tether::new(stream, QUIET_MAX);
                     let record = Arc::clone(&record);
-                    serve_one(Arc::clone(&backend), record, lineage.clone(), Arc::clone(&is_ready), stream, &end, &stop)
-                        .await;
+                    serve_one(
+                        Arc::clone(&backend),
+                        record,
+                        lineage.clone(),
+                        Arc::clone(&is_ready),
+                        stream,
+                        &end,
+                        &stop,
+                    )
+                    .await;
                     is_ready.store(false, Ordering::Relaxed);
                     if stop.is_cancelled() {
                         return Ok(());
