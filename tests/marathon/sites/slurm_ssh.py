@@ -70,7 +70,11 @@ class SlurmSsh(Slurm):
     def create_accounts(self) -> None:
         """They exist only in the marathon's mount namespace."""
         hashed = run("openssl", "passwd", "-6", self.password).strip() if self.password else "*"
-        added: dict[str, list[str]] = {"passwd": ["sshd:*:61000:65534::/run/sshd:/bin/false"], "group": [], "shadow": []}
+        added: dict[str, list[str]] = {
+            "passwd": ["sshd:*:61000:65534::/run/sshd:/bin/false"],
+            "group": [],
+            "shadow": [],
+        }
 
         for number, user in enumerate((self.user, *GUESTS), FIRST_ID):
             home = self.folder / "home" / user
