@@ -34,7 +34,8 @@ copy_missing() { cp -Rpn "./$1" "$HOME/$2"; }
 replace_untouched() {
   grep -aFxvf "$sums" "$sums.new" | while IFS= read -r sent; do
     path=${sent#* * ./}
-    [ -f "$path" ] && { [ -e "$HOME/$path" ] || [ -L "$HOME/$path" ]; } || continue
+    [ -f "$path" ] || continue
+    [ -e "$HOME/$path" ] || [ -L "$HOME/$path" ] || continue
 
     own=$(cd "$HOME" && [ -f "./$path" ] && [ ! -L "./$path" ] && cksum "./$path")
     [ "$own" != "$sent" ] || continue
