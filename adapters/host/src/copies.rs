@@ -332,7 +332,8 @@ mod tests {
     fn an_outdated_folder_is_admitted_only_if_the_original_stays_away() {
         let now = Instant::now();
         for marks in [&[][..], &[(70, 4)], &[(70, 4), (80, 50)], &[(98, 900), (99, 950)]] {
-            let (mut state, outdated) = (knowing(70, 5), current(1, marks));
+            let mut state = knowing(70, 5);
+            let outdated = current(1, marks);
             assert_eq!(state.judge_alone(&outdated, now), Defer);
             assert_eq!(state.judge_alone(&current(1, &[(70, 5)]), now), Admit);
 
@@ -345,7 +346,8 @@ mod tests {
     #[test]
     fn a_copy_that_met_the_original_never_takes_over() {
         let now = Instant::now();
-        let (mut state, original) = (knowing(70, 6), current(1, &[(70, 6)]));
+        let mut state = knowing(70, 6);
+        let original = current(1, &[(70, 6)]);
         let stored = state.lineage.clone();
         assert!(!knowing(70, 7).lineage.supersedes(&stored));
 
@@ -360,7 +362,8 @@ mod tests {
 
     #[test]
     fn an_original_that_cannot_raise_its_count_is_not_locked_out_by_its_copy() {
-        let (mut state, same) = (knowing(70, 5), current(1, &[(70, 5)]));
+        let mut state = knowing(70, 5);
+        let same = current(1, &[(70, 5)]);
         state.lineage.remember(&same, &same);
         assert_eq!(state.judge_alone(&same, Instant::now()), Admit);
     }
@@ -374,7 +377,8 @@ mod tests {
 
     #[test]
     fn copies_of_a_worker_without_a_count_are_barred_unless_they_share_its_address() {
-        let (mut state, now) = (State::default(), Instant::now());
+        let mut state = State::default();
+        let now = Instant::now();
         for copy in [released(1), current(1, &[]), released(2)] {
             state.lineage.remember(&copy, &released(1));
         }

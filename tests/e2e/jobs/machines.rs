@@ -186,7 +186,8 @@ async fn a_copy_of_a_workers_folder_is_refused_until_it_is_readmitted() {
     ring.wait_until("the run has started", || async { original.runs().len() == 1 }).await;
     ring.wait_until("the worker has a count", || async { original.folder.join("lineage.json").exists() }).await;
 
-    let (folder, log) = (ring.folder().join("copy"), ring.folder().join("copy.log"));
+    let folder = ring.folder().join("copy");
+    let log = ring.folder().join("copy.log");
     std::fs::create_dir(&folder).unwrap();
     for file in ["worker.toml", "ca.pem", "cert.pem", "key.pem", "lineage.json"] {
         std::fs::copy(original.folder.join(file), folder.join(file)).unwrap();

@@ -62,7 +62,8 @@ impl Owner {
         }
 
         if let [first, second, ..] = &found[..] {
-            let (first, second) = (first.kind.noun(), second.kind.noun());
+            let first = first.kind.noun();
+            let second = second.kind.noun();
             return Err(CliError::Usage {
                 message: format!("{name:?} names both a {first} and a {second}"),
                 hint: Some(format!("use the commands of `causeway {first}` or `causeway {second}`")),

@@ -85,7 +85,7 @@ impl Login {
 
     /// A session that runs `words`. The login shell parses them, and it may be csh, so none may need quoting.
     pub fn session(&self, words: &[&str]) -> Command {
-        // Without its master, ssh would log in anew for each command. A proxy that fails prevents that. It would
+        // Without its master, ssh would log in again for each command. A proxy that fails prevents that. It would
         // conflict with `-J`, so with that option the jump host is contacted.
         let has_jump = self.options.iter().any(|option| option.starts_with("-J"));
         let mut fixed = [&SESSION_OPTIONS[..], &["-oControlMaster=no"]].concat();

@@ -63,7 +63,8 @@ impl RunInodes {
 
         let (sender, findings) = mpsc::channel(1);
         let watches = Arc::new(Mutex::new(None));
-        let (polled, folder) = (Arc::clone(&watches), folder.to_owned());
+        let polled = Arc::clone(&watches);
+        let folder = folder.to_owned();
         std::thread::spawn(move || {
             let created = Watches::new(&folder, volumes);
             *lock(&polled) = Some(created);

@@ -50,7 +50,8 @@ async fn any_name_at_the_provider_gives_a_valid_name_here() {
 
 #[tokio::test]
 async fn only_mapped_groups_follow_the_provider() {
-    let (mut fixture, operator) = (Fixture::start().await, Caller::operator());
+    let mut fixture = Fixture::start().await;
+    let operator = Caller::operator();
     for name in ["research", "admins", "manual"] {
         fixture
             .access
@@ -75,7 +76,8 @@ async fn only_mapped_groups_follow_the_provider() {
 #[tokio::test]
 async fn graph_supplies_the_groups_that_entra_id_leaves_out() {
     const CHECK: &str = "/v1.0/me/checkMemberGroups";
-    let (mut fixture, operator) = (Fixture::start().await, Caller::operator());
+    let mut fixture = Fixture::start().await;
+    let operator = Caller::operator();
     let research = NewGroup { name: "research".to_owned(), ..NewGroup::default() };
     fixture.access.create_group(&operator, research).await.unwrap();
 

@@ -155,7 +155,8 @@ fn invalid_grant(description: &str) -> Value {
 async fn a_rejected_users_tokens_are_suspended_until_a_login_or_an_administrator_resumes_them() {
     for logs_in in [true, false] {
         let laptop = Laptop::log_in(Some("r")).await;
-        let (access, operator) = (&laptop.fixture.access, Caller::operator());
+        let access = &laptop.fixture.access;
+        let operator = Caller::operator();
         let token = laptop.create_api_token().await;
         laptop.use_token(&token).unwrap();
 

@@ -47,7 +47,8 @@ impl EarlierFiles {
                 continue;
             }
 
-            let (files, place) = (some_of(&files), place.display());
+            let files = some_of(&files);
+            let place = place.display();
             if self.saved == SavedState::LeaveOut {
                 entries.retain(|entry| !is_saved(entry));
                 warnings.push(format!(
