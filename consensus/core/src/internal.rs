@@ -9,7 +9,6 @@ use std::sync::{Arc, Weak};
 pub use crate::catalogue::software::PoolSoftware;
 pub use crate::negotiation::SuitableClass;
 pub use crate::negotiation::booking_terms::{BookingTerms, Cancellation, CancellationTerms};
-pub use crate::negotiation::continuation::default_retry_note;
 
 /// An `Arc<T>` that is cheap to compile, for the private fields of a service that others hold.
 ///

@@ -14,7 +14,7 @@ use crate::extension::{Extensions, tags};
 use crate::time::Timestamp;
 use cpi::ids::{Fence, MemberId, TaskId};
 use cpi::resource::Quantity;
-use cpi::task::{RANKS_MAX, Retry, TaskDocument};
+use cpi::task::{RANKS_MAX, Retry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -28,20 +28,6 @@ pub(super) const BACKOFF_MS_MAX: u64 = 15 * 60_000;
 /// Whether a task leaves `retry` unset. Clients send the default values in its place.
 pub(super) fn has_default_retry(retry: &Retry) -> bool {
     *retry == Retry::default()
-}
-
-/// What the submitter must know of the default retry, if that can apply to `task`.
-pub fn default_retry_note(task: &TaskDocument) -> Option<String> {
-    let applies =
-        task.job.checkpoint.is_some() && task.max_runtime.ms > DEFAULT_RETRY_AFTER_MS && has_default_retry(&task.retry);
-
-    applies.then(|| {
-        format!(
-            "a run that fails after {} minutes or more and has saved a new checkpoint is tried again; to make a failure \
-             final, set `retry: {{ max_attempts: 1 }}` or --retry 0",
-            DEFAULT_RETRY_AFTER_MS / 60_000
-        )
-    })
 }
 
 /// The servers that a provider keeps for the next run of a gang.

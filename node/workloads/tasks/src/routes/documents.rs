@@ -149,8 +149,7 @@ pub struct ValidationWithWarnings {
 
 /// The warnings about a document.
 pub(super) fn warnings_of(spec: &TaskDocument) -> Vec<String> {
-    let retry = consensus_core::internal::default_retry_note(spec);
-    cpi::task::path_warnings(spec).iter().map(ToString::to_string).chain(retry).collect()
+    cpi::task::path_warnings(spec).iter().map(ToString::to_string).collect()
 }
 
 /// Validates a task document without any effect. An invalid document is not an error of the request.
