@@ -33,9 +33,12 @@ impl Runs {
         }
 
         let path = self.wait_for_socket(&name, folder::ENTRY).await;
+        let run = self.folder(&name);
         let socket = UnixStream::connect(path).await.map_err(|error| match error.kind() {
-            ErrorKind::NotFound if !self.folder(&name).path(folder::CONTROL).exists() => {
-                Refusal::NotRunning.because("the run is ending")
+            ErrorKind::NotFound if !run.is_supervised() => Refusal::NotRunning.because("the run has ended"),
+            // On a busy machine, the supervisor may not have bound its sockets yet. A very short run never gets them.
+            ErrorKind::NotFound if !run.path(folder::CONTROL).exists() => {
+                Refusal::NotRunning.because("the run is still starting, or is already ending; try again")
             }
             ErrorKind::NotFound => Refusal::Unsupported.because("the run was started by a release without exec"),
             ErrorKind::ConnectionRefused => {
