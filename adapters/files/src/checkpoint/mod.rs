@@ -40,7 +40,7 @@ pub use selection::{RESTORED_ASIDE, Selection};
 pub(crate) use tree::is_log_name;
 
 use crate::delivery::spool::Spool;
-use crate::ranks::{Rank, series_of};
+use crate::ranks::{CLOCK_LAG, Rank, series_of};
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::job::{CheckpointFound, RunCheckpoint};
 use baseline::Baseline;
@@ -261,6 +261,10 @@ impl Checkpoints {
         }
         let began = Some(SystemTime::now());
         let restored = is_restored.then(|| self.describe_restored(&listing));
+
+        // File times lag the clock, and the command's first write must get a later time than all of the above.
+        std::thread::sleep(CLOCK_LAG);
+
         self.write_state(&State { fingerprint, contents, baseline, began, restored, ..read_state(&self.store)? })
     }
 

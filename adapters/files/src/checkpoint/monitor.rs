@@ -164,7 +164,9 @@ impl Monitor {
             // A program loads its data and trains for a while before its first save.
             let is_late = age_ms >= self.every_ms.saturating_mul(2).max(3000);
             let why = self.why_empty(&listing).or_else(|| {
-                (state.latest.is_none() && !state.baseline.exists()).then(|| self.about("holds only the task's inputs"))
+                // A restored database leaves the baseline empty.
+                let has_checkpoint = state.latest.is_some() || state.baseline.exists() || state.restored.is_some();
+                (!has_checkpoint).then(|| self.about("holds only the task's inputs"))
             });
             // Only rank 0 is expected to save.
             self.warning = why

@@ -6,7 +6,7 @@ use super::selection::restore_outside_link;
 use super::tree::{Entry, Listing, Writers};
 use super::unfinished::{Outlines, outlines};
 use crate::archive::tree::Folder;
-use crate::ranks::{CLOCK_LAG, VARIANTS};
+use crate::ranks::VARIANTS;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::io;
@@ -54,9 +54,6 @@ impl Restored {
 impl Checkpoints {
     pub(super) fn describe_restored(&self, listing: &Listing) -> Restored {
         let changed = listing.entries.iter().map(|entry| entry.changed).max().unwrap_or(SystemTime::UNIX_EPOCH);
-
-        // The command's first write must get a later time.
-        std::thread::sleep(CLOCK_LAG.saturating_sub(changed.elapsed().unwrap_or_default()));
 
         let own = self.own_restored_paths().unwrap_or_default();
         let own_steps = outlines(listing.entries.iter().filter(|entry| own.contains(&entry.path)));

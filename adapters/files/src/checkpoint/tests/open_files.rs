@@ -59,3 +59,15 @@ fn a_database_is_saved_as_it_was_during_the_pause() {
     assert_eq!(contents(checkpoints.save_final(true)), [format!("study.db:{SQLITE}later")]);
     assert_eq!(read_state(&checkpoints.store).unwrap().saves, 2);
 }
+
+#[test]
+fn a_restored_database_is_not_taken_for_an_input() {
+    for is_restored in [false, true] {
+        let (_store, folder, checkpoints) = setup();
+        std::fs::write(folder.join("study.db"), SQLITE).unwrap();
+        let mut monitor = Monitor::new(checkpoints, is_restored, 0);
+
+        assert_eq!(monitor.poll(600_000, &Vec::new), None);
+        assert_eq!(monitor.warning().is_none(), is_restored, "{:?}", monitor.warning());
+    }
+}
