@@ -60,14 +60,13 @@ impl VariantShapes {
     }
 }
 
-/// The region's best targets, or the refusal of the pool that came closest.
-pub(crate) fn judge(
+/// Refuses a region that the task may not use, whatever pools it has.
+pub(crate) fn check_region(
     request: &RankingRequest<'_>,
     features: JobFeatures,
-    ways: &VariantShapes,
     member: MemberId,
     region: &Region,
-) -> Result<Ranked, Refusal> {
+) -> Result<(), Refusal> {
     let preferences = request.wishes;
     let place = &region.place;
     let residency = &request.need.residency;
@@ -108,6 +107,22 @@ pub(crate) fn judge(
             format!("{} has {shortfall}", place.region)
         }));
     }
+    Ok(())
+}
+
+/// The region's best targets, or the refusal of the pool that came closest.
+pub(crate) fn judge(
+    request: &RankingRequest<'_>,
+    features: JobFeatures,
+    ways: &VariantShapes,
+    member: MemberId,
+    region: &Region,
+) -> Result<Ranked, Refusal> {
+    check_region(request, features, member, region)?;
+
+    let preferences = request.wishes;
+    let place = &region.place;
+    let pin = request.scores.pin();
     let Some(digest) = &region.digest else {
         return Err(refuse(request, Clause::Region, ReasonCode::PeerUnreachable, || {
             format!("{} has not reported its capacity yet", place.region)

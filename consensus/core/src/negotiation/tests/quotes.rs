@@ -162,6 +162,34 @@ fn egress_is_quoted_before_any_offer_and_only_for_a_task_with_outputs() {
     assert_eq!([egress(json!([])), egress(json!([{ "path": "out" }]))], [0, 200]);
 }
 
+/// The quote of a task for the seller, whose only servers are free. Region `empty` also has a pool without servers.
+fn quote_beside_empty_pool(is_cordoned: bool, empty: usize) -> Quote {
+    let mut net = Net::of(&[(0, 0), (2, 8)], NegotiationConfig::default());
+    let mut new = net.nodes[1].pools[0].clone();
+    new.spec.name = "new".to_owned();
+    new.spec.classes.clear();
+
+    net.nodes[1].pools[0].spec.price = PriceList::default();
+    net.nodes[empty].pools.push(new);
+    for index in 0..2 {
+        let pools = net.nodes[index].pools.clone();
+        net.feed(index, Input::Pools(pools));
+    }
+    net.feed(1, Input::Cordon { pool: "p".to_owned(), cordoned: is_cordoned });
+    net.gossip();
+
+    let task = document(json!({}));
+    let (_, prices) = priced(&net, &task);
+    Quote::of(&prices.iter().map(|price| TaskPrice::of(&task, price)).collect::<Vec<_>>())
+}
+
+#[test]
+fn a_task_that_must_wait_for_a_pool_without_servers_is_not_quoted_as_free() {
+    assert_eq!(quote_beside_empty_pool(true, 1).total_micro("CNY"), None);
+    assert_eq!(quote_beside_empty_pool(false, 1).total_micro("CNY"), Some(0), "it can run free of charge");
+    assert_eq!(quote_beside_empty_pool(true, 0).total_micro("CNY"), Some(0), "it may not use that region");
+}
+
 #[test]
 fn each_checkpoint_counts_if_the_terms_charge_for_it() {
     let task = document(json!({ "max_runtime": "1h", "checkpoint": { "path": "state", "every": "30m" } }));

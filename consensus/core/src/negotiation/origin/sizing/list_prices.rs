@@ -10,6 +10,7 @@ use crate::negotiation::charging::ChargingTerms;
 use crate::negotiation::forecast::HOUR_MS;
 use crate::negotiation::need::{Need, Preferences};
 use crate::negotiation::origin::Origin;
+use crate::negotiation::ranking::judge::check_region;
 use crate::negotiation::ranking::request::RankingRequest;
 use crate::negotiation::region::{Region, Wanted};
 use crate::negotiation::task_price::{ListPrice, TaskPrice, quoted_ms};
@@ -33,6 +34,8 @@ impl Negotiator {
     }
 
     /// The price of `task` in each class where `project` could run it. `need` is a result of [`Self::with_shares`].
+    ///
+    /// It is empty if the price is unknown: no class suits the task, or it must wait for a pool that has no servers yet.
     #[doc(hidden)]
     pub fn list_prices(
         &self,
@@ -54,11 +57,15 @@ impl Negotiator {
         let end = Timestamp(latest_start(task, self.pricing_time).saturating_add(quoted_ms(task)));
 
         let mut prices = Vec::new();
+        let mut has_open_pool = false;
         for (small, way) in smallest.variants.iter().zip(&need.variants) {
             let classes = origin.suitable_at(&request, (small, features), project, |(_, why)| why.code.is_retryable());
             for (member, wanted) in classes {
                 let Some(region) = origin.directory.get(member) else { continue };
                 let place = QuotedClass::new(member, region, Wanted { way, ..wanted }, end);
+
+                let is_draining = region.digest.as_ref().is_some_and(|digest| digest.draining);
+                has_open_pool |= !wanted.pool.cordoned && !is_draining;
 
                 let hour_micro = place.highest_hour_micro(features, self.pricing_time);
                 let listed_micro = place.wanted.hour_micro(&place.quantity);
@@ -70,11 +77,25 @@ impl Negotiator {
                 });
             }
         }
+
+        // A free pool that takes no work must not set a quote of zero, which would keep the task out of the new pool.
+        let is_free = prices.iter().all(|price| price.hour_micro == 0 && price.egress_micro == 0);
+        if is_free && !has_open_pool && origin.has_empty_pool(&request, features) {
+            return Vec::new();
+        }
         prices
     }
 }
 
 impl Origin {
+    /// Whether a region that the task may use has a pool without server classes, as before its first worker joins.
+    fn has_empty_pool(&self, request: &RankingRequest<'_>, features: JobFeatures) -> bool {
+        self.directory.iter().any(|(member, region)| {
+            let mut pools = region.digest.iter().flat_map(|digest| &digest.pools);
+            pools.any(|pool| pool.classes.is_empty()) && check_region(request, features, *member, region).is_ok()
+        })
+    }
+
     /// A booking's servers are paid for, so a task on it pays only for egress.
     fn booked_prices(&self, project: &str, task: &TaskDocument, need: &Need) -> Vec<ListPrice> {
         // The submission reports an unknown booking.
