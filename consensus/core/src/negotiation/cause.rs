@@ -43,6 +43,8 @@ pub enum Cause {
     Freeze,
     /// The pool's platform, or its administrator, ended the job.
     PlatformEviction,
+    /// The provider's operator evicted the run because its guest is banned. Earlier releases read it as an eviction.
+    Ban,
 }
 
 impl Cause {

@@ -109,6 +109,8 @@ fn the_cause_of_an_end_refines_its_code() {
         (ReasonCode::RunLost, Cause::Other, Some(Kind::RunFailed)),
         (ReasonCode::RunLost, Cause::PlatformEviction, Some(Kind::AwardDropped)),
         (ReasonCode::PoolCordoned, Cause::Other, Some(Kind::AwardDropped)),
+        (ReasonCode::PolicyRefused, Cause::Eviction, Some(Kind::AwardDropped)),
+        (ReasonCode::PolicyRefused, Cause::Ban, None),
         (ReasonCode::RunLost, Cause::Freeze, None),
         (ReasonCode::RunLost, Cause::Stalled, None),
         (ReasonCode::TimeLimit, Cause::PoolTimeLimit, None),

@@ -84,7 +84,7 @@ impl Task {
             Cause::Preemption => Some(Restart::Preempted),
             Cause::Stalled => may_progress.then_some(Restart::Interrupted),
             _ if self.can_outlast_pool_limit(reason, outcome) && may_progress => Some(Restart::Continued),
-            Cause::BookingEnd | Cause::Eviction | Cause::OrderFailure => Some(Restart::Interrupted),
+            Cause::BookingEnd | Cause::Eviction | Cause::Ban | Cause::OrderFailure => Some(Restart::Interrupted),
             Cause::StartFailure if !bound.started => Some(Restart::Setback),
             _ if (is_interruption(reason) || is_source_down) && !self.is_probe() => Some(Restart::Setback),
             _ if is_crash && was_working && has_default_retry(&self.retry) => Some(Restart::Interrupted),

@@ -94,7 +94,7 @@ impl Provider {
         let is_running = |lease: &&Lease| lease.record.outcome.is_none() && lease.guest() == guest;
         let attempts: Vec<Attempt> = self.leases.values().filter(is_running).map(|it| it.record.attempt).collect();
         for attempt in &attempts {
-            self.evict_run(*attempt, &reason, out);
+            self.evict_run(*attempt, &reason, Cause::Ban, out);
         }
         attempts.len()
     }

@@ -33,7 +33,7 @@ impl Provider {
         let attempts: Vec<Attempt> = records.filter(is_evictable).map(|lease| lease.attempt).collect();
         for attempt in attempts {
             self.bar(now, task, reason.clone());
-            self.evict_run(attempt, &reason, out);
+            self.evict_run(attempt, &reason, Cause::Eviction, out);
         }
     }
 
@@ -47,11 +47,11 @@ impl Provider {
         Reason::new(ReasonCode::PolicyRefused, format!("{EVICTED_BY}{region}{separator}{why}"))
     }
 
-    pub(super) fn evict_run(&mut self, attempt: Attempt, reason: &Reason, out: &mut Outbox) {
+    pub(super) fn evict_run(&mut self, attempt: Attempt, reason: &Reason, cause: Cause, out: &mut Outbox) {
         let Some(lease) = self.leases.get_mut(&attempt) else { return };
 
         lease.record_mut().outcome = Some(RunOutcome { reason: Some(reason.clone()), ..RunOutcome::default() });
-        lease.extensions.set(tags::CAUSE, &Cause::Eviction);
+        lease.extensions.set(tags::CAUSE, &cause);
         lease.write(out);
         out.run_after(lease.persist, RunOrder::Cancel(attempt));
     }

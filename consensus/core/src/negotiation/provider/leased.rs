@@ -394,7 +394,7 @@ impl Provider {
     fn prepare_restart(&mut self, now: Now, attempt: Attempt, outcome: &RunOutcome, cause: Cause, out: &Outbox) {
         let (Some(lease), Some(reason)) = (self.leases.get(&attempt), &outcome.reason) else { return };
         let is_unwanted =
-            matches!(cause, Cause::Eviction | Cause::BookingEnd | Cause::Preemption | Cause::OrderFailure);
+            matches!(cause, Cause::Eviction | Cause::Ban | Cause::BookingEnd | Cause::Preemption | Cause::OrderFailure);
         if is_unwanted || reason.code == ReasonCode::Cancelled {
             return;
         }

@@ -4,7 +4,7 @@ use super::net::Net;
 use super::{submission, task, task_id};
 use crate::admission::{Admission, Guest, Pseudonym};
 use crate::extension::{Extensions, tags};
-use crate::negotiation::{Attempt, BookingOrder, HostInput, Input, NegotiationConfig, RunNotice};
+use crate::negotiation::{Attempt, BookingOrder, Cause, HostInput, Input, NegotiationConfig, Row, RunNotice};
 use crate::time::Timestamp;
 use cpi::reason::ReasonCode;
 use std::collections::BTreeMap;
@@ -154,6 +154,11 @@ fn a_banned_guest_is_stopped_and_goes_elsewhere_until_the_ban_is_lifted() {
 
         let reason = net.nodes[0].disk.ended_runs[0].reason.clone().expect("a reason");
         assert_eq!(reason.detail, "evicted by the operator of region-1: its user is banned there: mining");
+
+        let task = net.nodes[0].disk.rows.get(Row::Task(task_id(1)));
+        assert_eq!(Cause::of_ended_run(&task, net.nodes[0].disk.ended_runs[0].fence), Cause::Ban);
+        assert_eq!(crate::legacy::cause_of(&reason), Cause::Eviction, "for origins of earlier releases");
+
         assert_eq!(submit_as(&mut net, 3, banned), Some(2));
         assert_eq!(submit_as(&mut net, 4, other), Some(1));
 
