@@ -6,6 +6,7 @@ use super::manager::{Plugins, lock};
 use super::registering::RegisterError;
 use super::rows::{PluginRows, PluginRowsError, Registration};
 use super::settings::{spec_of, timing};
+use super::ssh_masters::{self, Master};
 use adapter_contract::vault::{Secret, Vault, WriteVaultError};
 use adapter_host::{AddPluginError, HostConfig, PluginHost, PluginSpec, Timing};
 use cpi::ids::ContentDigest;
@@ -146,14 +147,27 @@ impl Plugins {
 
     /// Removes a registered plugin with what `causeway adapter add` created for it.
     pub(crate) async fn uninstall(&self, name: &str, negotiation: &NegotiationHandle) -> Result<(), RegisterError> {
+        let registration = self.registration(name);
         self.deregister(name, negotiation).await?;
+
         if ADDED.contains(self.rows.records(), name)? {
             ADDED.remove(self.rows.records(), name).await?;
             if let Err(error) = self.set_secret(name, None) {
                 tracing::warn!(adapter = name, %error, "failed to delete the credential of a removed adapter");
             }
+            if let Some(registration) = registration {
+                self.close_masters(&registration.plugin).await;
+            }
         }
         Ok(self.close_unused_gateway().await?)
+    }
+
+    /// Call this once the plugin has stopped, or it would log in again.
+    async fn close_masters(&self, removed: &PluginSection) {
+        let remaining = lock(&self.config).adapters.plugin.clone();
+        let unused = ssh_masters::unused(&removed.config, remaining.iter().map(|plugin| &plugin.config));
+
+        futures::future::join_all(unused.into_iter().map(Master::close)).await;
     }
 }
 

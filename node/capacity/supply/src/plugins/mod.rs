@@ -4,7 +4,7 @@
 //! - `watching` reports pool health and inventory to the negotiator; `inventory_state` detects changes and
 //!   `inventories` schedules the polls.
 //! - `registering` adds and removes plugins, and `rows` persists them.
-//! - `added` and `added_gateway` keep what `causeway adapter add` creates.
+//! - `added` and `added_gateway` keep what `causeway adapter add` creates, and `ssh_masters` closes its connections.
 //! - `builtin` starts the built-in backends, and `stored` applies the pools that are defined at run time.
 //! - `attributes` has what the operator states about a pool, and the service types of each backend.
 //! - `manual` connects the backend of work orders, whose machines download the `runner_program`.
@@ -35,6 +35,7 @@ mod rows;
 mod runner_program;
 mod settings;
 mod software;
+mod ssh_masters;
 mod stored;
 mod watching;
 mod worker_pools;
