@@ -47,3 +47,5 @@ pub mod start;
 pub mod store;
 #[cfg(target_os = "linux")]
 pub mod volume;
+#[cfg(target_os = "linux")]
+mod walk;

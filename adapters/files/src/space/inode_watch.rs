@@ -6,7 +6,8 @@
 
 use super::Inodes;
 use crate::shared::remove_tree;
-use std::fs::{Metadata, ReadDir};
+use crate::walk::{Step, Walk};
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
@@ -25,6 +26,8 @@ const PARTS_AT_END: u64 = 8;
 const WORKING_INODES: u64 = 32;
 /// A run that fails this soon after the disk had no inodes may have failed for that.
 const EXHAUSTION_REMEMBERED: Duration = Duration::from_secs(30);
+/// The entries of a folder with a longer path may have none that the kernel accepts: 4,095 bytes, less `/` and a name.
+const FOLDER_PATH_BYTES_MAX: usize = 4095 - 256;
 
 /// A run has used up the inodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -129,7 +132,11 @@ impl InodeWatch {
             for entry in folder.read_dir().into_iter().flatten().flatten() {
                 let path = entry.path();
                 let Ok(meta) = entry.metadata() else { continue };
-                let must_go = is_new(&meta, self.since) && !kept.iter().any(|kept| kept.starts_with(&path));
+
+                // Old folders may hold the new ones, so what lies beyond the longest path goes as a whole.
+                let is_too_deep = meta.is_dir() && path.as_os_str().len() > FOLDER_PATH_BYTES_MAX;
+                let is_unwanted = is_too_deep || is_new(&meta, self.since);
+                let must_go = is_unwanted && !kept.iter().any(|kept| kept.starts_with(&path));
 
                 match (must_go, meta.is_dir()) {
                     (true, true) => drop(remove_tree(&path)),
@@ -196,7 +203,7 @@ impl InodeWatch {
 #[derive(Debug)]
 struct Count {
     folders: Vec<PathBuf>,
-    open: Option<ReadDir>,
+    walk: Option<Walk>,
     files: u64,
     new: u64,
     /// How long earlier polls have walked.
@@ -205,21 +212,25 @@ struct Count {
 
 impl Count {
     fn of(folders: Vec<PathBuf>) -> Self {
-        Self { folders, open: None, files: 0, new: 0, time: Duration::ZERO }
+        Self { folders, walk: None, files: 0, new: 0, time: Duration::ZERO }
     }
 
     /// Counts one entry, and with `since` also whether it is new, which is much slower. Returns `false` after the last.
     fn step(&mut self, since: Option<SystemTime>) -> bool {
-        let Some(Ok(entry)) = self.open.as_mut().and_then(Iterator::next) else {
+        let Some(walk) = &mut self.walk else {
             let Some(folder) = self.folders.pop() else { return false };
-            self.open = folder.read_dir().ok();
+            self.walk = Walk::open(&folder).ok();
             return true;
         };
 
-        self.files += 1;
-        self.new += u64::from(since.is_some_and(|since| entry.metadata().is_ok_and(|meta| is_new(&meta, since))));
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            self.folders.push(entry.path());
+        match walk.step() {
+            Some(Ok(Step::File(name) | Step::Folder(name))) => {
+                let is_recent = since.is_some_and(|since| walk.metadata(&name).is_ok_and(|meta| is_new(&meta, since)));
+                self.files += 1;
+                self.new += u64::from(is_recent);
+            }
+            Some(_) => {}
+            None => self.walk = None,
         }
         true
     }
@@ -277,6 +288,24 @@ mod tests {
         watch.since = SystemTime::now() + Duration::from_secs(60);
         assert_eq!(poll_after(&mut watch, 20, 0), None);
         assert!(watch.was_exhausted());
+    }
+
+    #[test]
+    fn folders_beyond_the_longest_path_are_counted_and_deleted() {
+        let (folder, mut watch) = run(190, 0);
+        let name = "d".repeat(250);
+        crate::walk::tests::nest(folder.path(), &name, 140);
+
+        watch.since = SystemTime::UNIX_EPOCH;
+        assert!(watch.judge(disk(4).unwrap(), 2, None).is_some());
+
+        // No folder is new now, as the top ones of a long chain are not.
+        watch.since = SystemTime::now() + Duration::from_secs(86_400);
+        watch.delete_new_files(&[]);
+
+        let mut count = Count::of(vec![folder.path().to_owned()]);
+        while count.step(None) {}
+        assert!((1..16).contains(&count.files), "{}", count.files);
     }
 
     #[test]
