@@ -1,6 +1,7 @@
 //! The limits that a run has hit, and the text that names each one with the setting to raise.
 
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::GRACE_PERIOD_MS_MAX;
 use cpi::units::{ByteSize, DurationText};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -70,12 +71,23 @@ pub struct LimitHit {
     pub limit: Limit,
     /// Its value, in the limit's unit, if it is known.
     pub value: Option<u64>,
+    /// Asking for a longer grace period would not have helped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_capped: bool,
 }
 
 impl LimitHit {
     /// A hit of `limit`, whose value is `value`.
     pub fn new(limit: Limit, value: Option<u64>) -> Self {
-        Self { limit, value }
+        Self { limit, value, is_capped: false }
+    }
+
+    /// This hit, for a run that was to get a grace period of `asked_ms`. If it got less, its provider has set the time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_asked_grace(self, asked_ms: u64) -> Self {
+        let is_final = self.value.is_some_and(|ms| ms < asked_ms || ms >= GRACE_PERIOD_MS_MAX);
+        Self { is_capped: self.is_capped || (self.limit == Limit::GracePeriod && is_final), ..self }
     }
 }
 
@@ -113,6 +125,11 @@ impl fmt::Display for LimitHit {
                 "a log exceeded the region's `log_bytes_max`{of}, so its middle is left out: write long output to a \
                 file and name it in --fetch (`outputs`)"
             ),
+            Limit::GracePeriod if self.is_capped => write!(
+                f,
+                "the program was killed at the end of its grace period{of}, and could not have had a longer one: make \
+                it exit sooner after SIGTERM, or save checkpoints more often"
+            ),
             Limit::GracePeriod => write!(
                 f,
                 "the program was killed at the end of its grace period{of}: raise --grace-period (`grace_period`)"
@@ -147,28 +164,37 @@ fn size(bytes: u64) -> String {
 
 /// The limits that a run has hit, in order, each once.
 #[derive(Debug, Clone, Default)]
-pub struct LimitsHit(Vec<LimitHit>);
+pub struct LimitsHit {
+    hits: Vec<LimitHit>,
+    asked_grace_ms: u64,
+}
 
 impl LimitsHit {
+    /// Notes a grace period that the task or an order to stop has named. A ban or a shutdown may grant less.
+    #[doc(hidden)]
+    pub fn note_asked_grace(&mut self, ms: u64) {
+        self.asked_grace_ms = self.asked_grace_ms.max(ms);
+    }
+
     /// Records a hit. Returns the line for the run's log, unless the log already has one or needs none.
     pub fn record(&mut self, limit: Limit, value: Option<u64>) -> Option<String> {
         if self.contains(limit) {
             return None;
         }
-        let hit = LimitHit::new(limit, value);
-        self.0.push(hit);
+        let hit = LimitHit::new(limit, value).with_asked_grace(self.asked_grace_ms);
+        self.hits.push(hit);
         // A long log has a marker at its gap, and the time limit is always the run's reason.
         (!matches!(limit, Limit::Log | Limit::Time)).then(|| hit.to_string())
     }
 
     /// Whether the run has hit `limit`.
     pub fn contains(&self, limit: Limit) -> bool {
-        self.0.iter().any(|hit| hit.limit == limit)
+        self.hits.iter().any(|hit| hit.limit == limit)
     }
 
     /// All hits.
     pub fn hits(&self) -> Vec<LimitHit> {
-        self.0.clone()
+        self.hits.clone()
     }
 
     /// Appends the hits that may have caused a failure to its detail.
@@ -176,7 +202,7 @@ impl LimitsHit {
         if reason.code == ReasonCode::Cancelled {
             return reason;
         }
-        let hits = self.0.iter().filter(|hit| hit.limit != Limit::Log).map(LimitHit::to_string);
+        let hits = self.hits.iter().filter(|hit| hit.limit != Limit::Log).map(LimitHit::to_string);
         let parts: Vec<_> = [reason.detail].into_iter().filter(|detail| !detail.is_empty()).chain(hits).collect();
         Reason::new(reason.code, parts.join("; "))
     }
@@ -198,6 +224,25 @@ mod tests {
         assert!(limits.record(Limit::Memory, Some(256 << 20)).unwrap().contains("limit of 256 MiB"));
         assert_eq!(limits.record(Limit::Memory, Some(256 << 20)), None);
         assert_eq!([size(8_000_000_000), size((3 << 29) + 1)], ["8 GB", "1.5 GiB"]);
+    }
+
+    #[test]
+    fn a_longer_grace_period_is_advised_only_if_the_run_could_have_had_it() {
+        let advises = |asked_ms: u64, granted_ms: u64| {
+            let mut limits = LimitsHit::default();
+            limits.note_asked_grace(asked_ms);
+            limits.note_asked_grace(granted_ms);
+            let line = limits.record(Limit::GracePeriod, Some(granted_ms)).unwrap();
+
+            // The origin words its warning from the stored report.
+            let stored = serde_json::to_string(&limits.hits()[0]).unwrap();
+            assert_eq!(serde_json::from_str::<LimitHit>(&stored).unwrap().to_string(), line);
+            line.contains("--grace-period")
+        };
+
+        assert!(advises(5_000, 5_000));
+        assert!(!advises(SAVING_GRACE_MS, 5_000), "a ban has cut it short");
+        assert!(!advises(GRACE_PERIOD_MS_MAX, GRACE_PERIOD_MS_MAX), "it is the longest");
     }
 
     #[test]

@@ -532,6 +532,9 @@ impl Watcher {
 
     /// Sends SIGTERM, then SIGKILL after `grace`. The first cause is kept.
     fn stop(&mut self, cause: Reason, grace: Duration) {
+        let ordered_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        self.limits.note_asked_grace(ordered_ms.max(self.options.grace_ms.unwrap_or(0)));
+
         self.saver.iter_mut().for_each(if grace.is_zero() { Saver::before_kill } else { Saver::before_signal });
         let at = Instant::now() + grace;
         if self.kill_at.is_none_or(|earlier| at < earlier) {

@@ -1,11 +1,12 @@
 //! Reads the reports of a task's ended runs, and fetches on request what a run left behind at its provider.
 
+use super::deferred::driver::stored_document;
 use super::error::TaskError;
 use super::outputs::file_view;
 use super::{TaskService, now_ms};
 use adapter_files::limits::LimitHit;
 use adapter_files::outputs::report::{REPORT_BYTES_MAX, REPORT_LOG, Report};
-use consensus_core::negotiation::{EndedRun, FileRef};
+use consensus_core::negotiation::{Cause, EndedRun, FileRef};
 use consensus_core::time::Timestamp;
 use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
@@ -25,6 +26,9 @@ impl TaskService {
             return Ok(Vec::new());
         }
         let (task, mut views) = (self.find(id)?, Vec::new());
+        let extensions = self.read_model().records().task_extensions(id)?;
+        let grace = stored_document(&task.record.document).ok().and_then(|document| document.job.grace_period);
+
         for run in task.ended_runs() {
             let (logs, is_last) = (run.logs.as_deref().unwrap_or_default(), run.run == task.custody.runs);
             let json = match self.read_stored(&task.custody, logs, REPORT_LOG, 0, REPORT_BYTES_MAX as usize).await {
@@ -32,7 +36,15 @@ impl TaskService {
                 Err(_) if !is_last => continue,
                 json => json?,
             };
-            let Ok(report) = serde_json::from_slice::<Report>(&json) else { continue };
+            let Ok(mut report) = serde_json::from_slice::<Report>(&json) else { continue };
+
+            // A backend does not know that a spot notice or a ban has set the grace period.
+            let is_banned = Cause::of_ended_run(&extensions, run.fence) == Cause::Ban;
+            let asked_ms = if is_banned { u64::MAX } else { grace.map_or(0, |grace| grace.ms) };
+            for hit in &mut report.limits {
+                *hit = hit.with_asked_grace(asked_ms);
+            }
+
             let Ok(mut view) = self.report_view(&run, &report) else { continue };
             if let Some(kept) = &report.kept {
                 let path = if is_last { LEFT_BEHIND.to_owned() } else { format!("{LEFT_BEHIND}-{}", run.run) };

@@ -89,6 +89,14 @@ impl Supervision<'_> {
         options.grace_ms.unwrap_or(if saves { default_ms.max(SAVING_GRACE_MS) } else { default_ms })
     }
 
+    /// Call this for each order to stop, so that the advice after a kill knows whether the task's own time was granted.
+    pub(super) fn note_asked_grace(&mut self, ordered_ms: u64) {
+        let at_shutdown = || self.folder.path(folder::INTERRUPTED).exists().then_some(SAVING_GRACE_MS);
+        let own_ms = self.record.options.grace_ms.or_else(at_shutdown).unwrap_or(0);
+
+        self.limits.reached.note_asked_grace(ordered_ms.max(own_ms));
+    }
+
     fn polls_memory(&self) -> bool {
         self.record.request.need.memory_bytes > 0 && !(self.group.is_some() && self.launch.controllers.limits_memory())
     }

@@ -176,6 +176,8 @@ impl Supervision<'_> {
 
     /// Sends SIGTERM, then SIGKILL after `grace_ms`. The first cause is kept.
     pub(super) fn stop(&mut self, cause: Reason, grace_ms: u64) {
+        self.note_asked_grace(grace_ms);
+
         let grace_ms = if self.step == Step::Command { grace_ms } else { grace_ms.min(TRANSFER_GRACE_MS) };
         let at = clock::boot_ms().saturating_add(grace_ms);
         if self.kill_at_ms.is_none_or(|earlier| at < earlier) {
