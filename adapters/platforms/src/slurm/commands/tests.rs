@@ -1,9 +1,13 @@
 //! The transport against shell functions that stand in for Slurm's commands.
 
+use crate::slurm::SlurmAdapter;
 use crate::slurm::accounts::Accounts;
 use crate::slurm::convert::Converter;
 use crate::slurm::script::quote;
 use crate::slurm::site::Site;
+use crate::slurm::stand_in::{MOCK_JOB_NAME, request};
+use adapter_contract::contract::Adapter as _;
+use adapter_contract::ticket::RunnerTicket;
 use cpi::reason::ReasonCode;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -65,6 +69,52 @@ async fn a_retry_submits_nothing_while_the_first_attempt_is_in_flight_or_its_job
     std::fs::write(home.path().join("accepted"), "").unwrap();
     timing::until!(!home.path().join(".cache/causeway/submitting/run").exists(), "the lock's release");
     assert!(accounts.main.submit(&document).await.unwrap_err().to_string().contains("has a job already"));
+    assert_eq!(std::fs::read_to_string(home.path().join("calls")).unwrap(), "\n");
+}
+
+#[tokio::test]
+async fn a_slow_submission_outlives_its_call_and_the_retry_finds_its_job() {
+    let home = tempfile::tempdir().unwrap();
+    let job = format!("7|7|N/A|PENDING|0|0|3:00|0:00|1|1|1|N/A|me|{MOCK_JOB_NAME}|causeway:me|None|");
+    let setup = format!(
+        r#"HOME={}
+        scontrol() {{
+          case $* in
+            *nodes) echo 'NodeName=n1 CPUAlloc=0 CPUEfctv=4 CPUTot=4 RealMemory=8000 State=IDLE Partitions=main' ;;
+            *partitions) echo 'PartitionName=main MaxNodes=UNLIMITED MaxTime=1-00:00:00 State=UP' ;;
+          esac
+        }}
+        squeue() {{ echo '{HEADER}'; [ ! -e ~/accepted ] || echo '{job}'; }}
+        sbatch() {{
+          echo >>~/calls
+          until [ -e ~/accepted ] || [ ! -d ~ ]; do sleep 0.01; done
+          echo 7 && echo >~/answered
+        }}"#,
+        quote(home.path().to_str().unwrap())
+    );
+    let table = json!({ "commands": { "setup": setup }, "owner": "me", "runner": "/r" });
+    let (config, site) = Site::read(table).unwrap();
+    let adapter = SlurmAdapter::open_site(config, site, Vec::new()).await.unwrap();
+
+    let mut run = request();
+    run.class = adapter.inventory().await.unwrap()[0].classes[0].name.clone();
+    run.need.memory_bytes = 1 << 20;
+    let text = str::to_owned;
+    let url = text("https://127.0.0.1:1");
+    let ticket = RunnerTicket { run: text(MOCK_JOB_NAME), url, token: text("t"), ca_pem: text(""), linger_ms: 0 };
+
+    // The node gives up its call, as it does after `call_ms`.
+    let began = async { timing::until!(home.path().join("calls").exists(), "the first sbatch") };
+    tokio::select! {
+        outcome = adapter.submit_by_runner(run.clone(), ticket.clone()) => panic!("{outcome:?}"),
+        () = began => {}
+    }
+
+    // `sbatch` can print its reply only if the plugin still reads it.
+    std::fs::write(home.path().join("accepted"), "").unwrap();
+    timing::until!(home.path().join("answered").exists(), "the reply of sbatch");
+
+    adapter.submit_by_runner(run, ticket).await.unwrap();
     assert_eq!(std::fs::read_to_string(home.path().join("calls")).unwrap(), "\n");
 }
 

@@ -34,6 +34,22 @@ fn bind_control(control: &UnixDatagram, name: &str) -> io::Result<()> {
     Ok(bind(control.as_raw_fd(), &address)?)
 }
 
+/// Calls `attempt` once the time `due_ms` has come. Returns whether that has bound the socket.
+fn bind_if_due(due_ms: &mut Option<u64>, now_ms: u64, attempt: impl FnOnce() -> io::Result<()>) -> io::Result<bool> {
+    if due_ms.take_if(|at_ms| now_ms >= *at_ms).is_none() {
+        return Ok(false);
+    }
+
+    match attempt() {
+        // A socket takes an inode. A run that has used them up must be stopped, and not lose its supervisor.
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+            *due_ms = Some(now_ms + BIND_DELAY_MS);
+            Ok(false)
+        }
+        bound => bound.map(|()| true),
+    }
+}
+
 impl Supervision<'_> {
     /// Call this once the command has started.
     pub(super) fn schedule_sockets(&mut self) {
@@ -45,17 +61,8 @@ impl Supervision<'_> {
     }
 
     pub(super) fn bind_sockets_if_due(&mut self) -> io::Result<()> {
-        if self.bind_at_ms.take_if(|at_ms| clock::boot_ms() >= *at_ms).is_none() {
+        if !bind_if_due(&mut self.bind_at_ms, clock::boot_ms(), || bind_control(&self.control, self.name))? {
             return Ok(());
-        }
-
-        match bind_control(&self.control, self.name) {
-            // A socket takes an inode. A run that has used them up must be stopped, and not lose its supervisor.
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                self.bind_at_ms = Some(clock::boot_ms() + BIND_DELAY_MS);
-                return Ok(());
-            }
-            bound => bound?,
         }
         self.bind_entry();
 
@@ -73,5 +80,22 @@ impl Supervision<'_> {
         if let Some(Err(error)) = self.entry.take().map(|entry| entry.listen(self.name)) {
             self.logs.note(&format!("this run cannot be entered: {error}"));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::errno::Errno;
+
+    #[test]
+    fn a_socket_that_finds_no_inode_is_bound_later_and_other_errors_end_the_supervision() {
+        let mut due_ms = Some(1_000);
+        assert!(!bind_if_due(&mut due_ms, 1_000, || Err(Errno::ENOSPC.into())).unwrap());
+        assert!(!bind_if_due(&mut due_ms, 1_001, || Ok(())).unwrap());
+        assert!(bind_if_due(&mut due_ms, 1_000 + BIND_DELAY_MS, || Ok(())).unwrap());
+        assert_eq!(due_ms, None);
+
+        assert!(bind_if_due(&mut Some(0), 0, || Err(Errno::EACCES.into())).is_err());
     }
 }
