@@ -5,6 +5,7 @@ import hashlib
 import json
 import logging
 import os
+import re
 import stat
 import tarfile
 import tempfile
@@ -15,8 +16,9 @@ from typing import IO
 
 from . import _chunks
 from ._dvc import DvcOutputs
+from ._earlier import without_earlier_files
 from ._environment import with_environment_inputs
-from ._folders import PLACEHOLDERS, Entry, Listing, Selection, select
+from ._folders import Entry, Listing, Selection, select
 from ._http import Connection
 from ._index import FileIndex, folder_digest, link_digest
 from ._portable import NAMES_SHOWN, has_windows_line_ends, mode_of
@@ -59,15 +61,27 @@ class _Hashing:
 
 
 class Inputs:
-    """The local inputs of one document. Archives and manifests are written to `scratch`."""
+    """The local inputs of one document. Archives and manifests are written to `scratch`.
 
-    def __init__(self, base: Path, scratch: Path, follows_links: bool) -> None:
+    `fresh` is as in `Client.submit`. The `workdir` is sent without the files whose names match `unsent`.
+    """
+
+    def __init__(
+        self,
+        base: Path,
+        scratch: Path,
+        follows_links: bool,
+        fresh: bool | None = None,
+        unsent: re.Pattern[str] | None = None,
+    ) -> None:
         self._base = base.resolve()
         self._scratch = scratch
         self._parts: dict[str, Path] = {}
         self._follows_links = follows_links
         self._index = FileIndex()
-        self._saved: list[str] = []
+        self._fresh = fresh
+        self._unsent = unsent
+        self._document: Json = {}
         self.index_bytes = b""
         self.code_folder = self._base
 
@@ -78,7 +92,7 @@ class Inputs:
         """
         resolved = with_environment_inputs(expand_sources(document), self._locate, self._written, self._follows_links)
         workdir = resolved.pop("workdir", None)
-        self._saved = _checkpoint_paths(resolved)
+        self._document = resolved
         try:
             root = self.code_folder = self._locate(workdir or ".").resolve()
             self._index.source = folder_digest(root)
@@ -167,7 +181,8 @@ class Inputs:
             raise CausewayError(f"no file matches the input {selection.pattern!r} in {selection.root}")
         _report(selection, listing)
         if not selection.is_named:
-            _report_saved(selection.root, listing, self._saved)
+            wanted = [one for one in listing.entries if not (self._unsent and self._unsent.fullmatch(one.path.name))]
+            listing.entries = without_earlier_files(selection.root, wanted, self._document, self._fresh)
         digests: dict[str, str] = {}
         folder = self._split(selection.root, listing.entries, digests)
         for entry in listing.entries:
@@ -270,18 +285,3 @@ def _report(selection: Selection, listing: Listing) -> None:
             names = ", ".join(repr(str(path.relative_to(selection.root))) for path in paths[:NAMES_SHOWN])
             more = f" and {len(paths) - NAMES_SHOWN} more" if len(paths) > NAMES_SHOWN else ""
             logging.getLogger("causeway").warning("%s: %s: %s%s", label, note, names, more)
-
-
-def _checkpoint_paths(document: Json) -> list[str]:
-    checkpoint = document.get("checkpoint") or {}
-    return [path for path in checkpoint.get("paths") or [checkpoint.get("path", ".")] if path != "."]
-
-
-def _report_saved(root: Path, listing: Listing, places: list[str]) -> None:
-    """Warns of a downloaded checkpoint, with which a program may skip its training and return the earlier model."""
-    files = [entry.path for entry in listing.entries if not stat.S_ISDIR(entry.status.st_mode)]
-
-    for place in places:
-        if any(path.is_relative_to(root / place) and path.name not in PLACEHOLDERS for path in files):
-            message = "the run starts with the local checkpoint in %r; to start fresh, list it in .causewayignore"
-            logging.getLogger("causeway").warning(message, place)

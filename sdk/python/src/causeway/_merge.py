@@ -11,10 +11,11 @@ from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import Self
 
+from ._earlier import checkpoint_paths, record_fetched
 from ._http import Connection
 from ._index import FileIndex, folder_digest, link_digest
 from .errors import ApiError
-from .models import Task
+from .models import Json, Task
 
 # A smaller difference between the clocks cannot be measured with a Date header.
 SKEW_SECONDS_MIN = 3
@@ -32,6 +33,7 @@ class Merge:
     # By this machine's clock.
     submitted: float
     label: str
+    checkpoint_paths: list[str]
 
     @classmethod
     def prepare(cls, connection: Connection, task: Task, root: Path, submitted: float | None) -> Self:
@@ -39,10 +41,18 @@ class Merge:
         if submitted is None:
             submitted = datetime.fromisoformat(task.raw["submitted_at"]).timestamp() + _skew(connection, task)
         sent = FileIndex()
+        document: Json = {}
         # The inputs may be deleted, or hidden from this caller. Every recent local change then counts as a conflict.
         with suppress(ApiError):
-            sent = _sent_files(connection, task)
-        return cls(root, sent, sent.source == folder_digest(root), submitted, task.id[-8:])
+            document = connection.call("GET", f"/v1/tasks/{task.id}/document")["document"]
+            sent = _sent_files(connection, document.get("inputs", []))
+        return cls(root, sent, sent.source == folder_digest(root), submitted, task.id[-8:], checkpoint_paths(document))
+
+    def record_checkpoint(self, written: list[Path]) -> None:
+        """Records the outputs with which a later run would start. What the user sent remains the user's."""
+        created = [path for path in written if path.relative_to(self.root).as_posix() not in self.sent.items]
+        for place in self.checkpoint_paths:
+            record_fetched(self.root / place, created)
 
     def destination(self, draft: Path, place: Path) -> Path | None:
         """Where the complete `draft` of `place` goes, or None to discard it."""
@@ -84,8 +94,7 @@ def _skew(connection: Connection, task: Task) -> float:
     return asked - at_node if max(asked - at_node, at_node - time.time()) > SKEW_SECONDS_MIN else 0
 
 
-def _sent_files(connection: Connection, task: Task) -> FileIndex:
-    inputs = connection.call("GET", f"/v1/tasks/{task.id}/document")["document"].get("inputs", [])
+def _sent_files(connection: Connection, inputs: list[Json]) -> FileIndex:
     for entry in reversed(inputs):
         if entry.get("folder") and entry["path"] == ".":
             with connection.open("GET", f"/v1/artifacts/{entry['digest']}") as response:

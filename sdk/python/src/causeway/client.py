@@ -5,6 +5,7 @@ import json
 import logging
 import math
 import os
+import re
 import subprocess
 import tempfile
 import time
@@ -67,6 +68,9 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
     that `login` or `causeway login` saved. A task is given as a `Task`, or by its id, short id or name.
     """
 
+    # The names of files that no `workdir` sends.
+    _unsent: re.Pattern[str] | None = None
+
     def __init__(
         self,
         address: str | None = None,
@@ -125,15 +129,15 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
     def close(self) -> None:
         self._connection.http.close()
 
-    def plan(self, document: Document, *, follow_links: bool = False) -> Plan:
+    def plan(self, document: Document, *, follow_links: bool = False, fresh: bool | None = None) -> Plan:
         """Asks the regions for offers. Nothing is uploaded or submitted."""
-        with self._prepared(document, follow_links, None) as (resolved, inputs):
+        with self._prepared(document, follow_links, fresh, None) as (resolved, inputs):
             plan = Plan.parse(self._connection.call("POST", "/v1/plans", json=resolved))
             return replace(plan, _file_index=inputs.index_bytes)
 
-    def estimate(self, document: Document, *, follow_links: bool = False) -> Estimate:
+    def estimate(self, document: Document, *, follow_links: bool = False, fresh: bool | None = None) -> Estimate:
         """Returns the most that a task or a whole array costs. Nothing is uploaded or submitted."""
-        with self._prepared(document, follow_links, None) as (resolved, _):
+        with self._prepared(document, follow_links, fresh, None) as (resolved, _):
             return estimate(self._connection, "tasks", resolved)
 
     def submit(
@@ -146,6 +150,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         checkpoint: Checkpoint | int | str | None = None,
         follow_links: bool = False,
         up_to: Estimate | None = None,
+        fresh: bool | None = None,
     ) -> Task:
         """Uploads the local inputs and submits a task, exactly as in `plan` if that is given.
 
@@ -153,9 +158,13 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         `idempotency_key` returns the same task. With `resume`, the task starts from that task's latest checkpoint, or
         from `checkpoint`. `follow_links` sends the targets of links that leave a folder. With `up_to`, a result of
         `estimate`, the task is charged no more than that, even if prices have risen since.
+
+        The `workdir` is sent without a checkpoint that `outputs` or `attach` has put there, so that the run starts
+        fresh. Any other files in the checkpoint's place are sent, with a warning. `fresh=True` leaves out both kinds,
+        and `fresh=False` sends both.
         """
         began = time.time()
-        with self._prepared(document, follow_links, plan) as (resolved, inputs):
+        with self._prepared(document, follow_links, fresh, plan) as (resolved, inputs):
             inputs.upload(self._connection)
         headers = {"Idempotency-Key": idempotency_key or uuid.uuid4().hex}
         if commit := git_commit(inputs.code_folder):
@@ -253,7 +262,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
     def attach(self, task: Task | str, folder: str | os.PathLike[str] = ".", *, tail: int = 100) -> list[Path]:
         """Prints a task's log from its last `tail` lines until its end, and downloads its outputs into `folder`.
 
-        An array's elements each get a folder, named by their index. Afterwards, raises `TaskFailed` unless it succeeded.
+        Each element of an array gets a folder, such as `3`, or `3-lr=0.1,seed=4` in a sweep. Afterwards, raises
+        `TaskFailed` unless the task succeeded.
         """
         task = self.get(task)
         is_array = bool(task.raw.get("array"))
@@ -261,10 +271,8 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             for text in self.follow(task, tail=tail if task.raw["runs"] else None):
                 print(text, end="", flush=True)
 
-        task, written = self.wait(task, check=False), []
-        for one in self.tasks(array=task) if is_array else [task]:
-            if one.raw["runs"]:
-                written += self.outputs(one, Path(folder, str(one.raw["element"]["index"])) if is_array else folder)
+        task = self.wait(task, check=False)
+        written = self.outputs(task, folder) if is_array or task.raw["runs"] else []
         if task.state != "succeeded":
             raise TaskFailed(task, self._last_lines(task))
         return written
@@ -321,7 +329,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
         task = self.get(task)
         if not task.ended:
             raise CausewayError(f"task {task.id} is still {task.state}: wait for it first")
-        return self._save(self.artifacts(task), Path(folder), task)
+        return self._save(self.artifacts(task), Path(folder), task, are_outputs=True)
 
     def reports(self, task: Task | str) -> list[RunReport]:
         """Returns the reports of the ended runs that have one, oldest first."""
@@ -471,7 +479,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
                 if time.monotonic() >= deadline:
                     raise WaitTimeout(f"the task's state is unknown: {error}") from error
 
-    def _save(self, artifacts: list[Artifact], root: Path, task: Task | None) -> list[Path]:
+    def _save(self, artifacts: list[Artifact], root: Path, task: Task | None, are_outputs: bool = False) -> list[Path]:
         """With `task`, keeps what changed in `root` after its submission."""
         written: list[Path] = []
         try:
@@ -481,12 +489,16 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             for artifact in artifacts:
                 written += save(artifact, self._connection.download(artifact.digest), root, names, merge)
             names.report()
+            if merge and are_outputs:
+                merge.record_checkpoint(written)
         except OSError as error:
             raise CausewayError(f"cannot save an output: {error}") from error
         return written
 
     @contextmanager
-    def _prepared(self, document: Document, follow_links: bool, plan: Plan | None) -> Iterator[tuple[Json, Inputs]]:
+    def _prepared(
+        self, document: Document, follow_links: bool, fresh: bool | None, plan: Plan | None
+    ) -> Iterator[tuple[Json, Inputs]]:
         """The node parses the document, so that the SDK accepts exactly the forms that the CLI does."""
         text, base = _source(document)
         parsed = self._connection.call("POST", "/v1/tasks:validate", json={"text": text})
@@ -496,7 +508,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             message = error["message"].removeprefix(f"line {error.get('line')}: ")
             raise ApiError(422, {"code": "invalid", "reason": "invalid_task", "detail": place + message})
         with tempfile.TemporaryDirectory() as scratch:
-            inputs = Inputs(base, Path(scratch), follow_links)
+            inputs = Inputs(base, Path(scratch), follow_links, fresh, self._unsent)
             yield inputs.resolve(parsed["document"], plan._file_index if plan else b""), inputs
 
 
