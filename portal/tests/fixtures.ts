@@ -81,6 +81,11 @@ export async function fillDialog(page, button, fields = {}) {
   await expect(dialog).toHaveCount(0);
 }
 
+/** Opens a folded part of the form, which must be closed. */
+export async function unfold(page, title) {
+  await page.locator('.fold:not([open]) > summary').getByText(title, { exact: true }).click();
+}
+
 /** Submits a shell script and returns the task's id. */
 export async function submit(name, script, more = {}, project?) {
   const task = { name, command: ['sh', '-c', script], resources: { cpu: 1, memory: '256Mi' }, ...more };

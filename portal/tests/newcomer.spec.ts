@@ -78,6 +78,16 @@ test.describe('in Chinese', () => {
     const json = { code: 'invalid_parameter', detail: 'bad state', field_errors: [{ field: 'state', message: 'bad' }] };
     await page.route('**/v1/tasks:table?*', (route) => route.fulfill({ status: 400, json }));
     await page.goto('/tasks');
-    await expect(page.locator('.error-detail')).toContainText(/有误的字段：state。.*节点原文：bad state/);
+    await expect(page.locator('.error-detail')).toContainText('有误的字段：state。');
+    await expect(page.getByText('bad state')).toBeHidden();
+    await page.getByText('技术详情（英文）').click();
+    await expect(page.getByText('bad state')).toBeVisible();
+  });
+
+  test('a wrong value is explained in the part of the form that has it', async ({ page }) => {
+    await openAs(page, 'submitter', '/tasks/new?mode=yaml');
+    await page.getByLabel('任务文档').fill('name: typo\nrun: "true"\nresources:\n  memory: plenty\n');
+    await page.getByText('表单', { exact: true }).click();
+    await expect(page.locator('.fold[open]').getByText('请填写允许范围内的容量')).toBeVisible();
   });
 });

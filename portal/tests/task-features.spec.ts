@@ -1,4 +1,4 @@
-import { expect, expectAccessible, openAs, submit, test } from './fixtures';
+import { expect, expectAccessible, openAs, submit, test, unfold } from './fixtures';
 import { call, SHORT_LOGS } from './ring';
 
 test('an array with a secret survives the form, shows its elements, and can be edited again', async ({ page }) => {
@@ -16,6 +16,7 @@ test('an array with a secret survives the form, shows its elements, and can be e
   await expect(page.getByLabel('Path of the output')).toHaveValue('out/');
   const script = 'mkdir out; test "$SWEEP_TOKEN $A" = "open sesame 1"; echo done > out/result';
   await page.getByRole('textbox', { name: 'Shell script' }).fill(script);
+  await unfold(page, 'Server size');
   await page.getByLabel('Memory').fill('1G');
   await page.getByRole('button', { name: 'Get offers' }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Submit', exact: true }).click();
@@ -30,6 +31,11 @@ test('an array with a secret survives the form, shows its elements, and can be e
   await expect(page.getByRole('link', { name: 'sweep[0]' })).toBeVisible();
   await page.getByRole('button', { name: 'Edit and rerun' }).click();
   await expect(page.getByRole('textbox', { name: 'Shell script' })).toHaveValue(script);
+  await expect(page.locator('.fold[open] > summary strong')).toHaveText([
+    'Environment',
+    'Server size',
+    'Sweep and limits',
+  ]);
   await page.getByText('YAML', { exact: true }).click();
   for (const kept of [/indices: "?0-1/, /- SWEEP_TOKEN/, /grace_period: 2m/, /memory: 1 GiB/])
     await expect(page.getByLabel('Task document')).toHaveValue(kept);
@@ -64,6 +70,7 @@ test('a workspace is created, stopped, changed and removed', async ({ page }) =>
   const row = page.getByRole('row', { name: /notebook/ });
   await page.getByRole('button', { name: 'Create workspace' }).click();
   await page.getByLabel('Name', { exact: true }).fill('notebook');
+  await unfold(page, 'Server size');
   await page.getByLabel('Memory').fill('256 MiB');
   await page.getByRole('button', { name: 'See the price' }).click();
   await dialog.getByLabel('Size of the home').fill('0.1');
@@ -81,6 +88,22 @@ test('a workspace is created, stopped, changed and removed', async ({ page }) =>
   await row.getByRole('button', { name: 'Stop' }).click();
   await dialog.getByRole('button', { name: 'Stop' }).click();
   await expect(row).toContainText('Stopped');
+
+  const item = (kind, name, amount_micro) => ({ kind, name, cost: { amount_micro, currency: 'CNY' } });
+  const items = [
+    item('workspace', 'notebook', 2e6),
+    item('task', 'notebook', 9e6),
+    item('volume', 'notebook-home', 1e6),
+  ];
+  // Near the turn of a month, the page asks for two months.
+  let month;
+  await page.route('**/v1/costs?*', (route) => {
+    month ??= route.request().url();
+    return route.fulfill({ json: { items: route.request().url() === month ? items : [] } });
+  });
+  await page.reload();
+  await expect(row).toContainText('2.00 CNYHome: 1.00 CNY');
+
   await row.getByRole('button', { name: 'Edit' }).click();
   await dialog.getByLabel('Accelerators').fill('H800:2');
   await dialog.getByRole('button', { name: 'Save' }).click();

@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { expect, expectAccessible, MARKUP, openAs, submit, test } from './fixtures';
+import { expect, expectAccessible, MARKUP, openAs, submit, test, unfold } from './fixtures';
 import { call, PASSWORD } from './ring';
 
 const fact = (within, label) => within.locator(`dt:text-is("${label}") + dd`);
@@ -56,16 +56,17 @@ test('a folder runs on a chip from the price list, stops at a failure, and leave
     'out/old.log': 'old',
   });
   await expect(page.getByText('Left out by ignore rules (3): .env, .git/, out/old.log')).toBeVisible();
+  await unfold(page, 'Data and models');
   await chooseFolder(page, 'Add a data folder', info.outputPath('set'), { '.gitignore': '*', rows: 'rows\n' });
-  await expect(page.getByLabel('Path of the input')).toHaveCount(2);
+  await expect(page.getByLabel('Path of the input')).toHaveValue('set');
+  await expect(page.getByText('No output is named. New files stay')).toBeVisible();
   await button(page, 'Get offers').click();
   const dialog = page.getByRole('dialog');
   await expect(fact(dialog, 'Chips')).toContainText('1 × H800');
   await expect(fact(dialog, 'Memory')).toHaveText(/^\d{2,}[.\d]* GiB automatic/);
   await expect(fact(dialog, 'Time limit')).toHaveText('1 h');
-  await expect(fact(dialog, 'Price')).toContainText('CNY / h');
   await expect(dialog).toContainText(/The task costs at most [\d,.]+ CNY in total/);
-  await expect(dialog).toContainText('No output is named. New files stay');
+  await expect(dialog.getByText('CNY').filter({ visible: true })).toHaveCount(1);
   await button(dialog, 'Run in dalian').click();
 
   await expect(status(page)).toHaveText('Failed');
@@ -75,6 +76,43 @@ test('a folder runs on a chip from the price list, stops at a failure, and leave
   await expect(page.getByRole('region', { name: 'Files left behind' })).toContainText('model.pt');
   await expectAccessible(page);
   expect(await unpacked(page, button(page, 'Download Files left behind'))).toBe('weights\n');
+});
+
+test("the form starts folded, and follows the code folder's list of packages", async ({ page }, info) => {
+  await openAs(page, 'submitter', '/tasks/new');
+  await expect(script(page)).toBeVisible();
+  await expect(page.locator('.fold[open]')).toHaveCount(0);
+
+  const choose = (name, files) => chooseFolder(page, 'Choose the code folder', info.outputPath(name), files);
+  const expectSent = async (paths) => {
+    const sent = async () =>
+      (await page.getByLabel('Task document').inputValue()).match(/(?<=path: \.causeway-requirements\/).*/g);
+    await page.getByText('YAML', { exact: true }).click();
+    await expect.poll(async () => (await sent())?.sort() ?? []).toEqual(paths);
+    await page.getByText('Form', { exact: true }).click();
+    await expect(script(page)).toBeVisible();
+  };
+
+  await choose('pip', {
+    'requirements.txt': '-r lists/base.txt # not notes.txt\nsix\n',
+    'lists/base.txt': '-c ../pins.txt\n',
+    'pins.txt': 'six<2\n',
+    'notes.txt': 'unused',
+  });
+  await expect(page.getByText('Installs the packages of requirements.txt')).toBeVisible();
+  await expectSent(['lists/base.txt', 'pins.txt', 'requirements.txt']);
+
+  await choose('uv', {
+    'uv.lock': 'version = 1',
+    'pyproject.toml': "dependencies = []\nenv_file = '.env'",
+    '.env': 'KEY=1',
+  });
+  await expect(page.getByText('Installs the packages of uv.lock')).toBeVisible();
+  await expectSent(['.causeway-layout.json', 'pyproject.toml', 'uv.lock']);
+
+  await choose('plain', { 'pyproject.toml': '[tool.ruff]' });
+  await expect(button(page, 'Remove plain')).toBeVisible();
+  await expectSent([]);
 });
 
 test('every way of running a task again starts from its checkpoint, and results can be deleted', async ({
@@ -88,6 +126,7 @@ test('every way of running a task again starts from its checkpoint, and results 
   );
   await page.getByLabel('Time limit of a run').fill('5h');
   await expect(page.getByText('No checkpoint folder is named.')).toBeVisible();
+  await unfold(page, 'Checkpoints');
   await page.getByLabel('Checkpoint folder').fill('state');
   await page.getByLabel('Copy every').fill('1s');
   await button(page, 'Add output').click();

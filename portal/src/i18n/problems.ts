@@ -34,9 +34,10 @@ export const problemTitle = labels({
 
 const LATER = '请稍后重试。';
 const RELOAD = '请刷新页面，确认最新内容后重试。';
-const CORRECT = '请按下方提示修改后重试。';
+const CORRECT = '请修改后重试，具体原因见技术详情。';
 
 const HINTS: Partial<Record<string, string>> = {
+  malformed_body: CORRECT,
   invalid_parameter: CORRECT,
   invalid_page_token: '请回到列表第一页。',
   unauthenticated: '请重新登录。',

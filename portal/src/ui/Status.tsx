@@ -1,5 +1,6 @@
 import type { ReactNode } from 'react';
 import { reasonTitle } from '@/i18n/reasons';
+import { NodeDetail } from './NodeDetail';
 
 /** `accent` is for work in progress, and `neutral` for what is idle or has ended without a verdict. */
 export type Tone = 'success' | 'accent' | 'warning' | 'danger' | 'neutral';
@@ -17,13 +18,13 @@ export function Chip({ children }: { children: ReactNode }): ReactNode {
 /** A reason code in the user's language, with the node's own detail below it. */
 export function Reason({ code, detail }: { code: string; detail?: string | null }): ReactNode {
   return (
-    <span className="reason">
+    <div className="reason">
       <span title={code}>{reasonTitle(code)}</span>
       {detail && (
-        <small className="muted" lang="en">
-          {detail}
-        </small>
+        <div className="muted">
+          <NodeDetail>{detail}</NodeDetail>
+        </div>
       )}
-    </span>
+    </div>
   );
 }

@@ -93,12 +93,16 @@ export function ErrorDetail({ error }: { error: unknown }): ReactNode {
     <div className="error-detail">
       {language.get() === 'zh' && chineseFacts(problem).map((line) => <div key={line}>{line}</div>)}
       {next && <div>{next}</div>}
-      <NodeDetail>{detail}</NodeDetail>
-      {fields.map(({ field, message }) => (
-        <div key={field + message} lang="en">
-          <code>{field}</code> {message}
-        </div>
-      ))}
+      {(detail || fields.length > 0) && (
+        <NodeDetail>
+          {detail}
+          {fields.map(({ field, message }) => (
+            <div key={field + message}>
+              <code>{field}</code> {message}
+            </div>
+          ))}
+        </NodeDetail>
+      )}
       {page && (
         <div>
           <ManualLink page={page} />

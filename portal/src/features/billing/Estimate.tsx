@@ -5,6 +5,7 @@ import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import type { Schema } from '@/api/client';
 import { texts } from '@/i18n';
+import { NodeNote } from '@/ui/NodeDetail';
 import { Loaded, type Query } from '@/ui/states';
 import { roundedUp } from './currency';
 
@@ -57,7 +58,13 @@ export function Obstacles({ estimate }: { estimate: Schema['EstimateView'] }): R
   return (
     <>
       {estimate.needs_approval && <Alert showIcon type="warning" title={t.approval} action={approvals} />}
-      {estimate.refusal && <Alert showIcon type="error" title={<span lang="en">{estimate.refusal}</span>} />}
+      {estimate.refusal && (
+        <Alert
+          showIcon
+          type="error"
+          title={<NodeNote text={estimate.refusal} fallback="该请求将因预算或余额不足被拒绝。" />}
+        />
+      )}
     </>
   );
 }
@@ -69,7 +76,6 @@ export function Estimate({ query }: { query: Query<Schema['EstimateView']> }): R
         <div className="stack" aria-live="polite">
           {estimate.costs.length > 0 && <strong>{t.cost(costsInWords(estimate.costs))}</strong>}
           {estimate.costs.length === 0 && <span>{estimate.priced ? t.free : t.unpriced}</span>}
-          <Expected estimate={estimate} />
           <Obstacles estimate={estimate} />
         </div>
       )}

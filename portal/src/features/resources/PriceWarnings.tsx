@@ -2,6 +2,7 @@ import { Alert } from 'antd';
 import type { ReactNode } from 'react';
 import { NodeText } from '@/features/admin/parts';
 import { labels } from '@/i18n';
+import { NodeDetail } from '@/ui/NodeDetail';
 import type { Pool } from './usage';
 
 const problemTitle = labels({
@@ -23,10 +24,12 @@ export function PriceWarnings({ pools }: { pools: Pool[] }): ReactNode {
         showIcon
         title={`${name}: ${problemTitle(problem)}`}
         description={
-          <span className="two-lines">
-            <NodeText text={summary} />
-            <NodeText text={next_step} />
-          </span>
+          <NodeDetail>
+            <span className="two-lines">
+              <NodeText text={summary} />
+              <NodeText text={next_step} />
+            </span>
+          </NodeDetail>
         }
       />
     )),

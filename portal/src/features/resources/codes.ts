@@ -30,8 +30,8 @@ export interface Entry {
 }
 
 export const className = labels({
-  GC: ['General', '通用算力'],
-  IC: ['Intelligent', '智能算力'],
+  GC: ['General purpose', '通用算力'],
+  IC: ['AI', '智能算力'],
   SC: ['Supercomputing', '超级算力'],
   EC: ['Edge', '边缘算力'],
   HC: ['Hybrid', '混合算力'],

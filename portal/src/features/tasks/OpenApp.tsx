@@ -1,8 +1,9 @@
 /** The buttons that start JupyterLab or TensorBoard in a running task, and lead to it. */
 
-import { Button, Form, Input, type ButtonProps } from 'antd';
+import { Alert, Button, Form, Input, type ButtonProps } from 'antd';
 import type { ReactNode } from 'react';
 import { body, http, type Schema } from '@/api/client';
+import { ApiError } from '@/api/error';
 import { texts } from '@/i18n';
 import { DialogButton } from '@/ui/Dialog';
 
@@ -20,6 +21,12 @@ const t = texts({
     'It is ready. The link signs in one browser, within five minutes.',
     '已就绪。该链接 5 分钟内有效，仅供一个浏览器登录。',
   ],
+  missing: [
+    (app: string) =>
+      `It is not installed in this run. Run “pip install --user ${app}” in its terminal, or add ${app} to its Python packages.`,
+    (app: string) =>
+      `本次运行中未安装该程序。请在终端中执行 pip install --user ${app}，或将 ${app} 加入 Python 软件包。`,
+  ],
   open: [(name: string) => `Open ${name}`, (name: string) => `打开 ${name}`],
 });
 
@@ -30,13 +37,16 @@ interface OpenAppProps {
 }
 
 export function OpenApp({ task, app, button }: OpenAppProps): ReactNode {
-  const start = ({ folder }: { folder?: string }): Promise<Schema['AppLink']> =>
+  const start = ({ folder }: { folder?: string }): Promise<Schema['AppLink'] | null> =>
     body(
       http.POST('/v1/tasks/{id}/apps', {
         params: { path: { id: task } },
         body: { app, folder: folder?.trim() || undefined },
       }),
-    );
+    ).catch((error: unknown) => {
+      if (error instanceof ApiError && error.message === `the run has no ${app}`) return null;
+      throw error;
+    });
 
   // A browser would block a window that opens long after the click, so the user follows a link.
   const link = ({ url }: Schema['AppLink']): ReactNode => (
@@ -56,7 +66,7 @@ export function OpenApp({ task, app, button }: OpenAppProps): ReactNode {
       confirm={t.start}
       button={button}
       onSubmit={start}
-      result={link}
+      result={(started) => (started ? link(started) : <Alert showIcon type="warning" title={t.missing(app)} />)}
     >
       {app === 'tensorboard' && (
         <Form.Item name="folder" label={t.folder} extra={t.folderHint}>

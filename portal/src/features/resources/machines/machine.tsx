@@ -90,7 +90,7 @@ function stateOf({ state, reason, last_change_failed, unreachable_since, notice 
         <NodeDetail>{reason}</NodeDetail>
         {notice && (
           <div>
-            {t.notice} <span lang="en">{notice}</span>
+            {t.notice} <NodeDetail>{notice}</NodeDetail>
           </div>
         )}
       </div>

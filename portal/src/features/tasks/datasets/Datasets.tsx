@@ -13,12 +13,14 @@ import { CodeBlock, CopyButton } from '@/ui/Copy';
 import { DataTable } from '@/ui/DataTable';
 import { DialogButton } from '@/ui/Dialog';
 import { bytes, number } from '@/ui/format';
+import { NodeDetail } from '@/ui/NodeDetail';
 import { Facts, Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
-import { usePaging, useQueryParams } from '@/ui/url';
+import { usePaging, useQueryParams, type Paging } from '@/ui/url';
 import { useRegions } from '../choices';
+import { isBuildName, PartsSwitch, useHidesParts, visiblePage } from '../parts';
 import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 import { taskPath } from '../task';
 import { Cache } from './Cache';
@@ -44,6 +46,11 @@ const t = texts({
   pools: ['Pools', '资源池'],
   writer: ['Output of', '来源任务'],
   none: ['This project has no datasets', '该项目没有数据集'],
+  hidden: [
+    (count: number) => `Hidden datasets of built environments: ${count}`,
+    (count: number) => `已隐藏 ${count} 个运行环境的数据集`,
+  ],
+  shown: ['The datasets of built environments are included', '已包含运行环境的数据集'],
   copy: ['Copy to…', '复制到…'],
   copyEffect: [
     'The region stores it until the copy is deleted, and another region charges its price for storage.',
@@ -67,7 +74,7 @@ function Places({ dataset }: { dataset: Dataset }): ReactNode {
       {dataset.copying.map(({ region, failed, done_bytes, detail }) => (
         <div key={region} className="muted">
           {failed ? t.failed(region) : `${t.copying(region)}, ${bytes(done_bytes)}`}
-          {detail && `: ${detail}`}
+          <NodeDetail>{detail}</NodeDetail>
         </div>
       ))}
     </>
@@ -173,10 +180,12 @@ function DatasetList({ project }: InProject): ReactNode {
   const { can } = useAccess();
   const [{ name }, change] = useQueryParams();
   const paging = usePaging();
-  const query = { ...paging.query, name };
+  const hidesParts = useHidesParts() && !name;
+  const read = (page: Paging['query']) =>
+    body(http.GET('/v1/datasets', { headers: { 'X-Project': project }, params: { query: { ...page, name } } }));
   const datasets = useQuery({
-    queryKey: ['datasets', project, query],
-    queryFn: () => body(http.GET('/v1/datasets', { headers: { 'X-Project': project }, params: { query } })),
+    queryKey: ['datasets', project, { ...paging.query, name, hidesParts }],
+    queryFn: () => visiblePage(read, paging.query, (dataset) => hidesParts && isBuildName(dataset.name)),
     ...POLL,
   });
   const versions = (of: string): string => `?${new URLSearchParams({ project, name: of }).toString()}`;
@@ -214,6 +223,7 @@ function DatasetList({ project }: InProject): ReactNode {
           actionsColumn((dataset) => <Actions dataset={dataset} />),
         ]}
       />
+      <PartsSwitch hidden={datasets.data?.hidden} hiddenText={t.hidden} shownText={t.shown} />
     </ProjectPanel>
   );
 }

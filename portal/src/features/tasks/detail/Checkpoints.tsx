@@ -8,6 +8,7 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Rows } from '@/ui/DataTable';
 import { bytes, dateTime } from '@/ui/format';
+import { NodeDetail } from '@/ui/NodeDetail';
 import { Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
 import { useCheckpoints } from '../choices';
@@ -43,7 +44,9 @@ export function CheckpointNotes({ task }: { task: Task }): ReactNode {
   const { warning, resumed_from, retried_as } = useCheckpoints(task).data ?? {};
   return (
     <>
-      {warning && <Alert showIcon type="warning" title={t.notSaving} description={<span lang="en">{warning}</span>} />}
+      {warning && (
+        <Alert showIcon type="warning" title={t.notSaving} description={<NodeDetail>{warning}</NodeDetail>} />
+      )}
       <Related id={resumed_from} label={t.resumed} />
       <Related id={retried_as} label={t.retried} />
     </>

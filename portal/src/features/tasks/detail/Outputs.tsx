@@ -1,4 +1,5 @@
 import type { ReactNode } from 'react';
+import { Link } from 'react-router';
 import { api, type Schema } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
@@ -7,6 +8,7 @@ import { CopyButton } from '@/ui/Copy';
 import { Rows } from '@/ui/DataTable';
 import { bytes } from '@/ui/format';
 import { Panel } from '@/ui/Page';
+import { formPath } from '../submit/kinds';
 import type { Task } from '../task';
 import { Download } from './Download';
 
@@ -15,6 +17,7 @@ const t = texts({
   file: ['File', '文件'],
   digest: ['SHA-256', 'SHA-256'],
   archive: ['tar archive', 'tar 归档'],
+  serve: ['Serve', '部署为服务'],
   size: ['Size', '大小'],
   missing: ['Optional, and not returned:', '未返回的可选输出：'],
 });
@@ -25,7 +28,7 @@ function fileName({ path, archive_of }: Schema['ArtifactView']): string {
 }
 
 export function Outputs({ task }: { task: Task }): ReactNode {
-  const { can } = useAccess();
+  const { can, region } = useAccess();
   // Only this list says which outputs are gone.
   const listed = api.useQuery(
     'get',
@@ -35,6 +38,17 @@ export function Outputs({ task }: { task: Task }): ReactNode {
   );
   const missing = task.missing_outputs?.map(({ path }) => path) ?? [];
   if (task.artifacts.length + missing.length === 0) return null;
+
+  const mayServe = task.origin === region && can('submit', task.project);
+  const serveLink = ({ path, archive_of, expired }: Schema['ArtifactView']): ReactNode => {
+    const output = archive_of ?? path;
+    if (!mayServe || expired || output === 'metrics.json') return null;
+    return (
+      <Link to={formPath('service', task.project ?? '', { from: task.id, output })} aria-label={`${t.serve} ${output}`}>
+        {t.serve}
+      </Link>
+    );
+  };
   return (
     <Panel title={t.title} description={missing.length > 0 && `${t.missing} ${missing.join(', ')}`} flush>
       <Rows
@@ -65,12 +79,15 @@ export function Outputs({ task }: { task: Task }): ReactNode {
             title: common.actions,
             align: 'right',
             cell: (output) => (
-              <Download
-                digest={output.digest}
-                label={output.archive_of ?? output.path}
-                fileName={fileName(output)}
-                expired={output.expired}
-              />
+              <span className="row row-actions">
+                {serveLink(output)}
+                <Download
+                  digest={output.digest}
+                  label={output.archive_of ?? output.path}
+                  fileName={fileName(output)}
+                  expired={output.expired}
+                />
+              </span>
             ),
           },
         ]}

@@ -6,6 +6,7 @@ import { api, http, type Schema } from '@/api/client';
 import { labels, texts } from '@/i18n';
 import { Rows } from '@/ui/DataTable';
 import { bytes, dateTime, duration, number } from '@/ui/format';
+import { NodeDetail } from '@/ui/NodeDetail';
 import { Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
 import { Status } from '@/ui/Status';
@@ -132,8 +133,8 @@ export function Reports({ task }: { task: Task }): ReactNode {
             description={report.outputs
               .filter((note) => note.kind === kind)
               .map(({ path, detail }, at) => (
-                <div key={at} className="error-detail" lang="en">
-                  <code>{path}</code> {detail}
+                <div key={at} className="error-detail">
+                  <code>{path}</code> <NodeDetail>{detail}</NodeDetail>
                 </div>
               ))}
           />

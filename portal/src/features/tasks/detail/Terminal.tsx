@@ -7,6 +7,7 @@ import { Alert, Button } from 'antd';
 import { useEffect, useRef, useState, type ReactNode } from 'react';
 import { identity, send } from '@/api/client';
 import { texts } from '@/i18n';
+import { NodeDetail } from '@/ui/NodeDetail';
 
 const t = texts({
   label: ['Terminal', '终端'],
@@ -117,7 +118,7 @@ export default function Terminal({ id, rank }: { id: string; rank: number }): Re
           showIcon
           type="info"
           title={end.code === undefined ? t.closed : t.exited(end.code)}
-          description={end.detail && <span lang="en">{end.detail}</span>}
+          description={end.detail && <NodeDetail>{end.detail}</NodeDetail>}
           action={<Button onClick={again}>{t.again}</Button>}
         />
       )}

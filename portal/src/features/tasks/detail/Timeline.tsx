@@ -1,11 +1,11 @@
 /** A task's events, with the time between them. */
 
 import { useQuery } from '@tanstack/react-query';
-import { Button } from 'antd';
+import { Button, Checkbox } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { http, type Schema } from '@/api/client';
 import { allPages } from '@/api/lists';
-import { labels, texts } from '@/i18n';
+import { labels, language, texts } from '@/i18n';
 import { dateTime, duration } from '@/ui/format';
 import { Panel } from '@/ui/Page';
 import { Loaded, type Query } from '@/ui/states';
@@ -15,6 +15,7 @@ import { stateLabel, type Task } from '../task';
 
 const t = texts({
   title: ['Timeline', '时间线'],
+  technical: ['Technical details', '技术详情（英文）'],
   earlier: [(count: number) => `Show earlier events (${count})`, (count: number) => `显示更早的事件（${count}）`],
 });
 
@@ -70,11 +71,16 @@ export function useEvents(id: string): Query<Event[]> {
   });
 }
 
-function Step({ event, previous }: { event: Event; previous?: Event }): ReactNode {
+/** The details of these events describe the negotiation between regions, with its offers and leases. */
+const NEGOTIATION = ['asked', 'offered', 'awarded', 'accepted', 'bound'];
+
+function Step({ event, previous, technical }: { event: Event; previous?: Event; technical: boolean }): ReactNode {
   const isEnd = event.kind === 'ended';
   const user = /^principal:(.*)/s.exec(event.actor)?.[1];
   const [date, time] = dateTime(event.at).split(' ');
   const { reason, detail } = event;
+  const showsDetails = technical || (language.get() === 'en' && !NEGOTIATION.includes(event.kind));
+  const cause = reason && showsDetails && !detail.includes(reason.detail) ? detailOf(reason) : null;
   return (
     <li>
       <time className="muted wide-only" dateTime={event.at} title={dateTime(event.at)}>
@@ -87,8 +93,8 @@ function Step({ event, previous }: { event: Event; previous?: Event }): ReactNod
           <strong>{isEnd ? stateLabel(event.state) : kindLabel(event.kind)}</strong>{' '}
           <span className="muted">{user ?? [event.region, event.pool].filter(Boolean).join(' / ')}</span>
         </span>
-        {reason && <Reason code={reason.code} detail={detail.includes(reason.detail) ? null : detailOf(reason)} />}
-        {detail && (
+        {reason && <Reason code={reason.code} detail={cause} />}
+        {showsDetails && detail && (
           <small className="muted" lang="en">
             {detail}
           </small>
@@ -103,6 +109,7 @@ function Step({ event, previous }: { event: Event; previous?: Event }): ReactNod
 
 export function Timeline({ task: { id } }: { task: Task }): ReactNode {
   const [shown, setShown] = useState(SHOWN_AT_ONCE);
+  const [technical, setTechnical] = useState(false);
   const events = useEvents(id);
   const hidden = Math.max(0, (events.data?.length ?? 0) - shown);
   const more = hidden > 0 && (
@@ -110,13 +117,21 @@ export function Timeline({ task: { id } }: { task: Task }): ReactNode {
       {t.earlier(hidden)}
     </Button>
   );
+  const actions = (
+    <>
+      {more}
+      <Checkbox checked={technical} onChange={(event) => setTechnical(event.target.checked)}>
+        {t.technical}
+      </Checkbox>
+    </>
+  );
   return (
-    <Panel title={t.title} actions={more}>
+    <Panel title={t.title} actions={actions}>
       <Loaded query={events}>
         {(all) => (
           <ol className="timeline">
             {all.slice(hidden).map((event, index) => (
-              <Step key={event.seq} event={event} previous={all[hidden + index - 1]} />
+              <Step key={event.seq} event={event} previous={all[hidden + index - 1]} technical={technical} />
             ))}
           </ol>
         )}

@@ -7,6 +7,7 @@ import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { Rows } from '@/ui/DataTable';
 import { bytes, dateTime, duration, MISSING, number, percent } from '@/ui/format';
+import { NodeDetail } from '@/ui/NodeDetail';
 import { Facts, Panel } from '@/ui/Page';
 import { Loaded, Notice, type Query } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
@@ -121,7 +122,7 @@ function Proposals({ proposals }: { proposals: Schema['ProposalView'][] }): Reac
           { title: t.round, cell: (row) => row.round, width: 80 },
           { title: common.region, cell: (row) => row.region },
           { title: t.step, cell: (row) => (row.side === 'origin' ? t.asked : t.proposed) },
-          { title: common.details, cell: (row) => <span lang="en">{row.text}</span>, wrap: true },
+          { title: common.details, cell: (row) => <NodeDetail>{row.text}</NodeDetail>, wrap: true },
         ]}
       />
     </Panel>

@@ -1,7 +1,7 @@
 /** One service: its replicas and traffic, and a box to try its model. */
 
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
-import { Alert, Form, InputNumber } from 'antd';
+import { Alert, Button, Form, InputNumber } from 'antd';
 import type { ReactNode } from 'react';
 import { Link, useNavigate, useParams } from 'react-router';
 import { api, body, http, POLL, type Schema } from '@/api/client';
@@ -14,11 +14,13 @@ import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { MISSING, money } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NodeNote } from '@/ui/NodeDetail';
 import { Facts, Page, Panel, Stat } from '@/ui/Page';
 import { Loaded, Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
 import { useQueryParams } from '@/ui/url';
 import { costText } from '../list/runs';
+import { formPath } from '../submit/kinds';
 import { Keys } from './Keys';
 import { addressOf, serviceStates, target, withDetail, words, type Service } from './service';
 import { Traffic } from './Traffic';
@@ -97,6 +99,9 @@ function Actions({ service }: { service: Service }): ReactNode {
   if (service.state === 'stopping') return null;
   return (
     <>
+      {can('submit', project) && (
+        <Button onClick={() => void navigate(formPath('service', project, { service: name }))}>{common.edit}</Button>
+      )}
       {can('submit', project) && (
         <DialogButton<Schema['ScaleService'], unknown>
           label={t.scale}
@@ -184,7 +189,11 @@ function Details({ service }: { service: Service }): ReactNode {
       actions={<Actions service={service} />}
     >
       {detail && (
-        <Alert showIcon type={state === 'failed' ? 'error' : 'info'} title={<span lang="en">{detail}</span>} />
+        <Alert
+          showIcon
+          type={state === 'failed' ? 'error' : 'info'}
+          title={<NodeNote text={detail} fallback="该服务需要关注。" />}
+        />
       )}
       <div className="stats">
         <Stat

@@ -4,6 +4,7 @@ import { Alert, Button, Input } from 'antd';
 import { useEffect, useRef, useState, type ReactNode } from 'react';
 import { identity } from '@/api/client';
 import { texts } from '@/i18n';
+import { NodeNote } from '@/ui/NodeDetail';
 import { Panel } from '@/ui/Page';
 
 const TOKENS_MAX = 1024;
@@ -88,7 +89,7 @@ export function TryModel({ project, service }: { project: string; service: strin
           </Button>
           {busy && <Button onClick={() => request.current?.abort()}>{t.stop}</Button>}
         </div>
-        {error !== undefined && <Alert showIcon type="error" title={<span lang="en">{error}</span>} />}
+        {error !== undefined && <Alert showIcon type="error" title={<NodeNote text={error} fallback="请求失败。" />} />}
         {text && (
           <div
             role="log"

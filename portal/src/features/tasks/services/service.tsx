@@ -4,6 +4,7 @@ import type { ReactNode } from 'react';
 import type { Schema } from '@/api/client';
 import { texts } from '@/i18n';
 import { enumeration } from '@/ui/enumeration';
+import { NodeNote } from '@/ui/NodeDetail';
 
 export type Service = Schema['ServiceView'];
 
@@ -32,8 +33,8 @@ export function withDetail(status: ReactNode, detail?: string | null): ReactNode
     <>
       {status}
       {detail && (
-        <div className="muted" lang="en">
-          {detail}
+        <div className="muted">
+          <NodeNote text={detail} />
         </div>
       )}
     </>

@@ -3,6 +3,7 @@ import type { ReactNode } from 'react';
 import { Link } from 'react-router';
 import { api, POLL } from '@/api/client';
 import { texts } from '@/i18n';
+import { NodeDetail } from '@/ui/NodeDetail';
 
 const t = texts({
   full: ["This region's store is full", '本区域的存储已满'],
@@ -13,7 +14,7 @@ const t = texts({
 function NoRoom({ title, detail }: { title: string; detail: string }): ReactNode {
   const description = (
     <div className="error-detail">
-      <div lang="en">{detail}</div>
+      <NodeDetail>{detail}</NodeDetail>
       <Link className="underlined" to="/tasks/storage">
         {t.free}
       </Link>

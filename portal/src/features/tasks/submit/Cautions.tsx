@@ -4,6 +4,7 @@ import { Alert } from 'antd';
 import type { ReactNode } from 'react';
 import type { Schema } from '@/api/client';
 import { texts } from '@/i18n';
+import { NodeNote } from '@/ui/NodeDetail';
 
 const t = texts({
   leftBehind: [
@@ -23,6 +24,11 @@ const t = texts({
 /** The CLI warns at the same length. */
 const LONG_RUN_S = 4 * 3600;
 
+/** A warning of the node. */
+export function Warning({ text }: { text: string }): ReactNode {
+  return <NodeNote text={text} fallback="节点给出了一条提醒。" />;
+}
+
 export function Cautions({ document, warnings }: { document: Schema['TaskSpec']; warnings: string[] }): ReactNode {
   const { resources, inputs = [], outputs = [], checkpoint, max_runtime } = document;
   const keepsFiles = Boolean(resources?.chips) || inputs.some(({ path, folder }) => folder && path === '.');
@@ -31,7 +37,7 @@ export function Cautions({ document, warnings }: { document: Schema['TaskSpec'];
       {outputs.length === 0 && <Alert showIcon type="info" title={keepsFiles ? t.leftBehind : t.deleted} />}
       {!checkpoint && Number(max_runtime) > LONG_RUN_S && <Alert showIcon type="warning" title={t.noCheckpoint} />}
       {warnings.map((warning) => (
-        <Alert key={warning} showIcon type="warning" title={<span lang="en">{warning}</span>} />
+        <Alert key={warning} showIcon type="warning" title={<Warning text={warning} />} />
       ))}
     </>
   );

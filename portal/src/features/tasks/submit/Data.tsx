@@ -11,12 +11,10 @@ import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { bytes } from '@/ui/format';
-import { Panel } from '@/ui/Page';
 import type { InProject } from '../ProjectList';
 import { Field, ListField, Problems, useEditor } from './fields';
 
 const t = texts({
-  title: ['Datasets, models, volumes and secrets', '数据集、模型、存储卷与密钥'],
   about: [
     "Datasets and models are read in place from the region's cache, as folders in the run's directory.",
     '数据集和模型直接从所在区域的缓存读取，在运行目录中显示为文件夹。',
@@ -36,6 +34,9 @@ const t = texts({
   secretsHint: ['Each is passed as a variable of its name.', '每个密钥将作为同名环境变量传入。'],
 });
 
+/** The datasets in which the node keeps built environments. */
+const BUILT_ENVIRONMENT = /^env-[0-9a-f]{20}-/;
+
 function useStored({ project }: InProject) {
   const { can } = useAccess();
   const headers = { 'X-Project': project };
@@ -51,15 +52,9 @@ function useStored({ project }: InProject) {
     queryFn: () => allPages((query) => http.GET('/v1/volumes', { headers, params: { query } })),
     enabled,
   });
-  const secrets = useQuery({
-    queryKey: ['all', '/v1/secrets', project],
-    queryFn: () => allPages((query) => http.GET('/v1/secrets', { headers, params: { query } })),
-    enabled: can('secrets', project),
-  });
   return {
     datasets: datasets.data ?? [],
     volumes: volumes.data ?? [],
-    secrets: secrets.data ?? [],
     reloadDatasets: datasets.refetch,
   };
 }
@@ -106,7 +101,7 @@ function Volumes(): ReactNode {
 
 export function Data({ project }: InProject): ReactNode {
   const { draft, set } = useEditor();
-  const { datasets, volumes, secrets, reloadDatasets } = useStored({ project });
+  const { datasets, volumes, reloadDatasets } = useStored({ project });
   const [model, setModel] = useState('');
 
   const append = (list: string, entry: object): void => set(`${list}[${draft.keys([list]).length}]`, entry);
@@ -122,63 +117,70 @@ export function Data({ project }: InProject): ReactNode {
   );
 
   return (
-    <Panel title={t.title} description={t.about} actions={upload}>
-      <div className="stack">
-        <div className="task-fields halves">
-          <Field field="dataset" label={t.dataset}>
-            {(control) => (
-              <Select<string | null>
-                {...control}
-                showSearch
-                value={null}
-                options={datasets.map(({ name, size_bytes }) => ({
+    <>
+      <small className="muted">
+        {t.about} {upload}
+      </small>
+      <div className="task-fields halves">
+        <Field field="dataset" label={t.dataset}>
+          {(control) => (
+            <Select<string | null>
+              {...control}
+              showSearch
+              value={null}
+              options={datasets
+                .filter(({ name }) => !BUILT_ENVIRONMENT.test(name))
+                .map(({ name, size_bytes }) => ({
                   value: name,
                   label: `${name} · ${bytes(size_bytes)}`,
                 }))}
-                // The upload has a window of its own.
-                onOpenChange={(open) => open && void reloadDatasets()}
-                onChange={(name) => append('inputs', { from: `data:${name}`, path: name })}
-              />
-            )}
-          </Field>
-          <Field field="model" label={t.model} hint={t.modelHint}>
-            {(control) => (
-              <div className="entry">
-                <Input
-                  {...control}
-                  autoComplete="off"
-                  spellCheck={false}
-                  value={model}
-                  onChange={(event) => setModel(event.target.value)}
-                  onPressEnter={addModel}
-                />
-                <Button disabled={!model.trim()} onClick={addModel}>
-                  {t.add}
-                </Button>
-              </div>
-            )}
-          </Field>
-          <Field field="volume" label={t.volume} hint={t.volumeHint}>
-            {(control) => (
-              <Select<string | null>
+              // The upload has a window of its own.
+              onOpenChange={(open) => open && void reloadDatasets()}
+              onChange={(name) => append('inputs', { from: `data:${name}`, path: name })}
+            />
+          )}
+        </Field>
+        <Field field="model" label={t.model} hint={t.modelHint}>
+          {(control) => (
+            <div className="entry">
+              <Input
                 {...control}
-                showSearch
-                value={null}
-                options={volumes.map(({ name, region }) => ({ value: name, label: `${name} · ${region}` }))}
-                onChange={(name) => append('volumes', { name, path: name })}
+                autoComplete="off"
+                spellCheck={false}
+                value={model}
+                onChange={(event) => setModel(event.target.value)}
+                onPressEnter={addModel}
               />
-            )}
-          </Field>
-          <ListField
-            field="secrets"
-            label={t.secrets}
-            hint={t.secretsHint}
-            placeholder={common.none}
-            options={secrets.map(({ name }) => name)}
-          />
-        </div>
-        <Volumes />
+              <Button disabled={!model.trim()} onClick={addModel}>
+                {t.add}
+              </Button>
+            </div>
+          )}
+        </Field>
+        <Field field="volume" label={t.volume} hint={t.volumeHint}>
+          {(control) => (
+            <Select<string | null>
+              {...control}
+              showSearch
+              value={null}
+              options={volumes.map(({ name, region }) => ({ value: name, label: `${name} · ${region}` }))}
+              onChange={(name) => append('volumes', { name, path: name })}
+            />
+          )}
+        </Field>
       </div>
-    </Panel>
+      <Volumes />
+    </>
   );
+}
+
+export function Secrets({ project }: InProject): ReactNode {
+  const headers = { 'X-Project': project };
+  const secrets = useQuery({
+    queryKey: ['all', '/v1/secrets', project],
+    queryFn: () => allPages((query) => http.GET('/v1/secrets', { headers, params: { query } })),
+    enabled: useAccess().can('secrets', project),
+  });
+  const names = secrets.data?.map(({ name }) => name) ?? [];
+  return <ListField field="secrets" label={t.secrets} hint={t.secretsHint} placeholder={common.none} options={names} />;
 }

@@ -8,6 +8,7 @@ import { Estimate } from '@/features/billing/Estimate';
 import { texts } from '@/i18n';
 import { DialogButton } from '@/ui/Dialog';
 import { required } from '@/ui/forms';
+import { Warning } from './Cautions';
 import type { Draft } from './draft';
 
 const GIB = 2 ** 30;
@@ -24,7 +25,15 @@ const t = texts({
   minutes: ['min', '分钟'],
   never: ['0 for never', '0 表示永不停止'],
   start: ['Start service', '启动服务'],
-  startEffect: ['Its replicas are charged until it is taken down.', '副本持续计费，直至服务下线。'],
+  startEffect: [
+    'Its replicas are charged until it is taken down. If a service has this name already, it is replaced.',
+    '副本持续计费，直至服务下线。如已有同名服务，将被替换。',
+  ],
+  update: ['Update service', '更新服务'],
+  updateEffect: [
+    'If the change needs new replicas, they take over from the present ones once they are ready.',
+    '如果修改需要新副本，新副本就绪后将接替现有副本。',
+  ],
 });
 
 export interface LaunchProps {
@@ -113,21 +122,30 @@ function ServicePrice({ draft, project }: Pick<LaunchProps, 'draft' | 'project'>
   return <Estimate query={estimate} />;
 }
 
-export function LaunchService({ draft, project, disabled, onStarted }: LaunchProps): ReactNode {
+export function LaunchService({
+  draft,
+  project,
+  disabled,
+  onStarted,
+  edited,
+}: LaunchProps & { edited?: string }): ReactNode {
   const { notification } = App.useApp();
   const name = draft.string(['name']);
+  const isUpdate = name === edited;
+  const verb = isUpdate ? t.update : t.start;
+
   const start = async (): Promise<void> => {
     const path = `/services/${encodeURIComponent(name)}`;
     const { warnings = [] } = await sendService<Schema['ServiceView']>('PUT', `/v1${path}`, draft, project);
-    for (const title of warnings) notification.warning({ title, duration: 0 });
+    for (const text of warnings) notification.warning({ title: <Warning text={text} />, duration: 0 });
     onStarted(`/tasks${path}?${new URLSearchParams({ project })}`);
   };
   return (
     <DialogButton
       label={t.price}
-      title={`${t.start} ${name}`}
-      description={t.startEffect}
-      confirm={t.start}
+      title={`${verb} ${name}`}
+      description={isUpdate ? t.updateEffect : t.startEffect}
+      confirm={verb}
       button={{ type: 'primary', size: 'large', disabled }}
       onSubmit={start}
     >

@@ -1,35 +1,39 @@
 /**
- * Writes a task, or with `?kind=` a workspace or a service, by form or as YAML. `?from=ID` starts from another task's document, and `?chip=MODEL&regions=A,B` enters
- * a choice from the price list.
+ * Writes a task, or with `?kind=` a workspace or a service, by form or as YAML.
+ *
+ * - `?from=ID` starts from another task's document, and with `&output=PATH` makes a service of that result.
+ * - `?service=NAME` edits a service.
+ * - `?chip=MODEL&regions=A,B` enters a choice from the price list.
  */
 
 import { FolderOpenOutlined } from '@ant-design/icons';
+import { useQuery } from '@tanstack/react-query';
 import { Alert, App, Button, Segmented } from 'antd';
 import { useEffect, useMemo, useRef, useState, type ReactNode } from 'react';
 import { useNavigate } from 'react-router';
-import { api } from '@/api/client';
+import { api, body, http } from '@/api/client';
 import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { withStorage } from '@/store';
 import { Page } from '@/ui/Page';
-import { Loaded, NoPermission } from '@/ui/states';
+import { Loaded, NoPermission, Notice } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
 import { useProjects } from '../choices';
 import { canResume, type Submitted } from '../commands';
 import { toYaml, useSpec } from '../document';
+import { documentOfService, resultFolder, serviceOfResult } from '../services/documents';
+import { target } from '../services/service';
 import { FullStore } from '../storage/FullStore';
 import { taskPath, type Task } from '../task';
-import { Data } from './Data';
+import { Warning } from './Cautions';
 import { DOCUMENT_BYTES_MAX, Draft, readText } from './draft';
-import { Environment } from './Environment';
 import { EditorContext, isWithin } from './fields';
-import { Checkpoint, Inputs, Outputs } from './Files';
+import { AllInputs } from './Files';
 import { asTask, firstText, kindLabel, KINDS, LISTS, nameOfCopy, type Kind } from './kinds';
-import { Program } from './Program';
-import { CHIP_KEYS, Constraints, Resources } from './Requirements';
+import { CHIP_KEYS } from './Requirements';
 import { Review } from './Review';
-import { ServiceFields } from './ServiceFields';
 import './submit.css';
+import { TaskForm } from './TaskForm';
 import { TemplateMenu } from './TemplateMenu';
 import { TEMPLATES } from './templates';
 import { useUploads } from './useUploads';
@@ -40,9 +44,20 @@ const t = texts({
   task: ['New task', '新建任务'],
   workspace: ['New workspace', '新建工作空间'],
   service: ['New service', '新建服务'],
-  tasks: ['Tasks', '任务'],
+  tasks: ['Runs', '任务'],
   workspaces: ['Workspaces', '工作空间'],
   services: ['Services', '服务'],
+  edit: [(name: string) => `Edit ${name}`, (name: string) => `编辑 ${name}`],
+  result: [
+    (folder: string) =>
+      `The result is in ${folder}/. The service has the task's code, environment and chips. Replace the script with the one that serves your model.`,
+    (folder: string) => `结果位于 ${folder}/ 中。服务沿用原任务的代码、环境和加速卡。请将脚本改为启动模型服务的命令。`,
+  ],
+  forgotten: ['This service cannot be edited now', '该服务暂时无法编辑'],
+  forgottenWhy: [
+    'Its settings are read from a replica, and none is stored. Restart the service, then edit it.',
+    '服务的配置需要从副本读取，但目前没有保留任何副本。请先重启服务，再进行编辑。',
+  ],
   kind: ['Kind of work', '类型'],
   editor: ['Editor', '编辑方式'],
   form: ['Form', '表单'],
@@ -82,21 +97,27 @@ interface ComposerProps {
   projects: string[];
   /** The task from whose checkpoint the new one can start. */
   earlier?: Task;
+  /** The name of the service that is being edited. */
+  edited?: string;
+  /** Names what `initial` was made from, unless the form starts empty. Each source has a draft of its own. */
+  source?: string;
+  note?: string;
 }
 
-function Composer({ kind, projects, earlier, ...props }: ComposerProps): ReactNode {
+function Composer({ kind, projects, earlier, edited, source, note, ...props }: ComposerProps): ReactNode {
   const [initial] = useState(props.initial);
   const navigate = useNavigate();
   const { message, notification } = App.useApp();
   const [params, change] = useQueryParams();
-  const key = `causeway.draft ${useAccess().user} ${params.from ?? kind}`;
+  const key = `causeway.draft ${useAccess().user} ${source ?? kind}`;
   const [draft, setDraft] = useState(() => {
     const text = drafts.get(key) ?? withStorage('sessionStorage', (storage) => storage.getItem(key)) ?? initial;
     return withChip(new Draft(text), params.chip, params.regions);
   });
   const [replaced, setReplaced] = useState<Draft>();
   const picker = useRef<HTMLInputElement>(null);
-  useEffect(() => keep(key, draft.text), [key, draft]);
+  // An untouched draft would hide later changes of its source.
+  useEffect(() => keep(key, draft.text === initial ? undefined : draft.text), [key, draft, initial]);
   // A reload must not enter the choice again.
   useEffect(() => {
     if (params.chip !== undefined) change({ chip: null, regions: null });
@@ -123,7 +144,11 @@ function Composer({ kind, projects, earlier, ...props }: ComposerProps): ReactNo
   const locate = (problem: Problem): void => {
     const fields = [...document.querySelectorAll<HTMLElement>('[data-field]')];
     const field = !asYaml && fields.find(({ dataset }) => isWithin(problem, dataset.field ?? ''));
-    if (field) return field.querySelector<HTMLElement>('input, textarea')?.focus();
+    if (field) {
+      field.closest('.fold')?.setAttribute('open', '');
+      return field.querySelector<HTMLElement>('input:not([hidden]), textarea, button')?.focus();
+    }
+
     change({ mode: 'yaml' });
     setTimeout(() => selectLine(problem.line ?? 1), asYaml ? 0 : 200);
   };
@@ -136,8 +161,8 @@ function Composer({ kind, projects, earlier, ...props }: ComposerProps): ReactNo
     void navigate(path);
   };
   const show = (task: Submitted): void => {
-    for (const title of task.warnings ?? [])
-      if (!validation.warnings.includes(title)) notification.warning({ title, duration: 0 });
+    for (const text of task.warnings ?? [])
+      if (!validation.warnings.includes(text)) notification.warning({ title: <Warning text={text} />, duration: 0 });
     leave(taskPath(task.id));
   };
   const undo = (before: Draft): void => {
@@ -151,7 +176,7 @@ function Composer({ kind, projects, earlier, ...props }: ComposerProps): ReactNo
   ];
   const actions = (
     <>
-      {!params.from && (
+      {!source && (
         <Segmented
           aria-label={t.kind}
           options={KINDS.map((value) => ({ value, label: kindLabel(value) }))}
@@ -182,8 +207,9 @@ function Composer({ kind, projects, earlier, ...props }: ComposerProps): ReactNo
     </>
   );
   return (
-    <Page title={t[kind]} back={{ to: LISTS[kind], label: t[`${kind}s`] }} actions={actions}>
+    <Page title={edited ? t.edit(edited) : t[kind]} back={{ to: LISTS[kind], label: t[`${kind}s`] }} actions={actions}>
       <FullStore />
+      {note && <Alert type="info" showIcon title={note} />}
       {replaced && (
         <Alert
           type="info"
@@ -200,15 +226,9 @@ function Composer({ kind, projects, earlier, ...props }: ComposerProps): ReactNo
       <div className="with-aside composer">
         <EditorContext value={{ draft, problems: validation.problems, edit: setDraft }}>
           <div className="stack">
-            {asYaml ? <YamlEditor /> : <Program hasCommand={kind !== 'workspace'} />}
-            {!asYaml && kind === 'service' && <ServiceFields />}
-            {!asYaml && <Resources kind={kind} />}
-            <Inputs uploads={uploads} />
-            {!asYaml && <Data project={project} />}
-            {!asYaml && <Environment uploads={uploads} />}
-            {!asYaml && kind === 'task' && <Outputs />}
-            {!asYaml && kind === 'task' && <Checkpoint />}
-            {!asYaml && <Constraints kind={kind} />}
+            {asYaml && <YamlEditor />}
+            {asYaml && <AllInputs uploads={uploads} />}
+            {!asYaml && <TaskForm kind={kind} project={project} uploads={uploads} isNamed={Boolean(edited)} />}
           </div>
         </EditorContext>
         <Review
@@ -219,6 +239,7 @@ function Composer({ kind, projects, earlier, ...props }: ComposerProps): ReactNo
           project={project}
           onProject={chooseProject}
           earlier={earlier}
+          edited={edited}
           validation={validation}
           uploading={uploads.open.some(({ error }) => !error)}
           onLocate={locate}
@@ -229,38 +250,78 @@ function Composer({ kind, projects, earlier, ...props }: ComposerProps): ReactNo
   );
 }
 
-function Copy({ from, projects }: { from: string; projects: string[] }): ReactNode {
+/** With `output`, it makes a service of that result. */
+function Copy({ from, output, projects }: { from: string; output?: string; projects: string[] }): ReactNode {
   const task = api.useQuery('get', '/v1/tasks/{id}', { params: { path: { id: from } } });
   return (
     <Loaded query={useSpec(from)}>
       {(spec) => (
         <Loaded query={task}>
-          {(earlier) => (
-            <Composer
-              kind="task"
-              initial={toYaml({ ...spec, name: nameOfCopy(earlier.name) })}
-              projects={projects}
-              earlier={canResume(earlier, spec) ? earlier : undefined}
-            />
-          )}
+          {(earlier) =>
+            output ? (
+              <Composer
+                kind="service"
+                initial={serviceOfResult(earlier, spec, output)}
+                source={`${from} ${output}`}
+                note={t.result(resultFolder(output))}
+                projects={projects}
+              />
+            ) : (
+              <Composer
+                kind="task"
+                initial={toYaml({ ...spec, name: nameOfCopy(earlier.name) })}
+                source={from}
+                projects={projects}
+                earlier={canResume(earlier, spec) ? earlier : undefined}
+              />
+            )
+          }
         </Loaded>
       )}
     </Loaded>
   );
 }
 
+function EditService({ project, name }: { project: string; name: string }): ReactNode {
+  const query = useQuery({
+    queryKey: ['service-document', project, name],
+    queryFn: async () => {
+      const service = await body(http.GET('/v1/services/{service}', target({ project, name })));
+      return { version: service.version, text: await documentOfService(service) };
+    },
+    // It is read once each time the form opens.
+    staleTime: 'static',
+    gcTime: 0,
+  });
+  return (
+    <Loaded query={query}>
+      {({ version, text }) =>
+        text === null ? (
+          <Notice title={t.forgotten}>{t.forgottenWhy}</Notice>
+        ) : (
+          <Composer
+            kind="service"
+            initial={text}
+            source={`${project} ${name} ${version}`}
+            edited={name}
+            projects={[project]}
+          />
+        )
+      }
+    </Loaded>
+  );
+}
+
 export default function NewTask(): ReactNode {
-  const [{ from, ...params }] = useQueryParams();
+  const [{ from, output, service, project = 'default', ...params }] = useQueryParams();
   const kind = KINDS.find((name) => name === params.kind) ?? 'task';
   return (
     <Loaded query={useProjects('submit')}>
       {(projects) => {
-        if (projects.length === 0) return <NoPermission />;
-        return from ? (
-          <Copy key={from} from={from} projects={projects} />
-        ) : (
-          <Composer key={kind} kind={kind} initial={firstText(kind)} projects={projects} />
-        );
+        if (projects.length === 0 || (service && !projects.includes(project))) return <NoPermission />;
+        if (service) return <EditService key={`${project} ${service}`} project={project} name={service} />;
+        if (from) return <Copy key={`${from} ${output}`} from={from} output={output} projects={projects} />;
+        return <Composer key={kind} kind={kind} initial={firstText(kind)} projects={projects} />;
       }}
     </Loaded>
   );

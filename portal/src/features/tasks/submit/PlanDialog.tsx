@@ -17,7 +17,6 @@ import { firmnessLabel } from '../placement/texts';
 import { Purchase } from '../Purchase';
 import { ReasonAlert } from '../ReasonAlert';
 import { useNow } from '../task';
-import { Cautions } from './Cautions';
 
 const t = texts({
   title: [(name: string) => `Offers for ${name}`, (name: string) => `${name} 的报价`],
@@ -38,9 +37,14 @@ const t = texts({
     (count: number, cost: string) => `All ${count} elements cost at most ${cost}.`,
     (count: number, cost: string) => `全部 ${count} 个子任务的最高费用：${cost}。`,
   ],
+  charged: ['You pay only for the time that it runs.', '仅按实际运行时间计费。'],
+  withBuild: [
+    'The total includes building its environment, if that is needed.',
+    '如需构建运行环境，其费用已包含在内。',
+  ],
   start: ['Expected start', '预计启动'],
   atOnce: ['At once', '立即'],
-  all: ['All offers and refusals', '全部报价与拒绝原因'],
+  all: ['Hourly prices and other regions', '单价与其他区域'],
   resumed: [
     'The task starts from the checkpoint. These offers are not held: it is placed when you submit it.',
     '任务将从检查点继续。以下报价不作保留，提交时将重新调度。',
@@ -62,14 +66,13 @@ export interface Proposal {
   project: string;
   /** The task from whose checkpoint it starts. */
   resume?: string;
-  warnings: string[];
   /** By the browser's clock, which may differ from the node's. */
   receivedAt: number;
   /** The idempotency key of its submission. */
   key: string;
 }
 
-function Offers({ proposal: { plan, estimate, document, warnings } }: { proposal: Proposal }): ReactNode {
+function Offers({ proposal: { plan, estimate, document } }: { proposal: Proposal }): ReactNode {
   const best = plan.feasible && plan.offers.find((offer) => offer.chosen);
   const total = costsInWords(estimate.costs);
   const candidates = plan.offers.map((offer) => ({
@@ -81,12 +84,24 @@ function Offers({ proposal: { plan, estimate, document, warnings } }: { proposal
       offer.start_in_ms >= 1000 && t.startsIn(duration(offer.start_in_ms)),
       offer.rtt_ms > 0 && t.roundTrip(duration(offer.rtt_ms)),
       offer.data_bytes > 0 && t.moves(bytes(offer.data_bytes)),
-      offer.carbon_g_per_kwh != null && `${number(offer.carbon_g_per_kwh)} g CO₂/kWh`,
+      document.objective === 'carbon' &&
+        offer.carbon_g_per_kwh != null &&
+        `${number(offer.carbon_g_per_kwh)} g CO₂/kWh`,
     ],
   }));
   return (
     <>
       {!plan.feasible && plan.reason && <ReasonAlert reason={plan.reason} failed={!plan.reason.retryable} />}
+      {total && (
+        <div className="two-lines">
+          <strong className="plan-price">
+            {document.array ? t.arrayAtMost(estimate.count, total) : t.taskAtMost(total)}
+          </strong>
+          <small className="muted">
+            {t.charged} {document.environment && t.withBuild}
+          </small>
+        </div>
+      )}
       {best && (
         <Facts
           items={[
@@ -95,14 +110,12 @@ function Offers({ proposal: { plan, estimate, document, warnings } }: { proposal
           ]}
         />
       )}
-      {total && <strong>{document.array ? t.arrayAtMost(estimate.count, total) : t.taskAtMost(total)}</strong>}
-      <Expected estimate={estimate} />
       <Obstacles estimate={estimate} />
-      {plan.purchase && <Purchase purchase={plan.purchase} />}
-      <Cautions document={document} warnings={warnings} />
+      {plan.purchase && <Purchase purchase={{ ...plan.purchase, price: undefined }} />}
       <details className="plan-details" open={!best}>
         <summary>{t.all}</summary>
         <div className="stack">
+          <Expected estimate={estimate} />
           <Ranking candidates={candidates} weights={plan.weights} />
           <Refusals refusals={plan.refusals} clauses={plan.clauses} />
           {Boolean(plan.unasked) && <small className="muted">{t.unasked(plan.unasked ?? 0)}</small>}
@@ -183,7 +196,7 @@ export function PlanDialog({ proposal, asking, onAskAgain, onSubmitted, onClose 
       <div className="stack dialog" tabIndex={0}>
         <ErrorAlert error={asking.error ?? error} />
         {hasExpired && <Alert type="warning" showIcon title={t.expired} />}
-        {isDeferred && <Alert type="info" showIcon title={t.deferred} />}
+        {document.array && <Alert type="info" showIcon title={t.deferred} />}
         {resume && <Alert type="info" showIcon title={t.resumed} />}
         <Offers proposal={proposal} />
       </div>

@@ -5,15 +5,11 @@ import { Button, Input, Segmented } from 'antd';
 import { useState, type ReactNode } from 'react';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { Panel } from '@/ui/Page';
 import { joinWords, splitWords } from '../words';
 import type { Draft } from './draft';
-import { Field, Problems, TextField, useEditor, useTyped } from './fields';
+import { Field, Problems, useEditor, useTyped } from './fields';
 
 const t = texts({
-  title: ['Program', '程序'],
-  image: ['Container image', '容器镜像'],
-  optional: ['Optional', '可选'],
   kind: ['Kind of command', '命令形式'],
   script: ['Shell script', 'Shell 脚本'],
   command: ['Command', '命令'],
@@ -25,6 +21,7 @@ const t = texts({
     'Runs without a shell. Quote arguments that contain spaces; call an input file as ./name.',
     '不经过 Shell 直接执行。含空格的参数请加引号；调用输入文件请写作 ./文件名。',
   ],
+  serviceHint: ['It must listen on the port in $PORT.', '程序须监听 $PORT 指定的端口。'],
   addVariable: ['Add environment variable', '添加环境变量'],
   variable: ['Variable', '变量名'],
   value: ['Value', '值'],
@@ -38,8 +35,14 @@ function wordsOf(draft: Draft): string[] {
   return script ? ['sh', '-ec', script] : draft.strings(['command']);
 }
 
-/** `onType` fixes the kind, so that emptying a command does not turn its box into a script's. */
-function Command({ asScript, onType }: { asScript: boolean; onType: () => void }): ReactNode {
+interface CommandProps {
+  asScript: boolean;
+  hint: string;
+  /** Fixes the kind, so that emptying a command does not turn its box into a script's. */
+  onType: () => void;
+}
+
+function Command({ asScript, hint, onType }: CommandProps): ReactNode {
   const { draft, edit } = useEditor();
   const words = wordsOf(draft);
   const field = asScript ? 'run' : 'command';
@@ -55,7 +58,7 @@ function Command({ asScript, onType }: { asScript: boolean; onType: () => void }
     );
   };
   return (
-    <Field field={field} label={asScript ? t.script : t.command} hint={asScript ? t.scriptHint : t.commandHint}>
+    <Field field={field} label={asScript ? t.script : t.command} hint={hint}>
       {(control) => (
         <Input.TextArea
           {...control}
@@ -74,7 +77,7 @@ function Command({ asScript, onType }: { asScript: boolean; onType: () => void }
 
 type Variable = [name: string, value: string];
 
-function Variables(): ReactNode {
+function VariableRows(): ReactNode {
   const { draft, set } = useEditor();
   const named = (all: Variable[]): Variable[] => [...new Map(all.filter(([name]) => name !== ''))];
   const [rows, setRows] = useTyped(
@@ -121,8 +124,11 @@ function Variables(): ReactNode {
   );
 }
 
-/** A workspace has no command. */
-export function Program({ hasCommand }: { hasCommand: boolean }): ReactNode {
+export function Variables(): ReactNode {
+  return useEditor().draft.isFlat(['env']) ? <VariableRows /> : <small className="muted">{t.inYaml}</small>;
+}
+
+export function Program({ isService }: { isService: boolean }): ReactNode {
   const { draft, edit } = useEditor();
   const words = draft.strings(['command']);
   const isScript = words.length === 0;
@@ -138,21 +144,16 @@ export function Program({ hasCommand }: { hasCommand: boolean }): ReactNode {
     { value: true, label: t.script },
     { value: false, label: t.command },
   ];
+  const hint = asScript ? t.scriptHint : t.commandHint;
   return (
-    <Panel
-      title={t.title}
-      actions={
-        hasCommand && <Segmented size="small" aria-label={t.kind} options={kinds} value={asScript} onChange={choose} />
-      }
-    >
-      <div className="stack">
-        <div className="task-fields">
-          <TextField field="name" label={common.name} />
-          <TextField field="image" label={t.image} placeholder={t.optional} />
-        </div>
-        {hasCommand && <Command key={`${asScript}`} asScript={asScript} onType={() => setPrefersScript(asScript)} />}
-        {draft.isFlat(['env']) ? <Variables /> : <small className="muted">{t.inYaml}</small>}
-      </div>
-    </Panel>
+    <div className="program">
+      <Segmented size="small" aria-label={t.kind} options={kinds} value={asScript} onChange={choose} />
+      <Command
+        key={`${asScript}`}
+        asScript={asScript}
+        hint={isService ? `${t.serviceHint} ${hint}` : hint}
+        onType={() => setPrefersScript(asScript)}
+      />
+    </div>
   );
 }

@@ -8,13 +8,11 @@ import { useNames } from '@/features/resources/codes';
 import { offersOf, priceRange, startOf } from '@/features/resources/offers';
 import { labels, texts } from '@/i18n';
 import { milli as chipCount } from '@/ui/format';
-import { Panel } from '@/ui/Page';
 import { useMembers, useRegions } from '../choices';
 import { Field, ListField, SelectField, TextField, useEditor, useTyped } from './fields';
 import type { Kind } from './kinds';
 
 const t = texts({
-  resources: ['Resources', '资源'],
   perServer: ['For each server.', '每台服务器的申请量。'],
   byChips: [
     'For each server. Amounts that you leave empty are in proportion to the chips, and the offer shows them.',
@@ -34,7 +32,6 @@ const t = texts({
   anyOf: [(kind: string) => `Any ${kind}`, (kind: string) => `任意 ${kind}`],
   chips: ['Number of chips', '加速卡数量'],
   ranks: ['Servers', '服务器数量'],
-  placement: ['Placement and limits', '调度与限制'],
   objective: ['Prefer', '调度目标'],
   capacity: ['Capacity', '算力类型'],
   start: ['Start', '启动时间'],
@@ -49,6 +46,11 @@ const t = texts({
   none: ['None', '无'],
   filter: ['Identifier filter', '算力标识筛选条件'],
   maxRuntime: ['Time limit of a run', '单次运行时限'],
+  sweep: ['Sweep over values', '遍历参数'],
+  sweepHint: [
+    'One parameter on each line. Every combination runs, with its value in place of {lr} in the script.',
+    '每行一个参数。每种组合各运行一次，脚本中的 {lr} 将替换为相应的值。',
+  ],
   array: ['Sweep over indexes', '任务数组'],
   arrayHint: [
     'Such as 0-3. Each run gets its index in $CAUSEWAY_ARRAY_INDEX.',
@@ -65,7 +67,6 @@ const t = texts({
   notifyHint: ['Mail addresses, or secrets with the URL of a chat robot.', '邮箱地址，或保存群机器人地址的密钥。'],
   budget: ['Budget', '预算'],
   currency: ['Currency of the budget', '预算币种'],
-  more: ['The other fields are set in YAML. The form keeps them.', '其他字段请在 YAML 中设置，表单会保留这些字段。'],
 });
 
 /** The chip kinds whose code is cut to three letters. */
@@ -206,26 +207,30 @@ function Chips(): ReactNode {
   );
 }
 
-export function Resources({ kind }: { kind: Kind }): ReactNode {
+export function ChipsAndTime({ kind }: { kind: Kind }): ReactNode {
   const { draft } = useEditor();
   // As in `gpus: "A100:2"`.
   const short = CHIP_KEYS.find((key) => draft.string(['resources', key]));
+  const limit = kind === 'workspace' ? '7d' : '1h';
+  return (
+    <div className="task-fields">
+      {short ? <TextField field={`resources.${short}`} label={t.chip} /> : <Chips />}
+      {kind !== 'service' && (
+        <TextField numeric field="max_runtime" label={t.maxRuntime} placeholder={limit} hint={t.limitHint} />
+      )}
+    </div>
+  );
+}
+
+export function ServerSize({ kind }: { kind: Kind }): ReactNode {
+  const { draft } = useEditor();
   const hasChips = draft.keys(['resources']).some((key) => CHIP_KEYS.includes(`${key}`));
   const isWorkspace = kind === 'workspace';
   const fallback = (amount: string): string => (hasChips ? t.automatic : amount);
   return (
-    <Panel title={t.resources} description={hasChips ? t.byChips : t.perServer}>
+    <>
+      <small className="muted">{hasChips ? t.byChips : t.perServer}</small>
       <div className="task-fields">
-        {short ? <TextField field={`resources.${short}`} label={t.chip} /> : <Chips />}
-        {kind !== 'service' && (
-          <TextField
-            numeric
-            field="max_runtime"
-            label={t.maxRuntime}
-            placeholder={isWorkspace ? '7d' : '1h'}
-            hint={t.limitHint}
-          />
-        )}
         <TextField numeric field="resources.cpu" label={t.cpu} placeholder={fallback('1')} />
         <TextField
           numeric
@@ -236,7 +241,7 @@ export function Resources({ kind }: { kind: Kind }): ReactNode {
         <TextField numeric field="resources.storage" label={t.storage} placeholder={fallback('1 GiB')} />
         {!isWorkspace && <TextField numeric field="ranks" label={t.ranks} placeholder="1" />}
       </div>
-    </Panel>
+    </>
   );
 }
 
@@ -270,20 +275,54 @@ function Budget(): ReactNode {
   );
 }
 
-function TaskLimits(): ReactNode {
+function Sweep(): ReactNode {
+  const { draft, edit } = useEditor();
+  const linesOf = (text: string): string[] => text.split('\n').flatMap((line) => line.trim() || []);
+  const stored = draft.string(['sweep']) || draft.strings(['sweep']).join('\n');
+  const [text, setText] = useTyped(stored, (typed) => linesOf(typed).join('\n'));
+  const type = (typed: string): void => {
+    setText(typed);
+    edit((before) => {
+      const changed = before.with(['sweep'], typed.trim() ? linesOf(typed) : undefined);
+      // A stored sweep has the indexes of its earlier values. The node derives new ones if there is no `array`.
+      return before.string(['array', 'concurrency']) ? changed : changed.with(['array'], undefined);
+    });
+  };
+  return (
+    <Field field="sweep" label={t.sweep} hint={t.sweepHint}>
+      {(control) => (
+        <Input.TextArea
+          {...control}
+          className="code-input grows"
+          spellCheck={false}
+          rows={1}
+          placeholder="lr=0.1,0.01"
+          value={text}
+          onChange={(event) => type(event.target.value)}
+        />
+      )}
+    </Field>
+  );
+}
+
+export function TaskLimits(): ReactNode {
+  const indexes = useEditor().draft.keys(['array']).length > 0 ? 'array.indices' : 'array';
   return (
     <>
-      <TextField field="start" label={t.start} placeholder="now" hint={t.startHint} />
-      <TextField field="array" label={t.array} placeholder={t.none} hint={t.arrayHint} />
-      <TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
-      <TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />
-      <Budget />
-      <ListField field="notify.to" label={t.notify} hint={t.notifyHint} placeholder={t.none} options={[]} />
+      <Sweep />
+      <div className="task-fields">
+        <TextField field={indexes} label={t.array} placeholder={t.none} hint={t.arrayHint} />
+        <TextField field="start" label={t.start} placeholder="now" hint={t.startHint} />
+        <TextField numeric field="deadline" label={t.deadline} placeholder={t.none} />
+        <TextField numeric field="retry.max_attempts" label={t.attempts} placeholder="3" />
+        <Budget />
+        <ListField field="notify.to" label={t.notify} hint={t.notifyHint} placeholder={t.none} options={[]} />
+      </div>
     </>
   );
 }
 
-export function Constraints({ kind }: { kind: Kind }): ReactNode {
+export function Constraints(): ReactNode {
   const { draft } = useEditor();
   const { can } = useAccess();
   // Once shown, it stays while it is emptied and typed again.
@@ -292,27 +331,24 @@ export function Constraints({ kind }: { kind: Kind }): ReactNode {
   const countries = [...new Set(useMembers().data?.map((member) => member.country))].sort();
   const objectives = ['balanced', 'cost', 'start', 'carbon'].map((value) => ({ value, label: objectiveLabel(value) }));
   return (
-    <Panel title={t.placement} description={t.more}>
-      <div className="task-fields">
-        <SelectField
-          field="objective"
-          label={t.objective}
-          placeholder={objectiveLabel('balanced')}
-          options={objectives}
-        />
-        <SelectField
-          field="capacity"
-          label={t.capacity}
-          placeholder={capacityLabel('guaranteed')}
-          options={['guaranteed', 'spot', 'auto'].map((value) => ({ value, label: capacityLabel(value) }))}
-        />
-        <ListField field="placement.regions" label={t.regions} placeholder={t.any} options={regions} />
-        <ListField field="placement.exclude_regions" label={t.excluded} placeholder={t.none} options={regions} />
-        <ListField field="placement.residency" label={t.residency} placeholder={t.any} options={countries} />
-        {showsFilter && <TextField field="placement.filter" label={t.filter} placeholder={t.none} />}
-        <TextField numeric field="priority" label={t.priority} placeholder="50" />
-        {kind === 'task' && <TaskLimits />}
-      </div>
-    </Panel>
+    <div className="task-fields">
+      <SelectField
+        field="objective"
+        label={t.objective}
+        placeholder={objectiveLabel('balanced')}
+        options={objectives}
+      />
+      <SelectField
+        field="capacity"
+        label={t.capacity}
+        placeholder={capacityLabel('guaranteed')}
+        options={['guaranteed', 'spot', 'auto'].map((value) => ({ value, label: capacityLabel(value) }))}
+      />
+      <ListField field="placement.regions" label={t.regions} placeholder={t.any} options={regions} />
+      <ListField field="placement.exclude_regions" label={t.excluded} placeholder={t.none} options={regions} />
+      <ListField field="placement.residency" label={t.residency} placeholder={t.any} options={countries} />
+      {showsFilter && <TextField field="placement.filter" label={t.filter} placeholder={t.none} />}
+      <TextField numeric field="priority" label={t.priority} placeholder="50" />
+    </div>
   );
 }

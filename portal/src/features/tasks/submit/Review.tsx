@@ -8,6 +8,7 @@ import { body, http, idempotencyKey, type Schema } from '@/api/client';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
 import { duration } from '@/ui/format';
+import { NodeDetail } from '@/ui/NodeDetail';
 import { Panel } from '@/ui/Page';
 import { ErrorAlert } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
@@ -22,7 +23,7 @@ import type { Problem, Validation } from './useValidation';
 
 const t = texts({
   title: ['Submit', '提交'],
-  valid: ['The document is valid.', '任务文档有效。'],
+  valid: ['No errors found.', '未发现错误。'],
   checking: ['Checking…', '正在校验…'],
   line: [(line: number) => `Line ${line}`, (line: number) => `第 ${line} 行`],
   limit: [(time: string) => `The run is stopped after ${time}.`, (time: string) => `运行 ${time}后将被终止。`],
@@ -38,6 +39,8 @@ interface ReviewProps {
   project: string;
   onProject: (project: string) => void;
   earlier?: Task;
+  /** The name of the service that is being edited. */
+  edited?: string;
   validation: Validation;
   uploading: boolean;
   onLocate: (problem: Problem) => void;
@@ -52,6 +55,7 @@ export function Review({
   project,
   onProject,
   earlier,
+  edited,
   validation,
   uploading,
   onLocate,
@@ -76,7 +80,6 @@ export function Review({
         document: spec,
         project,
         resume,
-        warnings,
         receivedAt: Date.now(),
         key: idempotencyKey(),
       };
@@ -113,14 +116,17 @@ export function Review({
         )}
         <div className="problems" role="status">
           {problems.map((problem, index) => (
-            <button key={index} type="button" className="tone-danger" onClick={() => onLocate(problem)}>
-              <strong>
-                {[params.mode === 'yaml' && problem.line && t.line(problem.line), problem.field]
-                  .filter(Boolean)
-                  .join(' · ')}
-              </strong>
-              {problem.message}
-            </button>
+            <div key={index}>
+              <button type="button" className="tone-danger" onClick={() => onLocate(problem)}>
+                <strong>
+                  {[params.mode === 'yaml' && problem.line && t.line(problem.line), problem.field]
+                    .filter(Boolean)
+                    .join(' · ')}
+                </strong>
+                {problem.message}
+              </button>
+              <NodeDetail>{problem.original}</NodeDetail>
+            </div>
           ))}
           {problems.length === 0 && validation.pending && <span className="muted">{t.checking}</span>}
           {document && (
@@ -131,7 +137,7 @@ export function Review({
         </div>
         <ErrorAlert error={validation.error ?? (!proposal && asking.variables === document && asking.error)} />
         {kind === 'workspace' && <LaunchWorkspace {...launch} />}
-        {kind === 'service' && <LaunchService {...launch} />}
+        {kind === 'service' && <LaunchService {...launch} edited={edited} />}
         {kind === 'task' && (
           <>
             <Button type="primary" size="large" disabled={disabled} loading={asking.isPending} onClick={ask}>

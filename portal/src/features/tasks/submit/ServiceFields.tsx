@@ -3,15 +3,9 @@
 import type { ReactNode } from 'react';
 import { texts } from '@/i18n';
 import { common } from '@/i18n/common';
-import { Panel } from '@/ui/Page';
 import { TextField, useEditor } from './fields';
 
 const t = texts({
-  title: ['Service', '服务'],
-  about: [
-    'The program listens on the port in $PORT. A service of the same name is updated.',
-    '程序须监听 $PORT 指定的端口。如已有同名服务，将对其进行更新。',
-  ],
   model: ['Name of the model', '模型名称'],
   modelHint: ['For an engine with the OpenAI API.', '适用于提供 OpenAI API 的推理引擎。'],
   replicas: ['Replicas', '副本数'],
@@ -24,12 +18,10 @@ export function ServiceFields(): ReactNode {
   const ready = draft.keys(['service', 'ready']).length > 0 ? 'service.ready.path' : 'service.ready';
   const model = draft.keys(['service', 'model']).length > 0 ? 'service.model[0]' : 'service.model';
   return (
-    <Panel title={t.title} description={t.about}>
-      <div className="task-fields">
-        <TextField field={model} label={t.model} placeholder={common.none} hint={t.modelHint} />
-        <TextField numeric field="service.replicas" label={t.replicas} placeholder="1" hint={t.replicasHint} />
-        <TextField field={ready} label={t.ready} placeholder="/health" />
-      </div>
-    </Panel>
+    <div className="task-fields">
+      <TextField field={model} label={t.model} placeholder={common.none} hint={t.modelHint} />
+      <TextField numeric field="service.replicas" label={t.replicas} placeholder="1" hint={t.replicasHint} />
+      <TextField field={ready} label={t.ready} placeholder="/health" />
+    </div>
   );
 }

@@ -2,6 +2,7 @@
 
 import { Input, Select } from 'antd';
 import { createContext, useContext, useId, useState, type ReactNode } from 'react';
+import { NodeDetail } from '@/ui/NodeDetail';
 import { Draft, pathOf } from './draft';
 import type { Problem } from './useValidation';
 
@@ -28,7 +29,10 @@ export function Problems({ id, field }: { id?: string; field: string }): ReactNo
       {useEditor()
         .problems.filter((problem) => isWithin(problem, field))
         .map((problem, index) => (
-          <small key={index}>{problem.message}</small>
+          <div key={index}>
+            {problem.message}
+            <NodeDetail>{problem.original}</NodeDetail>
+          </div>
         ))}
     </div>
   );
@@ -87,7 +91,11 @@ function amount(text: string): string | number {
 }
 
 /** With `numeric`, digits are written as a number. Other text is left for the node to read or refuse. */
-export function TextField({ numeric, ...props }: FieldProps & { numeric?: boolean }): ReactNode {
+export function TextField({
+  numeric,
+  disabled,
+  ...props
+}: FieldProps & { numeric?: boolean; disabled?: boolean }): ReactNode {
   const { draft, set } = useEditor();
   const read = numeric ? amount : String;
   const [text, setText] = useTyped(draft.string(pathOf(props.field)), (typed) => `${read(typed)}`);
@@ -102,6 +110,7 @@ export function TextField({ numeric, ...props }: FieldProps & { numeric?: boolea
           {...control}
           autoComplete="off"
           spellCheck={false}
+          disabled={disabled}
           placeholder={props.placeholder}
           value={text}
           onChange={(event) => type(event.target.value)}

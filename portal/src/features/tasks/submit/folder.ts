@@ -10,7 +10,7 @@ const IGNORE_FILES = ['.gitignore', '.causewayignore'];
 const encoder = new TextEncoder();
 
 /** Files by their path within the folder. */
-type Files = Map<string, File>;
+export type Files = Map<string, File>;
 
 /** Returns the files to send, and the outermost paths that are left out. */
 async function select(files: Files, ignoreFiles: string[]): Promise<{ sent: Files; ignored: string[] }> {
@@ -94,10 +94,11 @@ export interface Packed {
   archive: Blob;
   /** The number of files in it. */
   count: number;
+  paths: string[];
   ignored: string[];
 }
 
-function byPath(chosen: File[]): Files {
+export function byPath(chosen: File[]): Files {
   const paths = chosen.map((file) => [file.webkitRelativePath.replace(/^[^/]*\//, ''), file] as const);
   return new Map(paths.sort(([a], [b]) => (a < b ? -1 : 1)));
 }
@@ -106,7 +107,9 @@ function byPath(chosen: File[]): Files {
 async function pack({ sent, ignored }: { sent: Files; ignored: string[] }): Promise<Packed> {
   const parts: BlobPart[] = [];
   for (const [path, file] of sent) parts.push(...(await entry(path, file)));
-  return { archive: new Blob([...parts, new Uint8Array(2 * BLOCK_BYTES)]), count: sent.size, ignored };
+
+  const archive = new Blob([...parts, new Uint8Array(2 * BLOCK_BYTES)]);
+  return { archive, count: sent.size, paths: [...sent.keys()], ignored };
 }
 
 /** Ignore files have no effect on a data folder of which they would leave nothing. */

@@ -20,14 +20,18 @@ export const LISTS: Record<Kind, string> = {
   service: '/tasks/services',
 };
 
-export function formPath(kind: Kind, project: string): string {
-  return `/tasks/new?${new URLSearchParams({ kind, project })}`;
+/** What a service's form starts from: an existing service, or a task's output. */
+type Source = { service: string } | { from: string; output: string };
+
+export function formPath(kind: Kind, project: string, source?: Source): string {
+  return `/tasks/new?${new URLSearchParams({ kind, project, ...source })}`;
 }
 
 /** The document with which the form opens. A task's name has a random end, as in the CLI, to tell runs apart. */
 export function firstText(kind: Kind): string {
   if (kind === 'workspace') return 'name: lab\n';
-  if (kind === 'service') return 'name: web\nrun: exec python3 -m http.server "$PORT"\nservice:\n  ready: /\n';
+  if (kind === 'service')
+    return 'name: web\nrun: exec python3 -m http.server "$PORT" --bind 127.0.0.1\nservice:\n  ready: /\n';
 
   return (TEMPLATES[0]?.text ?? '').replace(/^name: .*/, `$&${nameSuffix()}`);
 }

@@ -2,12 +2,17 @@
 
 import { useEffect, useRef, useState } from 'react';
 import { uploadArtifact, type Stored } from '@/api/upload';
+import { findDependencies, layoutFile, type Dependencies } from './dependencies';
 import type { Draft } from './draft';
-import { packFolder } from './folder';
+import { byPath, packFolder } from './folder';
 
 const REMOTE = /^(task:|data:|\w+:\/\/)/;
 
+/** The part of the form that shows an upload. */
+export type Part = 'code' | 'data';
+
 export interface Upload {
+  part: Part;
   file: File;
   sent: number;
   bytesPerSecond?: number;
@@ -47,9 +52,15 @@ function enterFolder(draft: Draft, path: string, { digest, size_bytes }: Stored)
 export const ENVIRONMENT_FOLDER = '.causeway-requirements/';
 
 export function withoutEnvironmentFiles(draft: Draft): Draft {
+  const others = draft.strings(['environment', 'inputs']);
   return draft
-    .without('inputs', (value) => value('path').startsWith(ENVIRONMENT_FOLDER))
+    .without('inputs', (value) => value('path').startsWith(ENVIRONMENT_FOLDER) && !others.includes(value('path')))
     .with(['environment', 'file'], undefined);
+}
+
+/** The environment's file, by its path in the user's folder, or `''`. */
+export function environmentFile(draft: Draft): string {
+  return draft.string(['environment', 'file']).replace(ENVIRONMENT_FOLDER, '');
 }
 
 /** The file that describes the environment. The others are those that it refers to. */
@@ -60,19 +71,40 @@ function mainFile(files: File[]): File | undefined {
 
 function enterEnvironment(draft: Draft, name: string, isMain: boolean, { digest, size_bytes }: Stored): Draft {
   const path = ENVIRONMENT_FOLDER + name;
-  const entered = draft.with(['inputs', draft.keys(['inputs']).length], { path, digest, size_bytes });
+  const rest = draft.without('inputs', (value) => value('path') === path);
+  const entered = rest.with(['inputs', rest.keys(['inputs']).length], { path, digest, size_bytes });
   return isMain ? entered.with(['environment', 'file'], path) : entered;
+}
+
+interface UploadedCode {
+  name: string;
+  digest: string;
+  paths: string[];
+  /** The environment's file, if it was found in this folder. */
+  environment?: string;
+}
+
+interface Steps {
+  /** Makes the content. The chosen file then only names the upload. */
+  pack?: () => Promise<Blob>;
+  enter?: (draft: Draft, stored: Stored) => Draft;
+  /** Called while the upload is still open, so that the form cannot be submitted before the uploads that this starts. */
+  onStored?: (stored: Stored) => void;
 }
 
 export interface Uploads {
   /** Those in flight, and those that failed. */
   open: Upload[];
   add: (files: File[]) => void;
-  /** A code folder becomes the run's directory, and a data folder keeps its name. */
-  addFolder: (files: File[], isData: boolean) => void;
+  /** The folder becomes the run's directory, and its list of packages becomes the environment. */
+  addCode: (files: File[]) => void;
+  /** The folder keeps its name. */
+  addData: (files: File[]) => void;
   addEnvironment: (files: File[]) => void;
-  /** What ignore rules left out of the last folder. */
-  ignored: string[];
+  /** The code folder that was uploaded last. */
+  code?: UploadedCode;
+  /** What ignore rules left out of the last folder of each part. */
+  ignored: Record<Part, string[]>;
   dismiss: (upload: Upload) => void;
   /** A project can use only the files that were uploaded to it, so they are sent again. */
   moveTo: (project: string) => void;
@@ -80,7 +112,8 @@ export interface Uploads {
 
 export function useUploads(project: string, draft: Draft, setDraft: (draft: Draft) => void): Uploads {
   const [open, setOpen] = useState<Upload[]>([]);
-  const [ignored, setIgnored] = useState<string[]>([]);
+  const [ignored, setIgnored] = useState<Uploads['ignored']>({ code: [], data: [] });
+  const [code, setCode] = useState<UploadedCode>();
   const stored = useRef(new Map<string, File>());
   const running = useRef(new Set<AbortController>());
   useEffect(() => {
@@ -100,20 +133,14 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
     running.current.delete(stop);
     setOpen((all) => all.filter((upload) => upload.stop !== stop));
   };
-  /** With `pack`, `chosen` only names the upload. */
-  const start = async (
-    chosen: File,
-    to: string,
-    onStored?: (draft: Draft, stored: Stored) => Draft,
-    pack?: () => Promise<Blob>,
-  ): Promise<void> => {
+  const start = async (chosen: File, part: Part, steps: Steps, to = project): Promise<void> => {
     const stop = new AbortController();
     const update = (change: Partial<Upload>): void =>
       setOpen((all) => all.map((upload) => (upload.stop === stop ? { ...upload, ...change } : upload)));
     running.current.add(stop);
-    setOpen((all) => [...all, { file: chosen, sent: 0, stop }]);
+    setOpen((all) => [...all, { part, file: chosen, sent: 0, stop }]);
     try {
-      const file = pack ? new File([await pack()], chosen.name) : chosen;
+      const file = steps.pack ? new File([await steps.pack()], chosen.name) : chosen;
       stop.signal.throwIfAborted();
       update({ file });
       const began = performance.now();
@@ -121,36 +148,75 @@ export function useUploads(project: string, draft: Draft, setDraft: (draft: Draf
         update({ sent, bytesPerSecond: Math.round((sent * 1000) / Math.max(performance.now() - began, 1)) }),
       );
       stored.current.set(result.digest, file);
-      if (onStored) setArrived((all) => [...all, (before) => onStored(before, result)]);
+      setArrived((all) => [...all, (before) => steps.enter?.(before, result) ?? before]);
+      steps.onStored?.(result);
       dismiss({ stop });
     } catch (error) {
       update({ error });
     }
   };
-  const addFolder = (files: File[], isData: boolean): void => {
+
+  const addToEnvironment = (path: string, file: File, isMain: boolean): void =>
+    void start(file, 'code', { enter: (before, result) => enterEnvironment(before, path, isMain, result) });
+
+  const addCode = (files: File[]): void => {
     const [name] = files[0]?.webkitRelativePath.split('/') ?? [];
     if (!name) return;
+
+    const all = byPath(files);
+    const named = environmentFile(draft);
+    // A file that the user has chosen from elsewhere stays. One that came with the previous folder goes with it.
+    const isKept = named !== '' && named !== code?.environment && !all.has(named);
+    let found: Dependencies | undefined;
+    let paths: string[] = [];
+
     const pack = async (): Promise<Blob> => {
-      const packed = await packFolder(files, isData);
-      setIgnored(packed.ignored);
+      const packed = await packFolder(files, false);
+      setIgnored((before) => ({ ...before, code: packed.ignored }));
+      paths = packed.paths;
+      found = isKept ? undefined : await findDependencies(all, named);
       return packed.archive;
     };
-    void start(new File([], name), project, (before, result) => enterFolder(before, isData ? name : '.', result), pack);
+    const onStored = ({ digest }: Stored): void => {
+      setCode({ name, digest, paths, environment: found?.main });
+      if (!found) return;
+
+      for (const [path, file] of found.files) addToEnvironment(path, file, path === found.main);
+      const layout = layoutFile(found, digest);
+      if (found.hasProject) addToEnvironment(layout.name, layout, false);
+    };
+    void start(new File([], name), 'code', {
+      pack,
+      enter: (before, result) => enterFolder(isKept ? before : withoutEnvironmentFiles(before), '.', result),
+      onStored,
+    });
   };
-  const addEnvironment = (files: File[]): void => {
-    for (const file of files)
-      void start(file, project, (before, result) =>
-        enterEnvironment(before, file.name, file === mainFile(files), result),
-      );
+
+  const addData = (files: File[]): void => {
+    const [name] = files[0]?.webkitRelativePath.split('/') ?? [];
+    if (!name) return;
+
+    const pack = async (): Promise<Blob> => {
+      const packed = await packFolder(files, true);
+      setIgnored((before) => ({ ...before, data: packed.ignored }));
+      return packed.archive;
+    };
+    void start(new File([], name), 'data', { pack, enter: (before, result) => enterFolder(before, name, result) });
   };
+
+  const addFile = (file: File): void =>
+    void start(file, 'data', { enter: (before, result) => enter(before, file.name, result) });
+
   return {
     open,
-    addEnvironment,
+    code,
     ignored,
-    addFolder,
+    addCode,
+    addData,
     dismiss,
-    add: (files) =>
-      files.forEach((file) => void start(file, project, (before, result) => enter(before, file.name, result))),
-    moveTo: (to) => stored.current.forEach((file, digest) => draft.text.includes(digest) && void start(file, to)),
+    add: (files) => files.forEach(addFile),
+    addEnvironment: (files) => files.forEach((file) => addToEnvironment(file.name, file, file === mainFile(files))),
+    moveTo: (to) =>
+      stored.current.forEach((file, digest) => draft.text.includes(digest) && void start(file, 'code', {}, to)),
   };
 }

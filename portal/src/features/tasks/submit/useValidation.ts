@@ -1,7 +1,8 @@
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { useEffect, useState } from 'react';
 import { body, http, type Schema } from '@/api/client';
-import { texts } from '@/i18n';
+import { language, texts } from '@/i18n';
+import { chineseFieldProblem } from '@/i18n/notes';
 import { DOCUMENT_BYTES_MAX, pathOf, type Draft } from './draft';
 
 export const documentTexts = texts({
@@ -9,6 +10,7 @@ export const documentTexts = texts({
     'A task document is limited to 128 KiB. Pass file contents as inputs.',
     '任务文档不能超过 128 KiB，文件内容请作为输入文件上传。',
   ],
+  noFolder: ['Choose the code folder.', '请选择代码文件夹。'],
   notUploaded: ['Upload this input file.', '请上传该输入文件。'],
 });
 
@@ -17,6 +19,8 @@ const TYPING_MS = 300;
 export interface Problem {
   field: string;
   message: string;
+  /** The node's English message, if `message` stands in for it. */
+  original?: string;
   line?: number;
 }
 
@@ -30,12 +34,20 @@ export interface Validation {
   error: unknown;
 }
 
-function describe({ field, message, line }: Schema['DocumentError'], draft: Draft): Problem {
-  if (message.startsWith('has no digest')) message = documentTexts.notUploaded;
+function locate({ field, message, line }: Schema['DocumentError'], draft: Draft): Problem {
   if (line == null) return { field, message, line: draft.lineOf(pathOf(field)) };
   // The parser reports a line, and names only the last part of the field.
   const named = draft.fieldsOn(line).find((candidate) => message.includes(`\`${pathOf(candidate).at(-1)}\``));
   return { field: named ?? field, message: message.replace(/^line \d+: /, ''), line };
+}
+
+function describe(error: Schema['DocumentError'], draft: Draft): Problem {
+  const problem = locate(error, draft);
+  if (error.message.startsWith('has no digest')) return { ...problem, message: documentTexts.notUploaded };
+  if (error.field === 'workdir') return { ...problem, message: documentTexts.noFolder };
+  if (language.get() !== 'zh') return problem;
+
+  return { ...problem, message: chineseFieldProblem(problem.field, error.nearest), original: problem.message };
 }
 
 /** Has the node check the document after each pause in typing. */

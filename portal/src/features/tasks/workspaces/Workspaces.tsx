@@ -13,15 +13,17 @@ import { DialogButton } from '@/ui/Dialog';
 import { enumeration } from '@/ui/enumeration';
 import { duration } from '@/ui/format';
 import { required } from '@/ui/forms';
+import { NodeNote } from '@/ui/NodeDetail';
 import { Page } from '@/ui/Page';
 import { actionsColumn, IN_ROW } from '@/ui/rowActions';
 import { Notice } from '@/ui/states';
-import { Time } from '@/ui/Time';
 import { usePaging } from '@/ui/url';
+import { costText } from '../list/runs';
 import { OpenApp } from '../OpenApp';
 import { ChosenProject, ProjectPanel, type InProject } from '../ProjectList';
 import { formPath } from '../submit/kinds';
 import { taskPath } from '../task';
+import { totalsOf, useSpending } from './costs';
 
 const IDLE_S = 3600;
 
@@ -54,6 +56,8 @@ const t = texts({
   stopEffect: ['Its programs end. Only the home folder is kept.', '其中的程序将结束，仅保留主目录。'],
   removeEffect: ['The files in its home are deleted, and cannot be restored.', '主目录中的文件将被删除，且无法恢复。'],
   stopsIn: [(time: string) => `Stops in ${time}`, (time: string) => `将在 ${time} 后停止`],
+  cost: ['Cost', '费用'],
+  home: [(cost: string) => `Home: ${cost}`, (cost: string) => `主目录：${cost}`],
   none: ['This project has no workspaces', '该项目没有工作空间'],
   use: [
     'Create one, and enter it here in a terminal or JupyterLab, or with causeway ssh NAME.',
@@ -63,7 +67,7 @@ const t = texts({
 
 const states = enumeration({
   starting: ['Starting', '启动中', 'accent'],
-  running: ['Running', '运行中', 'success'],
+  running: ['Running', '运行中', 'accent'],
   stopping: ['Stopping', '停止中'],
   stopped: ['Stopped', '已停止'],
 });
@@ -178,11 +182,21 @@ function Actions({ workspace }: { workspace: Workspace }): ReactNode {
 }
 
 function State({ workspace: { state, detail, stops_in_s } }: { workspace: Workspace }): ReactNode {
-  const note = stops_in_s == null ? detail : t.stopsIn(duration(stops_in_s * 1000));
+  const note = stops_in_s == null ? detail && <NodeNote text={detail} /> : t.stopsIn(duration(stops_in_s * 1000));
   return (
     <>
       {states.status(state)}
       {note && <div className="muted">{note}</div>}
+    </>
+  );
+}
+
+function Cost({ workspace, spending }: { workspace: Workspace; spending?: Schema['SpendingItem'][] }): ReactNode {
+  const home = totalsOf(spending ?? [], 'volume', workspace.volume).filter(({ amount_micro }) => amount_micro > 0);
+  return (
+    <>
+      {costText(totalsOf(spending ?? [], 'workspace', workspace.name))}
+      {home.length > 0 && <div className="muted">{t.home(costText(home))}</div>}
     </>
   );
 }
@@ -201,6 +215,7 @@ function WorkspaceList({ project }: InProject): ReactNode {
     queryFn: () => body(http.GET('/v1/workspaces', { headers, params: { query: paging.query } })),
     ...POLL,
   });
+  const spending = useSpending(project, workspaces.data?.items ?? []);
   return (
     <ProjectPanel
       project={project}
@@ -221,8 +236,12 @@ function WorkspaceList({ project }: InProject): ReactNode {
           { title: common.state, wrap: true, cell: (workspace) => <State workspace={workspace} /> },
           { title: common.region, secondary: true, cell: ({ region }) => region },
           { title: t.gpus, secondary: true, cell: chips },
+          can('cost', project) && {
+            title: t.cost,
+            align: 'right',
+            cell: (workspace) => <Cost workspace={workspace} spending={spending} />,
+          },
           { title: common.user, secondary: true, cell: ({ created_by }) => created_by },
-          { title: common.created, secondary: true, cell: ({ created_at }) => <Time value={created_at} /> },
           actionsColumn((workspace) => <Actions workspace={workspace} />),
         ]}
       />
