@@ -11,5 +11,5 @@ export default defineConfig({
   cacheDir: '.cache/vite',
   resolve: { alias: { '@': fileURLToPath(new URL('src', import.meta.url)) } },
   server: { host: '127.0.0.1', fs: { allow: ['..'] }, proxy: { '/v1': node, '/version': node } },
-  build: { outDir: 'build', assetsInlineLimit: 0, chunkSizeWarningLimit: 800, reportCompressedSize: false },
+  build: { outDir: 'build', assetsInlineLimit: 0, chunkSizeWarningLimit: 850, reportCompressedSize: false },
 });

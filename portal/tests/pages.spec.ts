@@ -20,7 +20,7 @@ async function visit(page, address) {
 function kind(address) {
   const path = address.split('?')[0];
   return path.replace(
-    /^(\/tasks|\/resources\/pools|\/\w+\/\w+)\/(?!new$|storage$|services$|volumes$|workspaces$|datasets$|decode$).+/,
+    /^(\/tasks|\/resources\/pools|\/\w+\/\w+)\/(?!new$|storage$|secrets$|services$|volumes$|workspaces$|datasets$|decode$).+/,
     '$1/x',
   );
 }

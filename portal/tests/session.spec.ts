@@ -90,11 +90,10 @@ test('a viewer gets no controls, and the node refuses what the page does not off
   await expect(page.getByRole('heading', { name: 'watched' })).toBeVisible();
   await expect(page.getByRole('button', { name: /Cancel|Rerun/ })).toHaveCount(0);
   const menu = page.getByRole('navigation', { name: 'Main menu' });
-  await expect(menu.getByRole('link', { name: /Supply|New task/ })).toHaveCount(0);
-  // Bookings are the only page of this section that a viewer may read.
-  await menu.getByRole('link', { name: 'Billing' }).click();
+  await expect(menu.getByRole('link', { name: /Supply|Billing|Cost|Administration/ })).toHaveCount(0);
+  // A page that the menu leaves out still opens for a user who may read it.
+  await page.goto('/billing/bookings');
   await expect(page.getByRole('heading', { name: 'Bookings', exact: true })).toBeVisible();
-  await expect(menu.locator('a[href^="/billing"]')).toHaveCount(1);
   for (const path of ['/tasks/new', '/admin/scheduling', '/billing/invoices']) {
     await page.goto(path);
     await expect(page.getByText('You do not have permission')).toBeVisible();
@@ -124,8 +123,8 @@ test('a lost connection is shown, and the page catches up by itself', async ({ p
   expectedErrors.push(/dynamically imported module|preload CSS/);
   await context.setOffline(true);
   await expect(page.getByText('The connection to the node was lost.')).toBeVisible({ timeout: 60_000 });
-  await page.getByRole('link', { name: 'Resources', exact: true }).click();
+  await page.getByRole('link', { name: 'Prices', exact: true }).click();
   await expect(page.getByText('This page could not be shown')).toBeVisible();
   await context.setOffline(false);
-  await expect(page.getByRole('heading', { name: 'Capacity' })).toBeVisible();
+  await expect(page.getByRole('heading', { name: 'Prices' })).toBeVisible();
 });

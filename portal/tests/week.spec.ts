@@ -1,6 +1,6 @@
 // A researcher's work without the CLI: a dataset, a sweep that reads it, and a run's web app.
 import { mkdirSync, writeFileSync } from 'node:fs';
-import { expect, expectAccessible, openAs, submit, test } from './fixtures';
+import { expect, expectAccessible, openAs, submit, test, unfold } from './fixtures';
 import { call } from './ring';
 
 test('a sweep reads an uploaded dataset, and its elements are sorted by a metric', async ({ page }, { outputDir }) => {
@@ -17,12 +17,15 @@ test('a sweep reads an uploaded dataset, and its elements are sorted by a metric
   await expect(dialog).toContainText('Stored as losses@1.');
   await dialog.getByRole('button', { name: 'Close' }).last().click();
 
-  await page.getByRole('link', { name: 'New task' }).click();
+  await page.getByRole('link', { name: 'Runs', exact: true }).click();
+  await page.getByRole('button', { name: 'New task' }).click();
   await page.getByRole('textbox', { name: 'Shell script' }).fill('cp losses/$CAUSEWAY_ARRAY_INDEX.json metrics.json');
+  await unfold(page, 'Data and models');
   await page.getByLabel('Add a dataset').click();
   await page.getByTitle(/^losses/).click();
   await page.getByRole('button', { name: 'Add output' }).click();
   await page.getByLabel('Path of the output').fill('metrics.json');
+  await unfold(page, 'Sweep and limits');
   await page.getByLabel('Sweep over indexes').fill('0-1');
   await page.getByRole('button', { name: 'Get offers' }).click();
   await expect(dialog).toContainText('All 2 elements cost at most');

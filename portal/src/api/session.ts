@@ -49,6 +49,27 @@ export interface Access {
   can: (permission: Permission, project?: string | null) => boolean;
   /** Whether the permission is held for the region or in any project. */
   canAnywhere: (permission: Permission) => boolean;
+  /** Whether the user helps to run the region, as an operator, an auditor, a supplier or in finance. */
+  isStaff: boolean;
+}
+
+/** What a role can allow in a project. Every role has `catalog`. */
+const FOR_OWN_WORK: Permission[] = [
+  'view',
+  'submit',
+  'cancel',
+  'logs',
+  'outputs',
+  'cost',
+  'secrets',
+  'machines',
+  'grant',
+  'catalog',
+];
+
+function isStaff(regionWide: Permission[]): boolean {
+  const readsAccounts = regionWide.includes('cost') && !regionWide.includes('submit');
+  return readsAccounts || regionWide.some((permission) => !FOR_OWN_WORK.includes(permission));
 }
 
 /** Decides which controls to show. The node checks every request itself. */
@@ -66,5 +87,6 @@ export function useAccess(): Access {
       return regionWide.includes(permission) || (projects.get(name)?.includes(permission) ?? false);
     },
     canAnywhere: (permission) => [regionWide, ...projects.values()].some((held) => held.includes(permission)),
+    isStaff: isStaff(regionWide),
   };
 }

@@ -1,7 +1,7 @@
 /** The main menu. The current section shows its pages. */
 
 import type { ReactNode } from 'react';
-import { Link, matchPath, useLocation } from 'react-router';
+import { Link, matchRoutes, useLocation } from 'react-router';
 import { useAccess, type Access } from '@/api/session';
 import { pick, texts } from '@/i18n';
 import logo from './logo.svg';
@@ -12,12 +12,17 @@ const t = texts({ menu: ['Main menu', '主菜单'] });
 
 /** The pages of a section that this user's menu lists. */
 export function listed(section: Section, access: Access): PageRoute[] {
-  return section.pages.filter((page) => page.label && page.allowed(access) && (page.isListed?.(access) ?? true));
+  const byDefault = access.isStaff || !section.isForStaff;
+  return section.pages.filter((page) => page.label && page.allowed(access) && (page.isListed?.(access) ?? byDefault));
 }
+
+const ROUTES = SECTIONS.flatMap((section) => section.pages.map(({ path }) => ({ path, section })));
 
 export function Navigation({ onNavigate }: { onNavigate?: () => void }): ReactNode {
   const access = useAccess();
   const { pathname } = useLocation();
+  // The best match counts, because `/tasks/:id` also matches `/tasks/services`.
+  const opened = matchRoutes(ROUTES, pathname)?.[0]?.route.section;
   return (
     <nav className="navigation" aria-label={t.menu}>
       <Link to="/" className="brand" onClick={onNavigate}>
@@ -29,7 +34,7 @@ export function Navigation({ onNavigate }: { onNavigate?: () => void }): ReactNo
           const pages = listed(section, access);
           const [first] = pages;
           if (!first) return null;
-          const open = section.pages.some((page) => matchPath(page.path, pathname));
+          const open = section === opened;
           const above = pages.filter((page) => `${pathname}/`.startsWith(`${page.path}/`));
           const current = above.sort((a, b) => b.path.length - a.path.length)[0];
           const nested = open && pages.length > 1;

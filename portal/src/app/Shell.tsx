@@ -34,15 +34,17 @@ function Pages(): ReactNode {
   const access = useAccess();
   const { pathname } = useLocation();
   const menu = SECTIONS.flatMap((section) => listed(section, access)).map((page) => page.path);
-  // Only a supplier has no overview, and starts with its work orders.
+  const pages = SECTIONS.flatMap((section) => section.pages);
+  const allowed = pages.filter((page) => page.label && page.allowed(access)).map((page) => page.path);
+  // Without an overview, a supplier starts with its work orders, and a submitter with the runs.
   const home = menu.find((path) => path === '/supply/orders') ?? menu[0];
   // An address such as `/admin` leads to the first page below it.
-  const below = menu.find((path) => path.startsWith(pathname.replace(/\/?$/, '/')));
+  const below = [...menu, ...allowed].find((path) => path.startsWith(pathname.replace(/\/?$/, '/')));
   const refused = (path: string): ReactNode =>
     path === '/' && home ? <Navigate to={home} replace /> : <NoPermission />;
   return (
     <Routes>
-      {SECTIONS.flatMap((section) => section.pages).map((page) => (
+      {pages.map((page) => (
         <Route
           key={page.path}
           path={page.path}

@@ -10,14 +10,16 @@ export interface PageRoute {
   label?: Pair;
   /** Whether the user may open it. Otherwise it is left out of the menu, and its address shows why. */
   allowed: (access: Access) => boolean;
-  /** Whether the menu lists it for a user who may open it. By default it does. */
+  /** Whether the menu lists it for a user who may open it. By default its section decides. */
   isListed?: (access: Access) => boolean;
   component: ComponentType;
 }
 
-/** An entry of the main menu. Each folder of `features` exports one from its `section.ts`. */
+/** An entry of the main menu. Each folder of `features` exports its own from its `section.ts`. */
 export interface Section {
   label: Pair;
   icon: ComponentType<{ 'aria-hidden': boolean }>;
+  /** Only the region's staff get it in their menu. Others reach its pages by links. */
+  isForStaff?: boolean;
   pages: PageRoute[];
 }

@@ -6,14 +6,25 @@ import { useEffect, useRef, type ReactNode } from 'react';
 import { FONT, usePalette, type Palette } from '@/app/theme';
 import type { ChartProps } from './Chart';
 import { MISSING } from './format';
+import type { Tone } from './Status';
 
 register([BarChart, LineChart, GridComponent, LegendScrollComponent, TooltipComponent, CanvasRenderer]);
 
-/** Distinguishable on both themes. */
-const COLORS = ['#3b74f0', '#14b8a6', '#f59e0b', '#a070f5', '#ec5a96', '#7cb518', '#38bdf8', '#f26b3a', '#8793a8'];
+/** Distinguishable on both themes. Green, amber and red are left out, because they stand for states. */
+const COLORS = ['#3b74f0', '#c084fc', '#38bdf8', '#8793a8', '#b83bb0', '#0e7f9b', '#a1785c', '#6d4fd6', '#b4c6f5'];
+
+/** The hues of `Status`, bright enough for an area. */
+const TONES: Record<Tone, string> = {
+  success: '#22a565',
+  accent: '#3b74f0',
+  warning: '#f59e0b',
+  danger: '#e5484d',
+  neutral: '#8793a8',
+};
 
 function option(props: ChartProps, colors: Palette): EChartsCoreOption {
-  const { kind, series, stacked, horizontal } = props;
+  const { kind, series, stacked, horizontal, showsValues } = props;
+  const isWhole = series.every(({ values }) => values.every((value) => value === null || Number.isInteger(value)));
   const text = { color: colors.muted };
   const categoryAxis = {
     type: 'category',
@@ -27,6 +38,7 @@ function option(props: ChartProps, colors: Palette): EChartsCoreOption {
     type: 'value',
     max: props.max,
     splitNumber: 4,
+    minInterval: isWhole ? 1 : undefined,
     splitLine: { lineStyle: { color: colors.border, type: 'dashed' } },
     axisLabel: { ...text, hideOverlap: true, formatter: props.formatAxis ?? props.format },
   };
@@ -34,7 +46,13 @@ function option(props: ChartProps, colors: Palette): EChartsCoreOption {
     animation: false,
     color: COLORS,
     textStyle: { fontFamily: FONT },
-    grid: { left: 4, right: 12, top: 12, bottom: series.length > 1 ? 52 : 4, outerBoundsMode: 'same' },
+    grid: {
+      left: 4,
+      right: showsValues ? 56 : 12,
+      top: 12,
+      bottom: series.length > 1 ? 52 : 4,
+      outerBoundsMode: 'same',
+    },
     legend: {
       show: series.length > 1,
       type: 'scroll',
@@ -56,11 +74,17 @@ function option(props: ChartProps, colors: Palette): EChartsCoreOption {
     },
     xAxis: horizontal ? valueAxis : categoryAxis,
     yAxis: horizontal ? categoryAxis : valueAxis,
-    series: series.map(({ name, values, color }) => ({
+    series: series.map(({ name, values, tone }) => ({
       type: kind,
       name,
-      color,
+      color: tone && TONES[tone],
       data: values,
+      label: {
+        ...text,
+        show: Boolean(showsValues),
+        position: horizontal ? 'right' : 'top',
+        formatter: ({ value }: { value: unknown }) => (typeof value === 'number' ? props.format(value) : ''),
+      },
       stack: stacked ? 'total' : undefined,
       barMaxWidth: horizontal ? 18 : 32,
       itemStyle: { borderRadius: stacked ? 0 : 3 },

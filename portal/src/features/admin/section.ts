@@ -8,10 +8,12 @@ function holds(...anyOf: Permission[]): (access: Access) => boolean {
 }
 
 const projects = holds('view', 'cost', 'directory', 'users', 'quotas', 'secrets');
+const ownsOrIsStaff = (access: Access): boolean => access.isStaff || access.canAnywhere('grant');
 
 export const admin: Section = {
   label: ['Administration', '管理'],
   icon: SettingOutlined,
+  isForStaff: true,
   pages: [
     {
       path: '/admin/members',
@@ -56,6 +58,7 @@ export const admin: Section = {
       path: '/admin/projects',
       label: ['Projects and quotas', '项目与配额'],
       allowed: projects,
+      isListed: ownsOrIsStaff,
       component: lazy(() => import('./access/Projects')),
     },
     { path: '/admin/projects/:name', allowed: projects, component: lazy(() => import('./access/Project')) },
@@ -63,6 +66,7 @@ export const admin: Section = {
       path: '/admin/roles',
       label: ['Roles and grants', '角色与授权'],
       allowed: holds('directory', 'users', 'grant'),
+      isListed: ownsOrIsStaff,
       component: lazy(() => import('./access/Roles')),
     },
     {

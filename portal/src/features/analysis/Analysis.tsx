@@ -224,7 +224,7 @@ function ReportView({ report }: { report: Report }): ReactNode {
                     kind="bar"
                     horizontal
                     categories={top.map(groupName)}
-                    series={[{ name: subject, values: top.map((row) => valueOf(row, figure)) }]}
+                    series={[{ name: subject, tone: figure.tone, values: top.map((row) => valueOf(row, figure)) }]}
                   />
                 </Panel>
               </div>

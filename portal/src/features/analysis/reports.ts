@@ -6,6 +6,7 @@ import type { paths } from '@/api/schema';
 import type { Access } from '@/api/session';
 import { labels, type Pair } from '@/i18n';
 import { bytes, compact, duration, number, percent } from '@/ui/format';
+import type { Tone } from '@/ui/Status';
 
 export type Row = Schema['CapacityRow'] | Schema['TasksRow'] | Schema['UsageRow'] | Schema['CostRow'];
 export type ReportQuery = NonNullable<paths['/v1/reports/cost']['get']['parameters']['query']>;
@@ -22,6 +23,8 @@ export interface Figure {
   formatAxis?: (value: number) => string;
   /** `sum` adds up over periods and groups, `level` over groups only, and `ratio` over neither. */
   kind: 'sum' | 'level' | 'ratio';
+  /** That of the state that it counts. */
+  tone?: Tone;
 }
 
 export interface Report {
@@ -95,11 +98,11 @@ export const REPORTS: [Report, ...Report[]] = [
       level('cores', ['Cores', 'CPU 核']),
       level('cores_allocated', ['Cores allocated', '已分配 CPU 核']),
       rate('core_utilisation', ['Core utilisation', 'CPU 利用率']),
-      rate('core_pooling_rate', ['Core pooling rate', 'CPU 池化率']),
+      rate('core_pooling_rate', ['Share of cores on offer', 'CPU 池化率']),
       level('chips', ['Chips', '加速卡']),
       level('chips_allocated', ['Chips allocated', '已分配加速卡']),
       rate('chip_utilisation', ['Chip utilisation', '加速卡利用率']),
-      rate('chip_pooling_rate', ['Chip pooling rate', '加速卡池化率']),
+      rate('chip_pooling_rate', ['Share of chips on offer', '加速卡池化率']),
       { field: 'memory_bytes', label: ['Memory', '内存'], format: bytes, kind: 'level' },
       { ...micro('pflops_fp16_micro', ['PFLOPS (FP16)', 'PFLOPS（FP16）']), kind: 'level' },
     ],
@@ -111,9 +114,9 @@ export const REPORTS: [Report, ...Report[]] = [
     allowed: (access) => access.canAnywhere('view'),
     dimensions: [...PLACE, 'project'],
     figures: [
-      count('succeeded', ['Succeeded', '成功']),
-      count('failed', ['Failed', '失败']),
-      count('cancelled', ['Cancelled', '已取消']),
+      { ...count('succeeded', ['Succeeded', '成功']), tone: 'success' },
+      { ...count('failed', ['Failed', '失败']), tone: 'danger' },
+      { ...count('cancelled', ['Cancelled', '已取消']), tone: 'neutral' },
       rate('success_rate', ['Success rate', '成功率']),
       wait('wait_mean_ms', ['Mean wait', '平均等待时间']),
       wait('wait_max_ms', ['Longest wait', '最长等待时间']),

@@ -5,6 +5,7 @@ import type { Section } from '@/app/section';
 export const analysis: Section = {
   label: ['Analysis', '分析'],
   icon: LineChartOutlined,
+  isForStaff: true,
   pages: [
     {
       path: '/analysis',

@@ -45,7 +45,9 @@ export function trend(
 
   const all = periods(rows, interval);
   const column = new Map(all.map((name, index) => [name, index]));
-  const series = [...largest, ...rest].map((name) => ({ name, values: all.map((): number | null => null) }));
+  // Several groups need a colour each.
+  const tone = sizes.size === 1 ? figure.tone : undefined;
+  const series = [...largest, ...rest].map((name) => ({ name, tone, values: all.map((): number | null => null) }));
   for (const row of rows) {
     const index = largest.indexOf(groupName(row));
     const values = series[index < 0 ? SERIES_MAX : index]?.values;

@@ -1,4 +1,4 @@
-import { AccountBookOutlined } from '@ant-design/icons';
+import { AccountBookOutlined, WalletOutlined } from '@ant-design/icons';
 import { lazy } from 'react';
 import type { Access } from '@/api/session';
 import type { Section } from '@/app/section';
@@ -6,9 +6,16 @@ import type { Section } from '@/app/section';
 const inAnyProject = (access: Access): boolean => access.canAnywhere('cost');
 const inRegion = (access: Access): boolean => access.can('cost');
 
+export const cost: Section = {
+  label: ['Cost', '费用'],
+  icon: WalletOutlined,
+  pages: [{ path: '/cost', label: ['Cost', '费用'], allowed: inAnyProject, component: lazy(() => import('./Cost')) }],
+};
+
 export const billing: Section = {
   label: ['Billing', '计费'],
   icon: AccountBookOutlined,
+  isForStaff: true,
   pages: [
     {
       path: '/billing',
@@ -26,6 +33,8 @@ export const billing: Section = {
       path: '/billing/approvals',
       label: ['Approvals', '审批'],
       allowed: (access) => inAnyProject(access) || access.canAnywhere('submit'),
+      // A project's owner decides on its requests.
+      isListed: (access) => access.isStaff || access.canAnywhere('grant'),
       component: lazy(() => import('./Approvals')),
     },
     {

@@ -6,14 +6,15 @@ import { pick, texts } from '@/i18n';
 import { number } from '@/ui/format';
 import { Panel } from '@/ui/Page';
 import { Status } from '@/ui/Status';
-import { CONCERNS } from './concerns';
+import { CONCERNS, type Concern } from './concerns';
+import './overview.css';
 
 const t = texts({ title: ['Needs your attention', '待你处理'] });
 
 /** What this user's roles have to deal with. Renders nothing if there is nothing. */
-export function Attention(): ReactNode {
+export function Attention({ among = CONCERNS }: { among?: Concern[] }): ReactNode {
   const access = useAccess();
-  const mine = CONCERNS.filter(({ concerns }) => concerns(access));
+  const mine = among.filter(({ concerns }) => concerns(access));
   const counts = useQueries({
     queries: mine.map(({ label, count }) => ({
       queryKey: ['concern', label[0]],

@@ -71,8 +71,7 @@ function Precisions({ pools, chips }: { pools: Pool[]; chips: Entry[] }): ReactN
   );
 }
 
-/** `brief` leaves out the peak figures. */
-export function Capacity({ brief }: { brief?: boolean }): ReactNode {
+export function Capacity(): ReactNode {
   const chips = useTable('chips').data ?? [];
   return (
     <Panel title={t.title} actions={<Link to="/resources?tab=pools">{t.all}</Link>}>
@@ -86,7 +85,7 @@ export function Capacity({ brief }: { brief?: boolean }): ReactNode {
                 <h3>{t.byClass}</h3>
                 <Classes pools={pools} />
               </section>
-              {!brief && <Precisions pools={pools} chips={chips} />}
+              <Precisions pools={pools} chips={chips} />
             </div>
           )
         }

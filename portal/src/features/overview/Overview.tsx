@@ -17,7 +17,6 @@ import { Federation, Legend } from './Federation';
 import { Figures } from './Figures';
 import { Guests } from './Guests';
 import './overview.css';
-import { Projects } from './Projects';
 
 const t = texts({
   title: ['Overview', '总览'],
@@ -71,19 +70,6 @@ export default function Overview(): ReactNode {
       {t.create}
     </Button>
   );
-  const isResearcher = canAnywhere('submit') && canAnywhere('view') && !can('inspect') && !can('alerts');
-  if (isResearcher) {
-    return (
-      <Page title={t.title} actions={create}>
-        <Attention />
-        <Projects />
-        <div className="overview-row">
-          <RecentTasks />
-          <Capacity brief />
-        </div>
-      </Page>
-    );
-  }
   return (
     <Page title={t.title} actions={create}>
       <Attention />

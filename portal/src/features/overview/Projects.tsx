@@ -9,6 +9,7 @@ import { rounded } from '@/features/billing/currency';
 import { texts } from '@/i18n';
 import { milli, MISSING } from '@/ui/format';
 import { Facts, Panel } from '@/ui/Page';
+import './overview.css';
 
 const t = texts({
   title: ['Your projects', '我的项目'],

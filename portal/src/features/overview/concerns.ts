@@ -31,20 +31,8 @@ const submits = ({ canAnywhere }: Access): boolean => canAnywhere('submit');
 const spends = ({ canAnywhere }: Access): boolean => canAnywhere('cost');
 const settles = ({ can }: Access): boolean => can('settle');
 
-export const CONCERNS: Concern[] = [
-  {
-    label: ['Your tasks of the last 24 hours that failed', '你最近 24 小时提交且已失败的任务'],
-    concerns: submits,
-    to: ({ user }) => `/tasks?state=failed&since=24h&user=${encodeURIComponent(user)}`,
-    count: ({ user }) =>
-      ownTasks(user, { state: 'failed', submitted_after: new Date(Date.now() - DAY_MS).toISOString() }),
-  },
-  {
-    label: ['Your tasks that are waiting', '你正在排队的任务'],
-    concerns: submits,
-    to: ({ user }) => `/tasks?state=pending&user=${encodeURIComponent(user)}`,
-    count: ({ user }) => ownTasks(user, { state: 'pending' }),
-  },
+/** A submitter has no overview, and sees these above the list of runs. */
+export const FUNDS: Concern[] = [
   {
     label: ['Budgets that are low or used up', '即将用尽或已用尽的预算'],
     concerns: spends,
@@ -65,6 +53,23 @@ export const CONCERNS: Concern[] = [
         ({ state }) => state !== 'ok',
       ),
   },
+];
+
+export const CONCERNS: Concern[] = [
+  {
+    label: ['Your tasks of the last 24 hours that failed', '你最近 24 小时提交且已失败的任务'],
+    concerns: submits,
+    to: ({ user }) => `/tasks?state=failed&since=24h&user=${encodeURIComponent(user)}`,
+    count: ({ user }) =>
+      ownTasks(user, { state: 'failed', submitted_after: new Date(Date.now() - DAY_MS).toISOString() }),
+  },
+  {
+    label: ['Your tasks that are waiting', '你正在排队的任务'],
+    concerns: submits,
+    to: ({ user }) => `/tasks?state=pending&user=${encodeURIComponent(user)}`,
+    count: ({ user }) => ownTasks(user, { state: 'pending' }),
+  },
+  ...FUNDS,
   {
     label: ['Credit notes to decide', '待处理的费用减免申请'],
     concerns: settles,

@@ -8,6 +8,11 @@ function isOnlySupplier({ canAnywhere }: Access): boolean {
   return canAnywhere('supply') && !canAnywhere('view') && !canAnywhere('inspect');
 }
 
+/** A submitter starts with the list of runs. */
+function isOnlySubmitter({ canAnywhere, isStaff }: Access): boolean {
+  return canAnywhere('submit') && canAnywhere('view') && !isStaff;
+}
+
 export const overview: Section = {
   label: ['Overview', '总览'],
   icon: DashboardOutlined,
@@ -15,7 +20,7 @@ export const overview: Section = {
     {
       path: '/',
       label: ['Overview', '总览'],
-      allowed: (access) => access.can('catalog') && !isOnlySupplier(access),
+      allowed: (access) => access.can('catalog') && !isOnlySupplier(access) && !isOnlySubmitter(access),
       component: lazy(() => import('./Overview')),
     },
   ],

@@ -25,9 +25,9 @@ const t = texts({
   more: ['In more detail:', '更多信息：'],
   identifiers: ['Identifiers of the machines', '机器的算力标识'],
   dictionary: ['Dictionary of codes', '代码字典'],
-  title: ['Capacity', '算力容量'],
+  title: ['Prices', '价格'],
   description: ['What you can run on, when it can start, and what it costs.', '可用的算力、启动时间及价格。'],
-  prices: ['Prices', '价格'],
+  prices: ['Price list', '价目表'],
   search: ['Pool or chip', '资源池或芯片'],
   pools: ['Pools', '资源池'],
   inRegions: [

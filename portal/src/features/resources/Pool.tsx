@@ -19,7 +19,7 @@ import { spotTerms } from './spot';
 import { amount, fragmentation, mainResource, PoolState, Usage, words, type Pool, type ServerClass } from './usage';
 
 const t = texts({
-  back: ['Capacity', '算力容量'],
+  back: ['All pools', '全部资源池'],
   backend: ['Adapter', '适配器'],
   mode: ['Access mode', '接入方式'],
   ready: ['Ready in', '预计交付时间'],

@@ -13,6 +13,7 @@ const poolForm = lazy(() => import('./pools/PoolForm'));
 export const supply: Section = {
   label: ['Supply', '供给'],
   icon: ShopOutlined,
+  isForStaff: true,
   pages: [
     {
       path: '/supply/orders',

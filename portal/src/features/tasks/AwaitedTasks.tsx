@@ -14,6 +14,11 @@ const t = texts({
 
 const TASK_ID = /\b[0-9A-Z]{26}\b/g;
 
+/** The tasks that the reason of this one names. */
+export function awaitedIds({ reason }: Task): string[] {
+  return reason?.detail.match(TASK_ID) ?? [];
+}
+
 /** The build is the only awaited task that the document does not name. */
 function isBuild(id: string, { environment, after = [], after_any = [], inputs = [] }: Schema['TaskSpec']): boolean {
   const named = [...after, ...after_any, ...inputs.map(({ from }) => from ?? '')];
@@ -22,7 +27,7 @@ function isBuild(id: string, { environment, after = [], after_any = [], inputs =
 
 export function AwaitedTasks({ task }: { task: Task }): ReactNode {
   const spec = useSpec(task.id).data;
-  return task.reason?.detail.match(TASK_ID)?.map((id) => (
+  return awaitedIds(task).map((id) => (
     <div key={id}>
       <Link to={taskPath(id, 'tab=logs')}>{spec && isBuild(id, spec) ? t.build : t.other(id)}</Link>
     </div>

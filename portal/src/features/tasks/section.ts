@@ -1,62 +1,78 @@
-import { RocketOutlined } from '@ant-design/icons';
+import { ApiOutlined, CodeOutlined, DatabaseOutlined, RocketOutlined } from '@ant-design/icons';
 import { lazy } from 'react';
+import type { Access } from '@/api/session';
 import type { Section } from '@/app/section';
 
-export const tasks: Section = {
-  label: ['Tasks', '任务'],
+const views = (access: Access): boolean => access.canAnywhere('view');
+
+export const runs: Section = {
+  label: ['Runs', '任务'],
   icon: RocketOutlined,
   pages: [
-    {
-      path: '/tasks',
-      label: ['All tasks', '全部任务'],
-      allowed: (access) => access.canAnywhere('view'),
-      component: lazy(() => import('./list/TaskList')),
-    },
+    { path: '/tasks', label: ['Runs', '任务'], allowed: views, component: lazy(() => import('./list/TaskList')) },
     {
       path: '/tasks/new',
-      label: ['New task', '新建任务'],
       allowed: (access) => access.canAnywhere('submit'),
       component: lazy(() => import('./submit/NewTask')),
     },
-    {
-      path: '/tasks/services',
-      label: ['Services', '服务'],
-      allowed: (access) => access.canAnywhere('view'),
-      component: lazy(() => import('./services/Services')),
-    },
-    {
-      path: '/tasks/services/:name',
-      allowed: (access) => access.canAnywhere('view'),
-      component: lazy(() => import('./services/ServicePage')),
-    },
+    { path: '/tasks/:id', allowed: views, component: lazy(() => import('./detail/TaskPage')) },
+  ],
+};
+
+export const workspaces: Section = {
+  label: ['Workspaces', '工作空间'],
+  icon: CodeOutlined,
+  pages: [
     {
       path: '/tasks/workspaces',
       label: ['Workspaces', '工作空间'],
-      allowed: (access) => access.canAnywhere('view'),
+      allowed: views,
       component: lazy(() => import('./workspaces/Workspaces')),
+    },
+  ],
+};
+
+export const services: Section = {
+  label: ['Services', '服务'],
+  icon: ApiOutlined,
+  pages: [
+    {
+      path: '/tasks/services',
+      label: ['Services', '服务'],
+      allowed: views,
+      component: lazy(() => import('./services/Services')),
+    },
+    { path: '/tasks/services/:name', allowed: views, component: lazy(() => import('./services/ServicePage')) },
+  ],
+};
+
+export const data: Section = {
+  label: ['Data', '数据'],
+  icon: DatabaseOutlined,
+  pages: [
+    {
+      path: '/tasks/datasets',
+      label: ['Datasets', '数据集'],
+      allowed: views,
+      component: lazy(() => import('./datasets/Datasets')),
     },
     {
       path: '/tasks/volumes',
       label: ['Volumes', '存储卷'],
-      allowed: (access) => access.canAnywhere('view'),
+      allowed: views,
       component: lazy(() => import('./storage/Volumes')),
-    },
-    {
-      path: '/tasks/datasets',
-      label: ['Datasets', '数据集'],
-      allowed: (access) => access.canAnywhere('view'),
-      component: lazy(() => import('./datasets/Datasets')),
     },
     {
       path: '/tasks/storage',
       label: ['Storage', '存储'],
-      allowed: (access) => access.canAnywhere('view'),
+      allowed: views,
       component: lazy(() => import('./storage/Storage')),
     },
     {
-      path: '/tasks/:id',
-      allowed: (access) => access.canAnywhere('view'),
-      component: lazy(() => import('./detail/TaskPage')),
+      path: '/tasks/secrets',
+      label: ['Secrets', '密钥'],
+      allowed: (access) => access.canAnywhere('secrets'),
+      component: lazy(() => import('./storage/SecretsPage')),
     },
   ],
 };

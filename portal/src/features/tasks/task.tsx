@@ -57,9 +57,17 @@ export function countOf(counts: Schema['TaskCounts'], filter: string): number {
   return Object.entries(counts.states).reduce((sum, [state, count]) => sum + (states.includes(state) ? count : 0), 0);
 }
 
-/** An array's elements have its name, and are told apart by their index. */
+/** The values that end the name of a sweep's element, as in `train[lr=0.1]`. */
+const SWEPT_VALUES = /\[\w+=.*\]$/;
+
+/** A plain array's elements have its name, and are told apart by their index. */
 export function nameOf({ name, element }: Task): string {
-  return element ? `${name}[${element.index}]` : name;
+  return element && !SWEPT_VALUES.test(name) ? `${name}[${element.index}]` : name;
+}
+
+/** The name of an element's array. A long one is shortened. */
+export function arrayNameOf({ name }: Pick<Task, 'name'>): string {
+  return name.replace(SWEPT_VALUES, '');
 }
 
 /** As in `Running 2 · Succeeded 8`. */

@@ -27,6 +27,9 @@ const t = texts({
     '项目在任意区域租用的虚拟机或服务器，删除前一直保留。',
   ],
   none: ['There are no machines', '暂无主机'],
+  needsRole: ['Renting a machine needs the role machine-user', '租用主机需要 machine-user 角色'],
+  askOwner: ["Ask your project's owner for it.", '请联系项目负责人授予该角色。'],
+  workspace: ['Use a workspace instead', '改用工作空间'],
   access: ['Access', '访问方式'],
   order: ['Work order and login', '工单与登录信息'],
   start: ['Start', '开机'],
@@ -171,6 +174,13 @@ export default function Machines(): ReactNode {
   return (
     <Page title={t.title} description={t.about} actions={rents && actions}>
       {rents && <Rented />}
+      {!rents && !can('inspect') && (
+        <Panel>
+          <Notice title={t.needsRole} action={canAnywhere('view') && <Link to="/tasks/workspaces">{t.workspace}</Link>}>
+            {t.askOwner}
+          </Notice>
+        </Panel>
+      )}
       {can('inspect') && <Hosted />}
       {rents && <Operations />}
     </Page>

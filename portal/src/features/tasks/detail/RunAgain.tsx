@@ -26,6 +26,7 @@ const t = texts({
   ],
   submitted: ['Task submitted', '任务已提交'],
   edit: ['Edit and rerun', '修改后运行'],
+  editAll: ['Edit and rerun the sweep', '修改后运行整批任务'],
   start: ['Start from', '起点'],
   latest: ['The latest checkpoint', '最新检查点'],
   fresh: ['The beginning', '从头开始'],
@@ -59,10 +60,25 @@ function StartField({ task }: { task: Task }): ReactNode {
   );
 }
 
+/** Opens the task in the form. An element runs again through its array. */
+export function EditAndRerun({ task }: { task: Task }): ReactNode {
+  const navigate = useNavigate();
+  const search = new URLSearchParams({ from: task.element?.array ?? task.id, project: task.project ?? '' });
+
+  // Unchanged, a failed task would usually fail again.
+  return (
+    <Button
+      type={task.state === 'failed' ? 'primary' : 'default'}
+      onClick={() => void navigate(`/tasks/new?${search}`)}
+    >
+      {task.element ? t.editAll : t.edit}
+    </Button>
+  );
+}
+
 export function RunAgain({ task }: { task: Task }): ReactNode {
   const navigate = useNavigate();
   const [key] = useState(idempotencyKey);
-  const edit = `/tasks/new?${new URLSearchParams({ from: task.id, project: task.project ?? '' })}`;
   const isRetry = !isDeferred(task) && task.runs > 0 && ['failed', 'cancelled'].includes(task.state);
   const submit = async ({ start, ...limits }: Values): Promise<void> => {
     const changes = {
@@ -74,6 +90,7 @@ export function RunAgain({ task }: { task: Task }): ReactNode {
   };
   return (
     <>
+      <EditAndRerun task={task} />
       {Boolean(task.array?.states.failed ?? task.array?.states.cancelled) && (
         <DialogButton
           label={t.elements}
@@ -82,11 +99,10 @@ export function RunAgain({ task }: { task: Task }): ReactNode {
           onSubmit={() => retry(task, idempotencyKey())}
         />
       )}
-      <Button onClick={() => void navigate(edit)}>{t.edit}</Button>
       <DialogButton
         label={isRetry ? t.retry : t.rerun}
         title={isRetry ? t.retry : t.rerun}
-        button={{ type: isRetry && task.reason?.code !== 'start_failed' ? 'primary' : 'default' }}
+        button={{ type: isRetry && task.state === 'cancelled' ? 'primary' : 'default' }}
         description={t.what}
         done={t.submitted}
         onSubmit={submit}

@@ -20,6 +20,7 @@ import { hasEnded, isDeferred, isUnreachable, PoolLink, taskPath, useNow, type T
 import { joinWords } from '../words';
 import { CheckpointNotes, Checkpoints } from './Checkpoints';
 import { Chips } from './Chips';
+import { FailureLog } from './FailureLog';
 import { Outputs } from './Outputs';
 import { Reports } from './Reports';
 import { Timeline, useEvents } from './Timeline';
@@ -55,6 +56,7 @@ const t = texts({
   wall: ['Program time', '程序运行时间'],
   cpu: ['Processor time', 'CPU 时间'],
   memory: ['Peak memory', '内存峰值'],
+  carbon: ['Energy and carbon', '能耗与碳排放'],
   energy: ['Energy, estimated', '能耗（估算）'],
   emissions: ['Emissions, estimated', '碳排放（估算）'],
   intensity: ['Carbon intensity', '碳强度'],
@@ -217,11 +219,20 @@ function Usage({ task: { usage, carbon } }: { task: Task }): ReactNode {
           [t.wall, duration(usage.wall_ms)],
           [t.cpu, duration(usage.cpu_ms)],
           [t.memory, bytes(usage.memory_peak_bytes)],
-          [t.energy, carbon && `${number(carbon.energy_mwh / 1000, 3)} Wh`],
-          [t.emissions, carbon && `${number(carbon.co2e_mg / 1000, 3)} g CO₂e`],
-          [carbon?.site_states_it ? t.intensity : t.assumed, carbon && `${number(carbon.site_g_per_kwh)} g/kWh`],
         ]}
       />
+      {carbon && (
+        <details className="task-carbon">
+          <summary className="muted">{t.carbon}</summary>
+          <Facts
+            items={[
+              [t.energy, `${number(carbon.energy_mwh / 1000, 3)} Wh`],
+              [t.emissions, `${number(carbon.co2e_mg / 1000, 3)} g CO₂e`],
+              [carbon.site_states_it ? t.intensity : t.assumed, `${number(carbon.site_g_per_kwh)} g/kWh`],
+            ]}
+          />
+        </details>
+      )}
     </Panel>
   );
 }
@@ -255,6 +266,7 @@ export function Summary({ task }: { task: Task }): ReactNode {
   const hasResults = can('outputs', task.project) && !isDeferred(task);
   return (
     <>
+      <FailureLog task={task} />
       <CheckpointNotes task={task} />
       <Program task={task} />
       <Figures task={task} />
@@ -263,7 +275,7 @@ export function Summary({ task }: { task: Task }): ReactNode {
           <Metrics task={task} />
           <Outputs task={task} />
           {hasResults && Boolean(task.ended_runs?.length) && <Reports task={task} />}
-          {task.runs > 0 && can('logs', task.project) && (
+          {task.runs > 0 && task.state !== 'failed' && can('logs', task.project) && (
             <Panel title={t.lastLines}>
               <LogTail task={task} />
             </Panel>

@@ -6,6 +6,7 @@ import { useAccess } from '@/api/session';
 import { texts } from '@/i18n';
 import { CopyButton } from '@/ui/Copy';
 import { DialogButton } from '@/ui/Dialog';
+import { NodeDetail } from '@/ui/NodeDetail';
 import { Page } from '@/ui/Page';
 import { Loaded, NotFound } from '@/ui/states';
 import { useQueryParams } from '@/ui/url';
@@ -13,24 +14,25 @@ import { UrlTabs } from '@/ui/UrlTabs';
 import { cancel, mayCancel, mayEnter, mayRerun } from '../commands';
 import { Logs } from '../logs/Logs';
 import { OpenApp } from '../OpenApp';
+import { isBuildName } from '../parts';
 import { Placement } from '../placement/Placement';
 import { ReasonAlert } from '../ReasonAlert';
 import { DeleteResults } from '../storage/DeleteResults';
 import { WaitingResults } from '../storage/FullStore';
-import { hasEnded, isDeferred, isUnreachable, nameOf, taskPath, TaskStatus, type Task } from '../task';
+import { arrayNameOf, hasEnded, isDeferred, isUnreachable, nameOf, taskPath, TaskStatus, type Task } from '../task';
 import { ArraySummary } from './ArraySummary';
 import './detail.css';
 import { RunFiles, RunTerminal } from './Inside';
 import { QuoteWarning } from './Quote';
 import { Residency } from './Residency';
-import { RunAgain } from './RunAgain';
+import { EditAndRerun, RunAgain } from './RunAgain';
 import { Summary } from './Summary';
 import { TaskDocument } from './TaskDocument';
 import { Transfer } from './Transfer';
 import { IdleChips, Usage } from './Usage';
 
 const t = texts({
-  tasks: ['Tasks', '任务'],
+  tasks: ['Runs', '任务'],
   summary: ['Summary', '概况'],
   logs: ['Logs', '日志'],
   usage: ['Usage', '用量'],
@@ -59,7 +61,11 @@ function Actions({ task }: { task: Task }): ReactNode {
     <>
       {mayEnter(access, task) && <OpenApp task={task.id} app="tensorboard" />}
       {mayEnter(access, task) && <OpenApp task={task.id} app="jupyterlab" />}
-      {mayRerun(access, task) && <RunAgain task={task} />}
+      {mayRerun(access, task) && !isBuildName(task.name) && <RunAgain task={task} />}
+      {task.element &&
+        task.state === 'failed' &&
+        task.origin === access.region &&
+        access.can('submit', task.project) && <EditAndRerun task={task} />}
       {hasResults && access.can('cancel', task.project) && <DeleteResults id={task.id} name={nameOf(task)} />}
       {mayCancel(access, task) && (
         <DialogButton
@@ -90,7 +96,9 @@ function Details({ task }: { task: Task }): ReactNode {
     <Page
       title={nameOf(task)}
       badge={<TaskStatus task={task} />}
-      back={task.element ? { to: taskPath(task.element.array), label: task.name } : { to: '/tasks', label: t.tasks }}
+      back={
+        task.element ? { to: taskPath(task.element.array), label: arrayNameOf(task) } : { to: '/tasks', label: t.tasks }
+      }
       description={
         <span className="row">
           <code>{task.id}</code> <CopyButton text={task.id} />
@@ -115,7 +123,7 @@ function Details({ task }: { task: Task }): ReactNode {
           showIcon
           type="warning"
           title={t.unreachable}
-          description={<span lang="en">{task.reason?.detail}</span>}
+          description={<NodeDetail>{task.reason?.detail}</NodeDetail>}
         />
       )}
       {task.state === 'finishing' && task.reason?.code === 'disk_full' && (

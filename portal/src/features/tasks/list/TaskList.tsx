@@ -1,10 +1,13 @@
 import { PlusOutlined } from '@ant-design/icons';
-import { keepPreviousData } from '@tanstack/react-query';
+import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { Button } from 'antd';
 import { useMemo, useState, type ReactNode } from 'react';
 import { Link, useNavigate } from 'react-router';
-import { api } from '@/api/client';
+import { api, body, http } from '@/api/client';
+import type { paths } from '@/api/schema';
 import { useAccess } from '@/api/session';
+import { Attention } from '@/features/overview/Attention';
+import { FUNDS } from '@/features/overview/concerns';
 import { useNames } from '@/features/resources/codes';
 import { labels, texts } from '@/i18n';
 import { common } from '@/i18n/common';
@@ -15,19 +18,20 @@ import { MISSING } from '@/ui/format';
 import { Page, Panel } from '@/ui/Page';
 import { Notice } from '@/ui/states';
 import { Time } from '@/ui/Time';
-import { usePaging, useQueryParams } from '@/ui/url';
+import { usePaging, useQueryParams, type Paging } from '@/ui/url';
 import { detailOf } from '../advice';
 import { mayCancel, mayRerun } from '../commands';
+import { isBuildName, PartsSwitch, useHidesParts, visiblePage } from '../parts';
 import { elementCounts, nameOf, taskPath, TaskStatus, type Task } from '../task';
 import { useProjects, useRegions } from '../choices';
 import { BulkButton, BulkDialog, type Verb } from './BulkAction';
 import './list.css';
 import { ReasonDrawer } from './ReasonDrawer';
-import { costColumns, resultColumns, Sums, whileRunning, type Run } from './runs';
+import { costColumns, resultColumns, Sums, sumsOf, whileRunning, type Run } from './runs';
 import { StateFilter } from './StateFilter';
 
 const t = texts({
-  title: ['Tasks', '任务'],
+  title: ['Runs', '任务'],
   create: ['New task', '新建任务'],
   search: ['Search by name or id', '按名称或 ID 搜索'],
   submitted: ['Submitted', '提交时间'],
@@ -36,6 +40,12 @@ const t = texts({
   noneHint: ['Tasks that are submitted to this region appear here.', '提交到本区域的任务将显示在这里。'],
   noMatch: ['No task matches these filters', '没有符合条件的任务'],
   clear: ['Clear filters', '清除筛选'],
+  onlyParts: ['Only builds and replicas are on this page', '本页只有环境构建和服务副本'],
+  hidden: [
+    (count: number) => `Hidden builds and replicas: ${count}`,
+    (count: number) => `已隐藏 ${count} 个环境构建和服务副本`,
+  ],
+  shown: ['Builds and replicas are included', '已包含环境构建和服务副本'],
   mine: ['Mine', '我提交的'],
   selected: [(count: number) => `${count} selected`, (count: number) => `已选 ${count} 个`],
   select: [(name: string) => `Select ${name}`, (name: string) => `选择 ${name}`],
@@ -113,6 +123,25 @@ function originColumns(): Column<Run>[] {
   ];
 }
 
+type TableQuery = NonNullable<paths['/v1/tasks:table']['get']['parameters']['query']>;
+
+function useTable(filter: TableQuery, paging: Paging, hidesParts: boolean) {
+  const isHidden = ({ name, service }: Run): boolean => hidesParts && (Boolean(service) || isBuildName(name));
+
+  return useQuery({
+    // The event stream refreshes a query by the path in its key.
+    queryKey: ['visible', '/v1/tasks:table', filter, paging.query, hidesParts],
+    queryFn: async ({ signal }) => {
+      const read = (page: Paging['query']) =>
+        body(http.GET('/v1/tasks:table', { params: { query: { ...filter, ...page } }, signal }));
+      const table = await visiblePage(read, paging.query, isHidden);
+      return table.hidden > 0 ? { ...table, sums: sumsOf(table.items), truncated: false } : table;
+    },
+    placeholderData: keepPreviousData,
+    refetchInterval: (query) => whileRunning.refetchInterval(query),
+  });
+}
+
 export default function TaskList(): ReactNode {
   const access = useAccess();
   const navigate = useNavigate();
@@ -130,8 +159,9 @@ export default function TaskList(): ReactNode {
   }, [since]);
   const filter = { q: q?.trim() || undefined, project, region, principal: user, submitted_after: after };
   const options = { placeholderData: keepPreviousData };
-  const query = { ...filter, state, order_by: order, ...paging.query };
-  const list = api.useQuery('get', '/v1/tasks:table', { params: { query } }, { ...options, ...whileRunning });
+  // A search may be for a build or a replica.
+  const hidesParts = useHidesParts() && !filter.q;
+  const list = useTable({ ...filter, state, order_by: order }, paging, hidesParts);
   const counts = api.useQuery('get', '/v1/tasks:counts', { params: { query: filter } }, options);
 
   // A selected task stays selected when newer ones push it off the page.
@@ -161,6 +191,7 @@ export default function TaskList(): ReactNode {
 
   return (
     <Page title={t.title} actions={create}>
+      {!access.isStaff && <Attention among={FUNDS} />}
       <Panel flush>
         <StateFilter counts={counts.data} />
         <div className="toolbar">
@@ -199,7 +230,7 @@ export default function TaskList(): ReactNode {
             ...costColumns(chipName),
             ...(compare ? resultColumns(list.data?.items ?? []) : originColumns()),
           ]}
-          empty={empty}
+          empty={list.data?.hidden ? <Notice title={t.onlyParts} /> : empty}
           rowSelection={
             access.canAnywhere('cancel') || access.canAnywhere('submit')
               ? {
@@ -214,6 +245,7 @@ export default function TaskList(): ReactNode {
           }
         />
         <Sums table={list.data} />
+        <PartsSwitch hidden={list.data?.hidden} hiddenText={t.hidden} shownText={t.shown} />
       </Panel>
       {selected.length > 0 && (
         <div className="row selection-bar">

@@ -70,43 +70,64 @@ export function costColumns(chipName: (code: string) => string): Column<Run>[] {
   ];
 }
 
-/** The commit, the parameters in which these runs differ, and their metrics. */
-export function resultColumns(runs: Run[]): Column<Run>[] {
-  const namesIn = (field: 'parameters' | 'metrics'): string[] => [
-    ...new Set(runs.flatMap((run) => Object.keys(run[field]))),
-  ];
-  const parameter = ({ parameters }: Run, name: string): string =>
-    (Object.hasOwn(parameters, name) && parameters[name]) || MISSING;
-  const differs = (name: string): boolean => new Set(runs.map((run) => parameter(run, name))).size > 1;
+export function namesIn(runs: Run[], field: 'parameters' | 'metrics'): string[] {
+  return [...new Set(runs.flatMap((run) => Object.keys(run[field])))];
+}
 
+export function parameterOf({ parameters }: Run, name: string): string {
+  return (Object.hasOwn(parameters, name) && parameters[name]) || MISSING;
+}
+
+export function parameterColumn(name: string): Column<Run> {
+  return {
+    title: name,
+    orderBy: `parameters.${name}`,
+    cell: (run) => (
+      <span className="truncate parameter" title={parameterOf(run, name)}>
+        {parameterOf(run, name)}
+      </span>
+    ),
+  };
+}
+
+/** The parameters in which these runs differ. */
+export function parameterColumns(runs: Run[]): Column<Run>[] {
+  const differs = (name: string): boolean => new Set(runs.map((run) => parameterOf(run, name))).size > 1;
+  return namesIn(runs, 'parameters').filter(differs).slice(0, COLUMNS_MAX).map(parameterColumn);
+}
+
+export function metricColumns(runs: Run[]): Column<Run>[] {
+  return namesIn(runs, 'metrics')
+    .slice(0, COLUMNS_MAX)
+    .map((name) => ({
+      title: name,
+      orderBy: `metrics.${name}`,
+      align: 'right',
+      cell: ({ metrics }) => (typeof metrics[name] === 'number' ? metricText(metrics[name]) : MISSING),
+    }));
+}
+
+/** The metrics of these runs, the parameters in which they differ, and their commits. */
+export function resultColumns(runs: Run[]): Column<Run>[] {
   const commit: Column<Run> = {
     title: t.commit,
     orderBy: 'commit',
     cell: ({ git_commit }) => (git_commit ? <code title={git_commit}>{commitText(git_commit)}</code> : MISSING),
   };
-  const parameters = namesIn('parameters')
-    .filter(differs)
-    .map((name): Column<Run> => ({
-      title: name,
-      orderBy: `parameters.${name}`,
-      cell: (run) => (
-        <span className="truncate parameter" title={parameter(run, name)}>
-          {parameter(run, name)}
-        </span>
-      ),
-    }));
-  const metrics = namesIn('metrics').map((name): Column<Run> => ({
-    title: name,
-    orderBy: `metrics.${name}`,
-    align: 'right',
-    cell: ({ metrics }) => (typeof metrics[name] === 'number' ? metricText(metrics[name]) : MISSING),
-  }));
+  const hasCommit = runs.some(({ git_commit }) => git_commit);
+  return [...metricColumns(runs), ...parameterColumns(runs), ...(hasCommit ? [commit] : [])];
+}
 
-  return [
-    ...metrics.slice(0, COLUMNS_MAX),
-    ...parameters.slice(0, COLUMNS_MAX),
-    ...(runs.some(({ git_commit }) => git_commit) ? [commit] : []),
-  ];
+/** Adds up rows as the node does. */
+export function sumsOf(runs: Run[]): Schema['TaskSums'] {
+  const costs = new Map<string, Schema['CostView']>();
+  for (const cost of runs.flatMap((run) => run.cost?.totals ?? [])) {
+    const earlier = costs.get(cost.currency)?.amount_micro ?? 0;
+    costs.set(cost.currency, { ...cost, amount_micro: earlier + cost.amount_micro });
+  }
+
+  const sum = (field: 'run_ms' | 'chip_ms'): number => runs.reduce((total, run) => total + run[field], 0);
+  return { tasks: runs.length, run_ms: sum('run_ms'), chip_ms: sum('chip_ms'), cost: [...costs.values()] };
 }
 
 export function Sums({ table }: { table?: Schema['TaskTable'] }): ReactNode {

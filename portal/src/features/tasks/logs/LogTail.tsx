@@ -25,7 +25,9 @@ function StreamTail({ source, size }: { source: LogSource; size: number }): Reac
       <Loaded query={query}>
         {(text) => (
           <div className="log" role="group" aria-label={label} tabIndex={0}>
-            <LogRows text={text} rows={text.rows(Math.max(0, text.rowCount - TAIL_ROWS), TAIL_ROWS)} />
+            <div>
+              <LogRows text={text} rows={text.rows(Math.max(0, text.rowCount - TAIL_ROWS), TAIL_ROWS)} />
+            </div>
           </div>
         )}
       </Loaded>

@@ -8,6 +8,7 @@ import { Chart } from '@/ui/Chart';
 import { dateTime, duration, number } from '@/ui/format';
 import { Panel } from '@/ui/Page';
 import { Loaded } from '@/ui/states';
+import type { Tone } from '@/ui/Status';
 import { target, type Service } from './service';
 
 const t = texts({
@@ -34,6 +35,8 @@ const CHARTS: ['traffic' | 'tokens' | 'latency' | 'load', Figure[]][] = [
   ['load', ['peak', 'replicas']],
 ];
 
+const TONES: Partial<Record<Figure, Tone>> = { failed: 'danger', refused: 'warning' };
+
 export function Traffic({ service }: { service: Service }): ReactNode {
   const traffic = useQuery({
     queryKey: ['service-traffic', service.project, service.name],
@@ -52,7 +55,11 @@ export function Traffic({ service }: { service: Service }): ReactNode {
                 kind={points.length > 5 ? 'line' : 'bar'}
                 height={200}
                 categories={points.map(({ time }) => dateTime(time))}
-                series={figures.map((key) => ({ name: t[key], values: points.map((point) => point[key] ?? null) }))}
+                series={figures.map((key) => ({
+                  name: t[key],
+                  tone: TONES[key],
+                  values: points.map((point) => point[key] ?? null),
+                }))}
                 format={title === 'latency' ? duration : (value) => number(value)}
               />
             </Panel>
