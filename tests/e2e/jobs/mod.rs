@@ -4,6 +4,7 @@ mod accelerators;
 pub(crate) mod arrays;
 mod checkpoints;
 mod chips;
+mod cleaning_up;
 mod command;
 mod comparing;
 mod containers;
@@ -51,7 +52,8 @@ async fn commands_documents_and_retries_run_on_an_undisturbed_node() {
             comparing::a_sweep_is_fetched_later_and_sorted_by_its_own_results,
             documents::short_forms_and_an_imported_script_run_and_errors_have_lines,
             command::a_command_runs_with_the_current_folder_and_its_results_come_back,
-            retries::retries_and_resumed_tasks_start_from_a_kept_checkpoint
+            retries::retries_and_resumed_tasks_start_from_a_kept_checkpoint,
+            cleaning_up::one_command_stops_all_of_the_callers_work_and_nobody_elses
         ]
     )
     .await;

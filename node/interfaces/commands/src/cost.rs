@@ -1,17 +1,19 @@
 //! `causeway cost`: what a month's money was spent on, or what one task, service, workspace or machine has cost.
 
-use crate::client::encode;
+mod now;
+
 use crate::exit::{CliError, Exit};
 use crate::money::{totals_text, totals_with_state};
 use crate::output::{Column, Format, Kind, column, wide};
-use crate::owner::Owner;
+use crate::owner::named::Named;
+use crate::owner::{Owner, warn_of_service};
 use crate::task::table::{chip_hours_text, time_text};
 use crate::{Context, ListArgs, Reply};
 use clap::Args;
 use consensus_billing::period::Period;
 use node_api::billing::CostView;
 use node_api::tasks::array::SHORT_ID_CHARS;
-use node_api::tasks::table::{SpendingView, TaskRow, TaskSums, add_cost};
+use node_api::tasks::table::SpendingView;
 use serde_json::json;
 
 const COLUMNS: &[Column] = &[
@@ -38,12 +40,16 @@ const ONE_TASK: &[Column] = &[
 /// Arguments of `causeway cost`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  causeway cost\n  causeway cost --month 2026-01 --user alice\n  causeway cost sweep"
+    after_help = "Examples:\n  causeway cost\n  causeway cost --now\n  causeway cost --month 2026-01 --user alice\n  \
+    causeway cost sweep"
 )]
 pub struct CostArgs {
     /// Only this task, array, service, workspace or machine, over its whole life: its name, or a task's id.
     #[arg(conflicts_with_all = ["month", "user"])]
     task: Option<String>,
+    /// List what is costing money now, with its rate and its cost so far.
+    #[arg(long, conflicts_with_all = ["task", "month", "limit", "page_token"])]
+    now: bool,
     /// The month, such as 2026-01. Default: the current one.
     #[arg(long, visible_alias = "period", value_name = "MONTH")]
     month: Option<Period>,
@@ -57,6 +63,7 @@ pub struct CostArgs {
 pub(crate) async fn run(arguments: CostArgs, context: &Context) -> Result<Exit, CliError> {
     match &arguments.task {
         Some(task) => show_task(context, task).await?,
+        None if arguments.now => now::show(context, arguments.user).await?,
         None => show_month(context, arguments).await?,
     }
     Ok(Exit::Ok)
@@ -67,18 +74,15 @@ fn is_table(context: &Context) -> bool {
 }
 
 async fn show_task(context: &Context, task: &str) -> Result<(), CliError> {
-    let path = format!("/v1/tasks/{}/row", encode(task));
-    let row = match context.client()?.get_as::<TaskRow>(&path, Vec::new()).await {
-        Ok(row) => row,
-        Err(error) => return show_owner(context, Owner::instead_of_task(context, task, error).await?).await,
-    };
-
     // Programs that read a workspace's latest run keep its fields.
-    if is_table(context)
-        && let Some(workspace) = Owner::of_run(context, task, &row.task.id).await
-    {
-        return show_owner(context, workspace).await;
+    let mut named = Named::find(context, task).await?;
+    if is_table(context) {
+        named = named.or_workspace(context, task).await?;
     }
+    let row = match named {
+        Named::Task(row) => row,
+        Named::Owner(owner) => return show_owner(context, owner).await,
+    };
 
     let Some(cost) = &row.cost else {
         let message = format!("you lack the permission `cost` in project {}", row.task.project);
@@ -92,6 +96,7 @@ async fn show_task(context: &Context, task: &str) -> Result<(), CliError> {
         item["chip_hours"] = json!(chip_hours_text(row.chip_ms));
     }
     context.output.one(&item, ONE_TASK, "id")?;
+    warn_of_service(context, task).await;
 
     if is_table(context)
         && let Ok(view) = context.client()?.get(&format!("/v1/tasks/{}/document", row.task.id), Vec::new()).await
@@ -102,32 +107,8 @@ async fn show_task(context: &Context, task: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Sums the costs of all its runs, month by month since it was made.
 async fn show_owner(context: &Context, owner: Owner) -> Result<(), CliError> {
-    let client = context.client()?;
-    let project = owner.view["project"].as_str().map(str::to_owned).or(context.project());
-
-    // A provider's month may end up to a day before or after that of UTC.
-    let day = jiff::SignedDuration::from_hours(24);
-    let month_of = |at: jiff::Timestamp| at.strftime("%Y-%m").to_string().parse::<Period>().map_err(anyhow::Error::new);
-    let created: jiff::Timestamp =
-        crate::output::text_at(&owner.view, "created_at").parse().map_err(anyhow::Error::new)?;
-    let last = month_of(created.max(jiff::Timestamp::now()) + day)?;
-
-    let mut sums = TaskSums::default();
-    let mut month = month_of(created - day)?;
-    while month <= last {
-        let query = vec![("month", Some(month.to_string())), ("project", project.clone())];
-        let spending = Reply::<SpendingView>::parse(client.list("/v1/costs", query, true).await?)?;
-
-        let own = spending.items.iter().filter(|item| item.kind == owner.kind.noun());
-        for item in own.filter(|item| item.name.as_ref() == Some(&owner.name)) {
-            sums.run_ms = sums.run_ms.saturating_add(item.run_ms);
-            sums.chip_ms = sums.chip_ms.saturating_add(item.chip_ms);
-            add_cost(&mut sums.cost, &item.cost);
-        }
-        month = month.next();
-    }
+    let sums = owner.total(&context.client()?, context.output.now).await?;
 
     let mut item = json!({
         "kind": owner.kind.noun(), "name": owner.name, "state": owner.view["state"],

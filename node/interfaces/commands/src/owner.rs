@@ -1,14 +1,21 @@
 //! What a name stands for if it is not a job's: a service, a workspace or a machine.
 //!
-//! `cost`, `logs` and `cancel` take any of these names. A task of the same name comes first, unless it is the
-//! workspace's own run.
+//! `ps`, `cost`, `logs` and `cancel` take any of these names. A task of the same name comes first, unless it is the
+//! workspace's own run. Everything here is built from lists that nodes of release 0.4.0 serve too.
+
+pub(crate) mod cancel_all;
+pub(crate) mod named;
+pub(crate) mod totals;
+pub(crate) mod work;
 
 use crate::client::encode;
 use crate::exit::{CliError, Exit};
+use crate::output::text_at;
 use crate::service::ServiceCommand;
 use crate::task::logs::LogOptions;
 use crate::workspace::WorkspaceCommand;
-use crate::{Context, confirm};
+use crate::{Client, Context, confirm};
+use cpi::ids::TaskId;
 use serde_json::Value;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +26,8 @@ pub(crate) enum OwnerKind {
 }
 
 impl OwnerKind {
+    const ALL: [Self; 3] = [Self::Service, Self::Workspace, Self::Machine];
+
     /// The word for it in messages, and its `kind` in the list of costs.
     pub fn noun(self) -> &'static str {
         match self {
@@ -33,21 +42,36 @@ impl OwnerKind {
 pub(crate) struct Owner {
     pub kind: OwnerKind,
     pub name: String,
+    pub project: String,
     /// As the node shows it.
     pub view: Value,
 }
 
+/// Warns that a service has the name by which a task was found, because the user may have meant the service.
+pub(crate) async fn warn_of_service(context: &Context, name: &str) {
+    if name.parse::<TaskId>().is_err()
+        && let Ok(client) = context.client()
+        && let Ok(Some(_)) = Owner::get(&client, OwnerKind::Service, name).await
+    {
+        context.output.warn_always(&format!(
+            "{name} means the task here, but is also a service: `causeway ps --service {name}` shows that, and \
+             `causeway service scale {name} 0` stops it"
+        ));
+    }
+}
+
 impl Owner {
-    async fn get(context: &Context, kind: OwnerKind, name: &str) -> Option<Self> {
-        let path = format!("/v1/{}s/{}", kind.noun(), encode(name));
-        let view = context.client().ok()?.get(&path, Vec::new()).await.ok()?;
-        let name = view["name"].as_str().unwrap_or(name).to_owned();
-        Some(Self { kind, name, view })
+    fn new(kind: OwnerKind, view: Value) -> Self {
+        Self { kind, name: text_at(&view, "name"), project: text_at(&view, "project"), view }
     }
 
-    /// The workspace `name`, if `task` is its current or last run.
-    pub async fn of_run(context: &Context, name: &str, task: &str) -> Option<Self> {
-        Self::get(context, OwnerKind::Workspace, name).await.filter(|workspace| workspace.view["task"] == task)
+    /// `None` if it does not exist, or the caller may not see it. An outage is an error, and not an absence.
+    async fn get(client: &Client, kind: OwnerKind, name: &str) -> Result<Option<Self>, CliError> {
+        match client.get(&format!("/v1/{}s/{}", kind.noun(), encode(name)), Vec::new()).await {
+            Ok(view) => Ok(Some(Self::new(kind, view))),
+            Err(error) if error.exit() == Exit::Unavailable => Err(error),
+            Err(_) => Ok(None),
+        }
     }
 
     /// Finds `name` after the search for a task has failed with `error`. Returns that error if nothing has the name.
@@ -56,9 +80,10 @@ impl Owner {
             return Err(error);
         }
 
+        let client = context.client()?;
         let mut found = Vec::new();
-        for kind in [OwnerKind::Service, OwnerKind::Workspace, OwnerKind::Machine] {
-            found.extend(Self::get(context, kind, name).await);
+        for kind in OwnerKind::ALL {
+            found.extend(Self::get(&client, kind, name).await?);
         }
 
         if let [first, second, ..] = &found[..] {

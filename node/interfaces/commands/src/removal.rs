@@ -154,38 +154,51 @@ impl Removal {
         self.value(flag) == Some(true)
     }
 
-    /// Lists the dependants and, unless this is a dry run, removes the object.
+    /// Lists the dependants and, unless this is a dry run, removes the object. Several are handled one after another.
     pub async fn run(self, context: &Context) -> Result<Exit, CliError> {
         let client = context.client()?;
+        let given = self.arguments.try_get_many::<String>(self.verb.argument).ok().flatten();
+
+        let mut names: Vec<String> = given.into_iter().flatten().cloned().collect();
+        if names.is_empty() {
+            names.push(text_at(&client.get("/version", Vec::new()).await?, "region"));
+        }
+
+        for name in &names {
+            if names.len() > 1 {
+                context.output.say(format!("{name}:"));
+            }
+            self.run_for(context, &client, name).await?;
+        }
+        Ok(Exit::Ok)
+    }
+
+    async fn run_for(&self, context: &Context, client: &Client, name: &str) -> Result<(), CliError> {
         let output = &context.output;
-        let name = match self.value::<String>(self.verb.argument) {
-            Some(name) => name,
-            None => text_at(&client.get("/version", Vec::new()).await?, "region"),
-        };
         let (kind, target) = match (self.verb.noun, self.value::<String>("server_class")) {
             ("data", _) => ("dataset", name.trim_start_matches("data:").to_owned()),
             (_, Some(class)) => ("class", format!("{name}/{class}")),
-            (noun, None) => (noun, name.clone()),
+            (noun, None) => (noun, name.to_owned()),
         };
 
         if self.has("dry-run") {
-            output.list(&self.dependants(&client, kind, &target).await?, COLUMNS, "name")?;
+            output.list(&self.dependants(client, kind, &target).await?, COLUMNS, "name")?;
             output.say("dry run: nothing was changed");
-            return Ok(Exit::Ok);
+            return Ok(());
         }
 
         // This also fails at an older node, which would ignore `cascade`.
         if self.has("cascade") {
-            let dependants = self.dependants(&client, kind, &target).await?;
+            let dependants = self.dependants(client, kind, &target).await?;
             if !items(&dependants).is_empty() {
                 output.list(&dependants, COLUMNS, "name")?;
             }
         }
         confirm(&format!("remove {kind} {target} permanently"), self.has("yes"))?;
 
-        self.remove(context, &client, &name).await?;
+        self.remove(context, client, name).await?;
         output.say(format!("removed {kind} {target}"));
-        Ok(Exit::Ok)
+        Ok(())
     }
 
     async fn dependants(&self, client: &Client, kind: &str, name: &str) -> Result<Value, CliError> {

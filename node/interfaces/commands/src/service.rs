@@ -1,5 +1,7 @@
 //! `service`: replicas of a task that serve a model, or any HTTP.
 
+mod results;
+
 use crate::client::{Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print, wide};
@@ -352,11 +354,17 @@ fn task_of(context: &Context, service: &ServiceView, number: Option<u32>, failed
 }
 
 async fn down(context: &Context, name: &str, wait: bool, yes: bool) -> Result<(), CliError> {
-    let (client, began) = (context.client()?, Instant::now());
-    get(&client, name).await?;
+    let client = context.client()?;
+    let before = get(&client, name).await?;
     confirm(&format!("take service {name} down and delete its keys"), yes)?;
+
+    // A failure of this search must not keep the service running.
+    let datasets = results::used_only_by(&client, &before).await.unwrap_or_default();
+    let deletes_datasets = results::should_delete(context, &datasets, yes);
+
+    let began = Instant::now();
     let service: Reply<ServiceView> = client.call_as(Method::DELETE, &path(name, ""), Extra::default()).await?;
-    if !wait {
+    if !wait && !deletes_datasets {
         return context.output.one(&service.json, STATUS, "name");
     }
     loop {
@@ -368,5 +376,9 @@ async fn down(context: &Context, name: &str, wait: bool, yes: bool) -> Result<()
         }
     }
     context.output.say(format!("removed service {name}"));
+
+    if deletes_datasets {
+        results::delete(context, &client, &datasets).await?;
+    }
     Ok(())
 }

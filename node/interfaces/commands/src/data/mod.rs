@@ -1,13 +1,14 @@
 //! `data`: a project's datasets.
 
 mod cache;
+mod delete;
 mod restrictions;
 
 use crate::client::{Client, Extra, encode};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, Output, bytes, column, wide};
 use crate::task::files::{Checkout, download_folder, progress, repairing, upload_folder};
-use crate::{Context, ListArgs, Reply, confirm, spending};
+use crate::{Context, ListArgs, Reply, spending};
 use clap::{Args, Subcommand};
 use cpi::task::job::DatasetRef;
 use node_api::datasets::{DatasetView, NewDataset};
@@ -110,8 +111,9 @@ pub enum DataCommand {
         #[arg(long, conflicts_with = "detach")]
         dry_run: bool,
     },
-    /// Deletes a dataset, one version, or one region's copy.
-    #[command(after_help = "Examples:\n  causeway data delete corpus@2\n  causeway data delete corpus@3 --from dalian")]
+    /// Deletes datasets, single versions, or one region's copies.
+    #[command(after_help = "Examples:\n  causeway data delete corpus@2 scratch\n  \
+        causeway data delete corpus@3 --from dalian")]
     Delete(DeleteArgs),
     /// Shows where a dataset, a volume or a task's results must stay.
     #[command(after_help = "Examples:\n  causeway data restrictions records\n  causeway data restrictions task:train")]
@@ -188,7 +190,8 @@ pub struct RegisterArgs {
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
     /// NAME@VERSION, or NAME for all versions.
-    dataset: String,
+    #[arg(required = true)]
+    dataset: Vec<String>,
     /// Delete only this region's copy, of the named version or the latest. It is not made again.
     #[arg(long, value_name = "REGION")]
     from: Option<String>,
@@ -273,29 +276,7 @@ pub async fn run(command: DataCommand, context: &Context) -> Result<Exit, CliErr
                 view.reference
             ));
         }
-        DataCommand::Delete(DeleteArgs { dataset, from, force, purge, yes }) => {
-            let version = dataset.parse::<DatasetRef>().map_err(CliError::usage)?.version;
-            let (what, target) = match (&from, version) {
-                (Some(region), _) => {
-                    (format!("the copy of {dataset} in {region}"), format!("/copies/{}", encode(region)))
-                }
-                (None, Some(_)) => (dataset.clone(), String::new()),
-                (None, None) => (format!("all versions of {dataset}"), String::new()),
-            };
-            confirm(&format!("delete {what}"), yes)?;
-
-            let flags = [("force", force), ("purge", purge)];
-            let query = flags.map(|(name, is_set)| (name, is_set.then(|| "true".to_owned()))).into();
-            let extra = Extra { query, ..Extra::default() };
-            let response = client.call(Method::DELETE, &format!("{}{target}", path(&dataset)), extra).await?;
-            output.say(format!("deleted {what}"));
-            if purge {
-                match serde_json::from_value(response) {
-                    Ok(view) => crate::results::report_purge(output, &view),
-                    Err(_) => output.warn_always("the node's release is too old to purge"),
-                }
-            }
-        }
+        DataCommand::Delete(arguments) => arguments.run(context, &client).await?,
         DataCommand::Cache(arguments) => arguments.run(&client, output).await?,
     }
     Ok(Exit::Ok)

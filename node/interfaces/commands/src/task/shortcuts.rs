@@ -1,8 +1,8 @@
 //! The `task` verbs that also work at the top level.
 
 use super::table::{self, CompareArgs, TableArgs};
-use super::{TaskCommand, arrays, logs};
-use crate::owner::Owner;
+use super::{TaskCommand, arrays, logs, named};
+use crate::owner::{Owner, cancel_all, warn_of_service};
 use crate::{CliError, Context, Exit, ListArgs};
 use clap::Subcommand;
 
@@ -12,10 +12,14 @@ use clap::Subcommand;
 pub enum Shortcut {
     /// Lists tasks with their time, cost and metrics: short for `task list`.
     #[command(
-        after_help = "Examples:\n  causeway ps --array sweep --sort loss\n  causeway ps --sort -cost --columns name,lr,loss,cost"
+        after_help = "Examples:\n  causeway ps sweep --sort loss\n  causeway ps --sort -cost --columns name,lr,loss,cost"
     )]
     #[non_exhaustive]
     Ps {
+        /// Only the runs of this task, array, service, workspace or machine, with their total time and cost.
+        #[doc(hidden)]
+        #[arg(value_name = "NAME", conflicts_with_all = ["name", "array", "service"])]
+        of: Option<String>,
         /// Only tasks in one of these comma-separated states, or `open` or `ended`.
         #[arg(long)]
         state: Option<String>,
@@ -55,10 +59,16 @@ pub enum Shortcut {
         wait: bool,
     },
     /// Stops a task, service, workspace or machine. It deletes no data.
+    #[command(after_help = "Examples:\n  causeway cancel train\n  causeway cancel --all --wait")]
     #[non_exhaustive]
     Cancel {
         /// The task's id, short id or name, or the name of a service, a workspace or a machine.
+        #[arg(required_unless_present = "all", default_value = "", hide_default_value = true)]
         id: String,
+        /// Stop all your own tasks, services, workspaces and machines, in the selected project or else in all.
+        #[doc(hidden)]
+        #[arg(long, conflicts_with = "id")]
+        all: bool,
         /// Wait for the task to end.
         #[arg(long)]
         wait: bool,
@@ -71,17 +81,25 @@ pub enum Shortcut {
 impl Shortcut {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, CliError> {
         match self {
-            Self::Ps { state, name, placed_in, user, array, compare, list } => {
+            Self::Ps { of, state, name, placed_in, user, array, compare, list } => {
                 let arguments = TableArgs { state, name, placed_in, user, array, compare, list };
-                table::run(context, arguments).await.map(|()| Exit::Ok)
+                match of {
+                    Some(of) => Box::pin(named::run(context, &of, arguments)).await?,
+                    None => table::run(context, arguments).await?,
+                }
+                Ok(Exit::Ok)
             }
             Self::Logs { id, options } => match Self::owner_named(&id, context).await? {
                 Some(owner) => owner.print_logs(context, options).await,
                 None => super::run(TaskCommand::Logs { id, options }, context).await,
             },
-            Self::Cancel { id, wait, yes } => match Self::owner_named(&id, context).await? {
+            Self::Cancel { all: true, wait, yes, .. } => Box::pin(cancel_all::run(context, wait, yes)).await,
+            Self::Cancel { id, wait, yes, .. } => match Self::owner_named(&id, context).await? {
                 Some(owner) => owner.stop(context, wait, yes).await,
-                None => super::run(TaskCommand::Cancel { id, wait, yes }, context).await,
+                None => {
+                    warn_of_service(context, &id).await;
+                    super::run(TaskCommand::Cancel { id, wait, yes }, context).await
+                }
             },
             other => super::run(other.into(), context).await,
         }
@@ -107,7 +125,7 @@ impl From<Shortcut> for TaskCommand {
             }
             Shortcut::Logs { id, options } => Self::Logs { id, options },
             Shortcut::Status { id, wait } => Self::Status { id, wait },
-            Shortcut::Cancel { id, wait, yes } => Self::Cancel { id, wait, yes },
+            Shortcut::Cancel { id, wait, yes, .. } => Self::Cancel { id, wait, yes },
         }
     }
 }

@@ -56,7 +56,7 @@ pub struct CompareArgs {
     /// Sort by name, state, chips, time, cost, commit, submitted, index, a metric or a parameter; -COLUMN puts the
     /// largest first. With it, -o json has these columns too.
     #[arg(long, value_name = "COLUMN", allow_hyphen_values = true)]
-    sort: Option<String>,
+    pub(super) sort: Option<String>,
 }
 
 pub(super) async fn run(context: &Context, arguments: TableArgs) -> Result<(), CliError> {
@@ -87,7 +87,7 @@ pub(super) async fn run(context: &Context, arguments: TableArgs) -> Result<(), C
     output.list(&page, &task_columns(&page), "id")
 }
 
-fn print(output: &Output, table: Reply<TaskTable>, has_sums: bool) -> Result<(), CliError> {
+pub(super) fn print(output: &Output, table: Reply<TaskTable>, has_sums: bool) -> Result<(), CliError> {
     let mut page = table.json.clone();
     let added = add_cells(output, &table.items, &mut page);
 
@@ -215,14 +215,21 @@ pub(super) fn number_text(number: f64) -> String {
 }
 
 fn sums_text(sums: &TaskSums) -> String {
+    let count = format!("{} task{}", sums.tasks, if sums.tasks == 1 { "" } else { "s" });
+    let figures = figures_text(sums);
+
+    if figures.is_empty() { format!("total: {count}") } else { format!("total: {count}, {figures}") }
+}
+
+/// The time, chip-hours and cost, as far as there are any.
+pub(super) fn figures_text(sums: &TaskSums) -> String {
     let chip_hours = Some(chip_hours_text(sums.chip_ms)).filter(|hours| !hours.is_empty());
     let parts = [
-        format!("{} task{}", sums.tasks, if sums.tasks == 1 { "" } else { "s" }),
         time_text(sums.run_ms),
         chip_hours.map(|hours| format!("{hours} chip-hours")).unwrap_or_default(),
         totals_text(&sums.cost),
     ];
-    format!("total: {}", parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", "))
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
