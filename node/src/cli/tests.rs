@@ -17,6 +17,21 @@ fn the_help_begins_with_run_and_names_exactly_the_commands() {
     }
 }
 
+/// The client's help is that of this program, with fewer groups.
+#[test]
+fn the_help_fits_60_lines_of_80_columns_and_has_one_line_for_each_global_option() {
+    let root = Cli::command();
+    let help = help::grouped(root.clone()).term_width(80).render_long_help().to_string();
+    assert!(help.lines().count() <= 60 && help.lines().all(|line| line.len() <= 80), "{help}");
+
+    let section = help.lines().skip_while(|line| *line != "Global options:").skip(1);
+    let options = section.take_while(|line| !line.is_empty());
+    let listed: Vec<&str> = options.filter_map(|line| line.split("--").nth(1)?.split(' ').next()).collect();
+
+    let defined = root.get_arguments().filter_map(clap::Arg::get_long).chain(["help", "version"]);
+    assert_eq!(listed, defined.collect::<Vec<_>>(), "{help}");
+}
+
 #[test]
 fn the_command_line_is_well_formed_and_completes_in_every_shell() {
     Cli::command().debug_assert();
