@@ -24,7 +24,7 @@ def run(folder: Path, options: list[str], edit: int) -> tuple[float, str | None]
     """Returns the seconds until the first line, and the build that the run waited for."""
     marker = f"first line of edit {edit}"
     (folder / "main.py").write_text(f"print({marker!r}, flush=True)\n")
-    command = ["causeway", "run", *options, "--", "python3", "main.py"]
+    command = ["causeway", "run", "-v", *options, "--", "python3", "main.py"]
 
     seconds = None
     build = None

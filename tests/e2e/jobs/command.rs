@@ -24,6 +24,9 @@ pub(super) async fn a_command_runs_with_the_current_folder_and_its_results_come_
     assert_eq!((code, stdout.as_str()), (7, "x=y shell --help\n"), "{stderr}");
     assert_eq!(std::fs::read_to_string(project.join("out/result")).unwrap(), "kept\n");
 
+    // A pipe gets no events either. The advice appears because the task has failed.
+    assert!(stderr.contains("resources: ") && !stderr.contains("origin:"), "{stderr}");
+
     let (code, stdout, stderr) = run(&project, "task run task.yaml --env B --wait --logs");
     assert_eq!((code, stdout.lines().next()), (0, Some("documentshell")), "{stderr}");
 
@@ -71,7 +74,8 @@ fn a_terminal_shows_the_program_and_not_the_protocol(ring: &Ring, project: &std:
         run.contains("epoch 1\r\n")
             && run.contains("epochs.sh~")
             && run.contains(" succeeded in r0")
-            && !run.contains("origin:"),
+            && !run.contains("origin:")
+            && !run.contains("resources: "),
         "{run}"
     );
     let status = shown("task status epochs.sh");

@@ -1,5 +1,6 @@
 //! Formats output as tables, JSON, YAML or bare names. Data goes to standard output and messages to standard error.
 
+mod concise;
 mod screen;
 
 pub(crate) use screen::chip_name;

@@ -27,7 +27,8 @@ pub(crate) async fn announce_estimate(
 
     let estimate = fetch(client, noun, request).await.ok()?;
     if !estimate.costs.is_empty() {
-        output.say(quote(&estimate, request));
+        let expected = if output.is_concise() { Vec::new() } else { estimate.expected.clone() };
+        output.say(quote(&EstimateView { expected, ..estimate.clone() }, request));
     }
     Some(estimate)
 }

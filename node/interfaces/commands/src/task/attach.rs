@@ -30,6 +30,9 @@ pub struct AttachArgs {
     /// Start with the last N lines of the log.
     #[arg(short = 'n', long, value_name = "N", default_value_t = 100)]
     tail: u32,
+    /// Also show every event, each downloaded file and advice.
+    #[arg(short, long)]
+    verbose: bool,
 }
 
 pub(crate) async fn run(arguments: AttachArgs, context: &Context) -> Result<Exit, CliError> {
@@ -49,7 +52,7 @@ pub(crate) async fn run(arguments: AttachArgs, context: &Context) -> Result<Exit
         _ => Logs::Last(arguments.tail),
     };
     let following = Following { logs, folder: Some(folder), submitted: None, no_summary: true };
-    follow_to_end(context, &client, following).await
+    context.output.concisely(arguments.verbose, Box::pin(follow_to_end(context, &client, following))).await
 }
 
 fn record_of(id: &str) -> Option<PathBuf> {

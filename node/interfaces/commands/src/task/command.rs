@@ -93,6 +93,9 @@ pub struct CommandArgs {
     /// Return once the task is accepted, instead of following it.
     #[arg(short, long)]
     detach: bool,
+    /// Also show the resources, every event, the installers' output and advice.
+    #[arg(short, long)]
+    verbose: bool,
     /// Repeating the command with the same key and the same files returns the same task.
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
@@ -108,7 +111,12 @@ pub struct CommandArgs {
 }
 
 /// Runs the command.
-pub async fn run(mut arguments: CommandArgs, context: &Context) -> Result<Exit, CliError> {
+pub async fn run(arguments: CommandArgs, context: &Context) -> Result<Exit, CliError> {
+    let is_verbose = arguments.verbose || arguments.dry_run || arguments.print;
+    context.output.concisely(is_verbose, Box::pin(submit_command(arguments, context))).await
+}
+
+async fn submit_command(mut arguments: CommandArgs, context: &Context) -> Result<Exit, CliError> {
     if let Some(file) = arguments.command.first().filter(|_| arguments.script().is_none())
         && [".yaml", ".yml", ".json"].iter().any(|suffix| file.ends_with(suffix))
     {
@@ -218,7 +226,8 @@ impl CommandArgs {
 
         let settings = inherited.summary(&document);
         if !settings.is_empty() {
-            context.output.say(format!("inherited from {}:\n  {}", inherited.name, settings.join("\n  ")));
+            let (first, next) = if context.output.is_concise() { (" ", "; ") } else { ("\n  ", "\n  ") };
+            context.output.say(format!("inherited from {}:{first}{}", inherited.name, settings.join(next)));
         }
         Ok(document)
     }

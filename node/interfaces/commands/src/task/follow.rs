@@ -2,7 +2,7 @@
 
 use super::failover::TaskClient;
 use super::logs::show_until_end;
-use super::overview::{Activity, is_brief, report_contact, time_limit, transfer_text};
+use super::overview::{Activity, has_status_line, report_contact, time_limit, transfer_text};
 use crate::client::{Client, StreamEvent};
 use crate::exit::{CliError, Exit};
 use crate::output::{Column, Format, Kind, column, print_stream};
@@ -191,21 +191,27 @@ pub(crate) fn event_line(event: &EventView) -> String {
     format!("{}\n", line.trim_end())
 }
 
-/// Shows a task's progress until it ends: at a terminal as a status line, and otherwise event by event.
-/// Events before `since` only update the status line.
+/// Shows a task's progress until it ends: at a terminal as a status line, and otherwise event by event, or in concise
+/// mode only its waits and troubles. Events before `since` only update the status line.
 async fn watch(task: &TaskClient<'_>, limit: Option<Duration>, since: jiff::Timestamp) -> Result<(), CliError> {
-    let (is_brief, activity) = (is_brief(task.output), Mutex::new(Activity::default()));
+    let has_status_line = has_status_line(task.output);
+    let is_concise = task.output.is_concise();
+    let activity = Mutex::new(Activity::default());
     let activity = || activity.lock().unwrap_or_else(PoisonError::into_inner);
     let events = follow_events(task, limit, |event| {
-        let message = if is_brief { activity().apply(event) } else { Some(event_line(event)) };
+        let message = match (is_concise, has_status_line) {
+            (true, _) => activity().apply_concisely(event, has_status_line),
+            (false, true) => activity().apply(event),
+            (false, false) => Some(event_line(event)),
+        };
         if let Some(message) = message.filter(|_| !event.at.parse().is_ok_and(|at: jiff::Timestamp| at < since)) {
             task.report(message.trim_end());
         }
         Ok(())
     });
     let redraws = async {
-        if !is_brief {
-            return report_transfers(task).await;
+        if !has_status_line {
+            return report_transfers(task, || activity().progress()).await;
         }
         let time_limit = time_limit(task).await;
         loop {
@@ -228,12 +234,12 @@ async fn watch(task: &TaskClient<'_>, limit: Option<Duration>, since: jiff::Time
     }
 }
 
-/// Reports travelling files at growing intervals, for a log. Never returns.
-async fn report_transfers(task: &TaskClient<'_>) -> Result<(), CliError> {
+/// Reports travelling files at growing intervals, for a log. If none travel, it reports `progress`. Never returns.
+async fn report_transfers(task: &TaskClient<'_>, progress: impl Fn() -> Option<String>) -> Result<(), CliError> {
     let mut interval = TRANSFER_REPORTS.0;
     loop {
         tokio::time::sleep(interval).await;
-        if let Some(text) = transfer_text(task).await {
+        if let Some(text) = transfer_text(task).await.or_else(&progress) {
             task.report(&text);
         }
         interval = (interval * 2).min(TRANSFER_REPORTS.1);

@@ -89,6 +89,21 @@ pub(super) async fn show_until_end(
     copied
 }
 
+/// The standard error of an ended task's last run.
+pub(super) async fn read_stderr(task: &TaskClient<'_>, limit: Option<Duration>) -> Result<String, CliError> {
+    let query = vec![("stream", Some("stderr".to_owned())), ("offset", Some("0".to_owned()))];
+    let what = Subscription { part: "logs", query, limit, after: None };
+
+    let mut log = Vec::new();
+    let append = |data: serde_json::Value| -> Result<(), CliError> {
+        log.extend(decode(&Reply::<LogEvent>::parse(data)?.base64)?);
+        Ok(())
+    };
+    follow_log(task, what, append).await?;
+
+    Ok(String::from_utf8_lossy(&log).into_owned())
+}
+
 async fn copy(
     task: &TaskClient<'_>,
     options: LogOptions,

@@ -35,8 +35,8 @@ const LEADING: &[Column] = &[
 /// Rows about the protocol and methods, which `-o wide` shows.
 const PROTOCOL: [&str; 4] = ["FENCE", "DURABILITY", "DECIDED IN", "CO2E BY"];
 
-/// Whether waiting shows a status line instead of every event.
-pub(super) fn is_brief(output: &Output) -> bool {
+/// Whether waiting shows a status line.
+pub(super) fn has_status_line(output: &Output) -> bool {
     output.draws() && output.format == Format::Table && std::env::var_os("TERM").is_none_or(|name| name != "dumb")
 }
 
@@ -301,6 +301,10 @@ pub(super) async fn report_end(client: &TaskClient<'_>, task: &Reply<TaskView>) 
     let cost = cost.replace(" so far", "");
     let charge = if is_free(&task.json) { "no charge".to_owned() } else { format!("{label} {cost}") };
     client.output.say(if cost.is_empty() { text } else { format!("{text}; {charge}") });
+    if client.output.is_concise() {
+        return;
+    }
+
     warn_of_provisional_cost(client.output, &task);
     if let Some(place) = task.place.as_ref().filter(|_| task.state == "succeeded") {
         let document = part(client, "/document").await;
@@ -320,6 +324,8 @@ pub(super) struct Activity {
     detail: String,
     /// The cause of the last message, which a long wait does not repeat.
     reported: String,
+    /// Whether an earlier attempt has ended.
+    is_repeated: bool,
     pub is_unreachable: bool,
 }
 
@@ -338,7 +344,7 @@ impl Activity {
                 self.reported.clear();
             }
             "checkpoint" => return Some(event.detail.clone()),
-            "attempt_ended" => *self = Self { state: event.state.clone(), ..Self::default() },
+            "attempt_ended" => *self = Self { state: event.state.clone(), is_repeated: true, ..Self::default() },
             // One region's refusal is routine.
             "declined" | "timed_out" => return None,
             _ => {}
@@ -353,6 +359,27 @@ impl Activity {
         self.detail.clone_from(&why);
         let is_new = std::mem::replace(&mut self.reported, reason.code.clone()) != reason.code;
         is_new.then(|| format!("{}: {why} {}", event.kind.replace('_', " "), reason.next_step))
+    }
+
+    /// Like [`Self::apply`], but leaves out the checkpoints of a task that runs as planned. Without a status line, it also
+    /// returns what a provider notes about a run, such as a stall.
+    pub fn apply_concisely(&mut self, event: &EventView, has_status_line: bool) -> Option<String> {
+        let message = self.apply(event);
+        let detail = &event.detail;
+
+        match event.kind.as_str() {
+            "checkpoint" if detail.starts_with("saved ") => None,
+            "checkpoint" if detail.starts_with("restored ") && !detail.contains("because") && !self.is_repeated => None,
+            // Every run with an image has a note about its digest.
+            "progress" if detail.starts_with("image ") => None,
+            "progress" if !has_status_line && event.region.is_some() && !self.may_transfer() => Some(detail.clone()),
+            _ => message,
+        }
+    }
+
+    /// What the task is staging or finishing, if its events say so.
+    pub fn progress(&self) -> Option<String> {
+        (self.may_transfer() && !self.detail.is_empty()).then(|| format!("{}: {}", self.state, self.detail))
     }
 
     pub fn may_transfer(&self) -> bool {
@@ -396,6 +423,28 @@ mod tests {
         assert!(lost.starts_with("warning: the attempt in dalian ended"), "{lost}");
         let full = event("waiting", "finishing", Some(ReasonCode::DiskFull));
         assert!(activity.apply(&full).is_some() && activity.apply(&full).is_none());
+    }
+
+    #[test]
+    fn concise_mode_reports_checkpoints_only_after_trouble() {
+        let is_shown = |activity: &mut Activity, kind: &str, state: &str, detail: &str| {
+            let event = EventView { detail: detail.to_owned(), ..event(kind, state, None) };
+            activity.apply_concisely(&event, false).is_some()
+        };
+        let activity = &mut Activity::default();
+
+        assert!(!is_shown(activity, "progress", "staging", "unpacking data:corpus"));
+        assert!(!is_shown(activity, "checkpoint", "staging", "restored checkpoint 1"));
+        assert!(!is_shown(activity, "checkpoint", "running", "saved checkpoint 2"));
+        assert!(!is_shown(activity, "progress", "running", "image busybox is pinned to sha256:f82e"));
+
+        assert!(is_shown(activity, "checkpoint", "staging", "restored checkpoint 1, because checkpoint 2 is lost"));
+        assert!(is_shown(activity, "checkpoint", "running", "failed to save checkpoint 3"));
+        assert!(is_shown(activity, "progress", "running", "the run has not logged for 1h"));
+
+        let lost = event("attempt_ended", "pending", Some(ReasonCode::RunLost));
+        assert!(activity.apply_concisely(&lost, false).is_some());
+        assert!(is_shown(activity, "checkpoint", "staging", "restored checkpoint 2"));
     }
 
     #[test]

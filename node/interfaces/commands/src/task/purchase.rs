@@ -8,14 +8,24 @@ use cpi::units::{ByteSize, DurationText};
 use node_api::spot::{StartView, StartsView};
 use node_api::tasks::purchase::PurchaseView;
 
-/// Shows the purchase of a new task. The task is accepted, so a failure, as at an older node, is not an error.
-pub(crate) async fn announce(client: &Client, output: &Output, id: &str) {
-    let (path, query) = (format!("/v1/tasks/{id}/purchase"), vec![("quote", Some("true".to_owned()))]);
-    if !output.quiet
-        && let Ok(purchase) = client.get_as::<PurchaseView>(&path, query).await
-    {
-        output.say(text(&purchase, output.draws()));
+/// Shows the purchase of a new task, and returns its time limit. The task is accepted, so a failure, as at an older
+/// node, is not an error.
+pub(crate) async fn announce(client: &Client, output: &Output, id: &str) -> Option<DurationText> {
+    if output.quiet {
+        return None;
     }
+
+    let path = format!("/v1/tasks/{id}/purchase");
+    let purchase = client.get_as::<PurchaseView>(&path, vec![("quote", Some("true".to_owned()))]).await.ok()?;
+
+    for line in text(&purchase, output.draws()).lines() {
+        if line.starts_with("warning: ") {
+            output.say(line);
+        } else {
+            output.advise(line);
+        }
+    }
+    Some(DurationText::from_secs(purchase.max_runtime_s))
 }
 
 /// Shows what `seconds` more of a running task cost, unless they are free.

@@ -18,16 +18,17 @@ const NAMES_SHOWN: usize = 10;
 
 /// Prints the reports on standard error. Prints nothing if the node has none for this caller.
 pub(super) async fn show(client: &TaskClient<'_>, task: &TaskView) {
+    let is_concise = client.output.is_concise();
     let read = async |node: &Client| match &task.array {
-        Some(_) => array_lines(node, task).await,
-        None => task_lines(node, task).await,
+        Some(_) => array_lines(node, task, is_concise).await,
+        None => task_lines(node, task, is_concise).await,
     };
     if task.array.is_some() || !task.ended_runs.is_empty() {
         client.call(read).await.unwrap_or_default().iter().for_each(|line| client.output.say(terminal::line(line)));
     }
 }
 
-async fn task_lines(node: &Client, task: &TaskView) -> Result<Vec<String>, CliError> {
+async fn task_lines(node: &Client, task: &TaskView, is_concise: bool) -> Result<Vec<String>, CliError> {
     let reports = list(node, &task.id, None).await?;
     let mut checkpoint = None;
     if reports.iter().any(|report| report.left_behind.is_some()) {
@@ -35,18 +36,21 @@ async fn task_lines(node: &Client, task: &TaskView) -> Result<Vec<String>, CliEr
         checkpoint = view["document"]["checkpoint"]["path"].as_str().filter(|path| *path != ".").map(str::to_owned);
     }
 
-    let of_runs: Vec<String> = reports.iter().flat_map(|report| lines(report, task, checkpoint.as_deref())).collect();
+    let of_run = |report: &RunReportView| lines(report, task, checkpoint.as_deref(), is_concise);
+    let of_runs: Vec<String> = reports.iter().flat_map(of_run).collect();
     Ok([of_runs, Vec::from_iter(metrics_warning(node, task).await)].concat())
 }
 
 /// The reports of one ended element, as the elements of an array run the same command.
-async fn array_lines(node: &Client, array: &TaskView) -> Result<Vec<String>, CliError> {
+async fn array_lines(node: &Client, array: &TaskView, is_concise: bool) -> Result<Vec<String>, CliError> {
     let query = [("array", array.id.as_str()), ("state", "ended"), ("limit", "1")];
     let query = query.map(|(name, value)| (name, Some(value.to_owned()))).to_vec();
     let page = node.get_as::<Page<TaskView>>("/v1/tasks", query).await?;
     let Some(task) = page.items.first() else { return Ok(Vec::new()) };
-    let mut lines = task_lines(node, task).await?;
-    if let Some(element) = task.element.as_ref().filter(|_| !lines.is_empty()) {
+    let mut lines = task_lines(node, task, is_concise).await?;
+
+    let needs_heading = lines.iter().any(|line| !is_concise || line.starts_with("warning: "));
+    if let Some(element) = task.element.as_ref().filter(|_| needs_heading) {
         let (index, id) = (element.index, &array.short_id);
         lines.insert(0, format!("element {index} (for the others: causeway task status {id}.INDEX):"));
     }
@@ -101,7 +105,7 @@ async fn list(node: &Client, id: &str, fetch: Option<&str>) -> Result<Vec<RunRep
 }
 
 /// `checkpoint` is the task's checkpoint folder.
-fn lines(report: &RunReportView, task: &TaskView, checkpoint: Option<&str>) -> Vec<String> {
+fn lines(report: &RunReportView, task: &TaskView, checkpoint: Option<&str>, is_concise: bool) -> Vec<String> {
     let (id, is_last) = (&task.short_id, report.run == task.runs);
     let note = |OutputNoteView { path, kind, detail, .. }: &OutputNoteView| match kind.as_str() {
         "entry_skipped" => format!("output {path:?} lacks an entry: {detail}"),
@@ -125,6 +129,11 @@ fn lines(report: &RunReportView, task: &TaskView, checkpoint: Option<&str>) -> V
     let count = left.files.saturating_sub(left.checkpoint_files.max(saved.len() as u64));
     let saved_bytes = saved.iter().map(|file| file.size_bytes).fold(0, u64::saturating_add).max(left.checkpoint_bytes);
 
+    if is_concise && is_all_kept(left) {
+        lines.extend(left_behind_summary(&others, count, id).map(|summary| format!("{prefix}{summary}")));
+        return lines;
+    }
+
     if let Some(folder) = checkpoint.filter(|_| count < left.files && is_last) {
         let kept = report.kept.first().filter(|archive| !archive.expired);
         let command = match (&task.checkpoint, kept) {
@@ -143,6 +152,21 @@ fn lines(report: &RunReportView, task: &TaskView, checkpoint: Option<&str>) -> V
     lines
 }
 
+fn is_all_kept(left: &LeftBehindView) -> bool {
+    left.kept_files >= left.files && left.problem.is_none()
+}
+
+/// One line about `count` files that a run left behind, if there are any.
+fn left_behind_summary(largest: &[&LeftFileView], count: u64, id: &str) -> Option<String> {
+    let files = match (largest.first(), count) {
+        (_, 0) => return None,
+        (Some(file), 1) => file.path.clone(),
+        (Some(file), _) => format!("{} and {} more", file.path, count - 1),
+        (None, _) => count.to_string(),
+    };
+    Some(format!("new files that are not outputs: {files}; `causeway status {id}` shows how to get them"))
+}
+
 /// Names the largest of `count` files.
 fn file_lines(largest: &[&LeftFileView], count: u64) -> Vec<String> {
     let mut lines = Vec::new();
@@ -158,7 +182,7 @@ fn file_lines(largest: &[&LeftFileView], count: u64) -> Vec<String> {
 fn keeping_lines(report: &RunReportView, left: &LeftBehindView, id: &str) -> Vec<String> {
     let mut lines = Vec::new();
     let (region, limit) = (&report.region, bytes(left.bytes_max));
-    if left.kept_files < left.files || left.problem.is_some() {
+    if !is_all_kept(left) {
         let why = left.problem.clone().unwrap_or_else(|| format!("the limit is {limit}"));
         lines.push(format!("warning: {} of {} were kept: {why}", left.kept_files, left.files));
     }

@@ -12,6 +12,7 @@ use crate::output::{Format, Output};
 use crate::{Context, Reply, spending};
 use clap::Args;
 use cpi::task::{TaskDocument, TaskSpec};
+use cpi::units::DurationText;
 use node_api::members::MemberView;
 use node_api::problem::Code;
 use node_api::tasks::table::{GIT_COMMIT_HEADER, NAME_SEPARATOR};
@@ -101,6 +102,7 @@ pub(super) async fn submit(
     // With the user's key, the task may be from an earlier submission.
     let submitted = arguments.idempotency_key.is_none().then(SystemTime::now);
     let git_commit = super::git::commit_of(&code_folder(&spec, file));
+    let environment_file = environment_file(&spec, file);
     let mut inputs = read_inputs(&mut spec, file, arguments.links, arguments.saved, output)?;
     inputs.restore_times(&mut spec, arguments.plan.as_deref());
     let client = context.client()?;
@@ -144,6 +146,14 @@ pub(super) async fn submit(
             output.say(format!("warning: {warning}"));
         }
     }
+
+    // The build reports a stale lock, but too late for a command that does not follow it.
+    if !arguments.logs
+        && task.json["environment_build"].is_string()
+        && let Some(warning) = environment_file.as_deref().and_then(super::uv_lock::warning)
+    {
+        output.say(warning);
+    }
     follow_submitted(context, client, task, arguments, submitted).await
 }
 
@@ -156,9 +166,9 @@ pub(super) async fn follow_submitted(
     submitted: Option<SystemTime>,
 ) -> Result<Exit, CliError> {
     let (id, output) = (task.id.clone(), &context.output);
-    super::purchase::announce(&client, output, &id).await;
+    let time_limit = super::purchase::announce(&client, output, &id).await;
     if arguments.has_default_time_limit {
-        output.say("the run is stopped at its time limit; raise it with --time, as in --time 12h");
+        output.detail("the run is stopped at its time limit; raise it with --time, as in --time 12h");
     }
     let client = TaskClient::new(client, output, &id);
     // The ticket is a secret, so it must not be printed with the task.
@@ -167,27 +177,53 @@ pub(super) async fn follow_submitted(
         super::attach::remember_folder(&id, folder);
     }
     if !arguments.wait {
-        super::environment::show_build(context, &task.json, false).await?;
+        super::environment::announce_build(context, &task.json).await;
+        // This command will not see a failure.
+        output.release_advice();
         super::overview::print(output, &task)?;
         output.next(format!("causeway attach {}", task.short_id));
         return Ok(Exit::Ok);
     }
-    output.say(format!("task {id} accepted by {}", task.origin));
-    if output.draws() {
-        let short = &task.short_id;
-        output.say(format!("after Ctrl-C it keeps running, and is charged; to stop it: causeway cancel {short}"));
-        output.say(format!("to come back to it: causeway attach {short}"));
-    }
-    if arguments.logs && task.array.is_some() {
-        output.say(format!("each element has its own log: causeway task logs {}.INDEX", task.short_id));
-        output.say(format!("to compare the elements: causeway ps --array {}", task.short_id));
-    }
 
-    super::environment::show_build(context, &task.json, arguments.logs).await?;
+    if output.is_concise() {
+        output.say(concise_acceptance(&task, time_limit.filter(|_| arguments.has_default_time_limit)));
+    } else {
+        explain_acceptance(output, &task, arguments.logs);
+        super::environment::announce_build(context, &task.json).await;
+    }
+    if arguments.logs {
+        super::environment::follow_build(context, &task.json).await?;
+    }
 
     let logs = if arguments.logs && task.array.is_none() { Logs::All } else { Logs::None };
     let following = Following { logs, folder: arguments.output, submitted, no_summary: arguments.no_summary };
     follow_to_end(context, &client, following).await
+}
+
+/// The one line before the log of an accepted task.
+fn concise_acceptance(task: &Reply<TaskView>, default_time_limit: Option<DurationText>) -> String {
+    let mut parts = vec![format!("task {} accepted by {}", task.id, task.origin)];
+
+    parts.extend(default_time_limit.map(|limit| format!("time limit {limit}")));
+    parts.extend(task.json["environment_build"].as_str().map(|id| format!("task {id} builds the environment first")));
+    if task.array.is_some() {
+        parts.push(format!("to compare its elements: causeway ps --array {}", task.short_id));
+    }
+    parts.join("; ")
+}
+
+fn explain_acceptance(output: &Output, task: &TaskView, shows_logs: bool) {
+    let short = &task.short_id;
+    output.say(format!("task {} accepted by {}", task.id, task.origin));
+
+    if output.draws() {
+        output.say(format!("after Ctrl-C it keeps running, and is charged; to stop it: causeway cancel {short}"));
+        output.say(format!("to come back to it: causeway attach {short}"));
+    }
+    if shows_logs && task.array.is_some() {
+        output.say(format!("each element has its own log: causeway task logs {short}.INDEX"));
+        output.say(format!("to compare the elements: causeway ps --array {short}"));
+    }
 }
 
 /// Waits for a task that the node is known to have, and downloads its outputs.
@@ -212,6 +248,9 @@ pub(super) async fn follow_to_end(
 
     client.note_response();
     let task = wait_showing(client, context.limit(), logs).await.inspect_err(explain_return)?;
+    if task.state != "succeeded" {
+        output.release_advice();
+    }
     super::overview::report_end(client, &task).await;
 
     if let Some(folder) = &folder
@@ -246,6 +285,12 @@ pub(super) async fn follow_to_end(
 fn code_folder(spec: &TaskDocument, file: &str) -> PathBuf {
     let base = Path::new(file).parent().unwrap_or(Path::new(""));
     Path::new(".").join(base).join(spec.job.workdir.as_deref().unwrap_or_default())
+}
+
+/// Where the file of a task's environment is on this machine. Reading the inputs replaces its name.
+fn environment_file(spec: &TaskDocument, file: &str) -> Option<PathBuf> {
+    let name = spec.job.environment.as_ref()?.file.as_deref()?;
+    Some(Path::new(file).parent().unwrap_or(Path::new("")).join(name))
 }
 
 /// Four letters and digits. They follow from the idempotency key, so that a repeated submission has the same name.

@@ -262,7 +262,8 @@ async fn save_all(
     let _ = std::fs::create_dir_all(folder);
     let names = Arc::new(Mutex::new(Names::of_folder(folder)));
 
-    let (mut saved, mut failure) = (0, None);
+    let mut saved = Vec::new();
+    let mut failure = None;
     for item in items {
         let job = Save {
             item: (*item).clone(),
@@ -281,8 +282,8 @@ async fn save_all(
         match received {
             Ok(None) => {}
             Ok(Some(line)) => {
-                saved += 1;
-                bar.suspend(|| output.say(line));
+                bar.suspend(|| output.detail(&line));
+                saved.push(line);
             }
             // The caller may try another custodian.
             Err(error @ (CliError::Connect { .. } | CliError::TimedOut { .. })) => return Err(error),
@@ -293,11 +294,25 @@ async fn save_all(
             }
         }
     }
-    bar.suspend(|| lock(&names).report(output));
-    if failure.is_some() && saved > 0 {
-        bar.suspend(|| output.say(format!("{saved} of {} outputs were saved", items.len())));
+
+    if output.is_concise() && !saved.is_empty() {
+        bar.suspend(|| output.say(download_summary(&saved)));
     }
-    failure.map_or(Ok(saved), Err)
+    bar.suspend(|| lock(&names).report(output));
+    if failure.is_some() && !saved.is_empty() {
+        bar.suspend(|| output.say(format!("{} of {} outputs were saved", saved.len(), items.len())));
+    }
+    failure.map_or(Ok(saved.len()), Err)
+}
+
+/// One line in place of a line for each saved output.
+fn download_summary(saved: &[String]) -> String {
+    const SHOWN: usize = 3;
+
+    match saved.split_at_checked(SHOWN) {
+        Some((shown, rest)) if !rest.is_empty() => format!("downloaded {} and {} more", shown.join(", "), rest.len()),
+        _ => format!("downloaded {}", saved.join(", ")),
+    }
 }
 
 /// Downloads a large output, with the chunks of the files that it replaces. `None` if it is to be streamed instead.
@@ -328,7 +343,7 @@ async fn download_whole(
 pub(super) fn report_reuse(output: &Output, reused_bytes: u64, size_bytes: u64) {
     if reused_bytes > 0 {
         let fetched = bytes(size_bytes.saturating_sub(reused_bytes));
-        output.say(format!("downloaded {fetched} of {}; the local files had the rest", bytes(size_bytes)));
+        output.detail(format!("downloaded {fetched} of {}; the local files had the rest", bytes(size_bytes)));
     }
 }
 

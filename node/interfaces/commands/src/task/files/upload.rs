@@ -76,7 +76,7 @@ impl Inputs {
         let sent: u64 = sent.into_iter().sum();
         bar.finish_and_clear();
         if sent < total {
-            output.say(format!("uploaded {} of {}; the node had the rest", bytes(sent), bytes(total)));
+            output.detail(format!("uploaded {} of {}; the node had the rest", bytes(sent), bytes(total)));
         }
         self.files.iter().try_for_each(check_unchanged)?;
         let changed: Vec<&Path> = self.parts.iter().flat_map(|part| part.content.changed_files()).collect();
