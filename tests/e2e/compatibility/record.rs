@@ -54,12 +54,23 @@ fn add_verbs(ring: &ReleasedRing, path: &[&str], verbs: &mut Map<String, Value>)
     });
     verbs.insert(path.join(" "), json!(flags.collect::<BTreeSet<_>>()));
 
-    let section = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    for name in section.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()) {
+    for name in listed_verbs(&help) {
         if !["", "help"].contains(&name) {
             add_verbs(ring, &[path, &[name]].concat(), verbs);
         }
     }
+}
+
+/// The verbs that a help lists: one to a line, or in the top-level help several after the title of their group.
+fn listed_verbs(help: &str) -> Vec<&str> {
+    let section = |heading: &'static str| {
+        let lines = help.lines().skip_while(move |line| !line.starts_with(heading)).skip(1);
+        lines.take_while(|line| !line.is_empty()).filter_map(|line| line.strip_prefix("  "))
+    };
+
+    let single = section("Commands:").chain(section("Run jobs:")).filter_map(|line| line.split(' ').next());
+    let groups = section("More commands").filter_map(|line| line.rsplit("  ").next());
+    single.chain(groups.flat_map(|names| names.split(", "))).collect()
 }
 
 /// Every operation, parameter and schema field of the OpenAPI document.

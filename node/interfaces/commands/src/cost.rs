@@ -131,6 +131,12 @@ fn amount_text(totals: &[CostView]) -> String {
     if totals.is_empty() { "nothing so far".to_owned() } else { totals_with_state(totals) }
 }
 
+/// A sweep is listed with the name of one of its elements, such as `train[lr=0.1]`.
+fn sweep_name(element: &str) -> &str {
+    let parts = element.strip_suffix(']').and_then(|rest| rest.split_once('['));
+    parts.filter(|(_, values)| values.contains('=')).map_or(element, |(name, _)| name)
+}
+
 async fn show_month(context: &Context, arguments: CostArgs) -> Result<(), CliError> {
     let mut query = arguments.list.query();
     query.push(("month", arguments.month.map(|month| month.to_string())));
@@ -144,6 +150,9 @@ async fn show_month(context: &Context, arguments: CostArgs) -> Result<(), CliErr
     }
 
     for (row, item) in page["items"].as_array_mut().into_iter().flatten().zip(&spending.items) {
+        if item.kind == "array" {
+            row["name"] = json!(item.name.as_deref().map(sweep_name));
+        }
         row["shown_id"] = json!(item.id.as_ref().and_then(|id| id.get(id.len().saturating_sub(SHORT_ID_CHARS)..)));
         row["time"] = json!(time_text(item.run_ms));
         row["chip_hours"] = json!(chip_hours_text(item.chip_ms));
@@ -160,4 +169,14 @@ async fn show_month(context: &Context, arguments: CostArgs) -> Result<(), CliErr
         context.output.say(format!("months end in each provider's time zone, as on its invoices; budgets use {zone}"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sweep_is_listed_without_the_values_of_an_element() {
+        assert_eq!(["train[lr=0.1,seed=2]", "train", "train[2]"].map(sweep_name), ["train", "train", "train[2]"]);
+    }
 }

@@ -2,7 +2,6 @@
 
 use clap::Command;
 use std::fmt::Write as _;
-use std::io::IsTerminal as _;
 
 /// A submitter's everyday commands. Their purposes are shortened to fit 80 columns.
 const EVERYDAY: [(&str, &str); 14] = [
@@ -54,11 +53,6 @@ const OPTIONS: [(&str, &str); 14] = [
     ("-h, --help", "Print help"),
     ("-V, --version", "Print version"),
 ];
-
-/// Groups the help at a terminal. A pipe gets one command a line under `Commands:`, which programs read.
-pub(crate) fn for_stdout(root: Command) -> Command {
-    if std::io::stdout().is_terminal() { grouped(root) } else { root }
-}
 
 /// Every command that has a place in the grouped help.
 pub fn names() -> impl Iterator<Item = &'static str> {

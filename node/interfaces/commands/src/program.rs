@@ -165,7 +165,7 @@ impl UserVerb {
 /// Parses the process's arguments. After printing help or a usage error, returns the exit code instead.
 pub fn parse<P: Parser>() -> Result<P, ExitCode> {
     crate::system::prepare_terminal();
-    let parsed = help::for_stdout(P::command()).try_get_matches().and_then(|matches| P::from_arg_matches(&matches));
+    let parsed = help::grouped(P::command()).try_get_matches().and_then(|matches| P::from_arg_matches(&matches));
     parsed.map_err(|error| {
         let _ = error.print();
         let is_plan = std::env::args_os().collect::<Vec<_>>().windows(2).any(|words| words == ["task", "plan"]);
