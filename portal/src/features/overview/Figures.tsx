@@ -14,7 +14,7 @@ import { loadOf } from './load';
 
 const t = texts({
   utilisation: ['Utilisation', '利用率'],
-  pooling: ['Pooling rate', '池化率'],
+  pooling: ['Capacity on offer', '可调度比例'],
   success: ['Success rate', '任务成功率'],
   queue: ['Waiting tasks', '排队任务'],
   chip_milli: [
