@@ -317,6 +317,13 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
     }
     let source = from_backup.as_ref().map_or(config_file.as_path(), |partial| partial.path());
     let config = node_config::internal::load(Some(source), &arguments.set)?.config;
+    if context.selected_data_dir().is_some_and(|selected| selected != config.data.dir) {
+        context.output.say(format!(
+            "warning: --data-dir is ignored, and the restore goes to {}; name another folder with --set data.dir=DIR",
+            config.data.dir.display()
+        ));
+    }
+
     let restored = backup.rewinding(arguments.rewind).restore(&config.released()).map_err(failed)?;
     if let Some(partial) = from_backup {
         let owner = config.data.dir.metadata().with_context(cannot_write)?;
@@ -326,6 +333,13 @@ pub fn restore(arguments: &RestoreArgs, context: &Context) -> Result<Exit, CliEr
         partial.persist(config_file).with_context(cannot_write)?;
         context.output.say(format!("wrote the backup's configuration to {}", config_file.display()));
     }
+    if !arguments.set.is_empty() {
+        context.output.say(format!(
+            "warning: the values of --set are not saved in {}; write them there before you start the node",
+            config_file.display()
+        ));
+    }
+
     row["data_dir"] = json!(config.data.dir);
     context.output.one(&row, COLUMNS, "region")?;
     let overrides: String = arguments.set.iter().map(|value| format!(" --set {value}")).collect();

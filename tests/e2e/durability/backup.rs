@@ -218,6 +218,13 @@ async fn a_lone_founder_is_restored_and_never_founds_a_second_registry() {
     let (exit, _, stderr) = run(&ring, 0, &["restore", text(&cut), "--config", text(&config)]);
     assert!(exit == 1 && stderr.contains("truncated") && !config.exists(), "{stderr}");
     assert!(succeed(&ring, 0, &["restore", text(&file), "--check"]).contains("checksum matches"));
+
+    let elsewhere = file.with_extension("elsewhere");
+    let moved = format!("data.dir={}", text(&elsewhere));
+    let other_config = file.with_extension("toml");
+    let said = succeed(&ring, 0, &["restore", text(&file), "--config", text(&other_config), "--set", &moved]);
+    assert!(said.contains("--set are not saved") && elsewhere.join("membership.json").exists(), "{said}");
+
     assert!(restore(&ring, 0, &file).contains("registry recover"));
     assert_eq!(std::fs::read(&config).unwrap(), original);
     succeed(&ring, 0, &["registry", "recover", "--yes", "--config", text(&config)]);

@@ -231,6 +231,12 @@ impl Context {
         Ok(self.selector.resolve(&self.wanted, installed::running_nodes())?.0)
     }
 
+    /// The value of `--data-dir`.
+    #[doc(hidden)]
+    pub fn selected_data_dir(&self) -> Option<&Path> {
+        self.wanted.data_dir.as_deref()
+    }
+
     /// Returns a context that selects the node on `data_dir` and ignores the region. An explicit address or context
     /// still takes precedence.
     #[must_use]

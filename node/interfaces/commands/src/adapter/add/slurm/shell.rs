@@ -100,8 +100,9 @@ impl Login {
 
         let as_user = user.map(|user| format!(" as {user}")).unwrap_or_default();
         let message = format!(
-            "ssh could not log in to {}{as_user}\nhint: run this command in a terminal, where ssh can ask about the \
-             host's key or for a second factor; set a key, port or jump host in ~/.ssh/config or --ssh-config FILE",
+            "ssh could not log in to {}{as_user}\nhint: check the names of the user and the host; run this command in \
+             a terminal, where ssh can ask about the host's key or for a second factor; set a key, port or jump host \
+             in ~/.ssh/config or --ssh-config FILE",
             self.destination
         );
         Err(CliError::Failed { message, exit: Exit::Unavailable })
