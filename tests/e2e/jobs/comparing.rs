@@ -32,7 +32,8 @@ pub(super) async fn a_sweep_is_fetched_later_and_sorted_by_its_own_results(ring:
     std::fs::create_dir(folder.path().join("state")).unwrap();
     std::fs::write(folder.path().join("state/steps"), "old\n").unwrap();
 
-    cli("run --name rates --sweep lr=0.1,0.01 --checkpoint state --fetch metrics.json -- sh fit.sh {lr}", 0);
+    let sweep = "run --name rates --sweep lr=0.1,0.01 --checkpoint state --fetch metrics.json -- sh fit.sh {lr}";
+    assert_eq!(cli(sweep, 0), "");
     assert!(folder.path().join("1-lr=0.01/metrics.json").exists());
     let table = cli("ps --array rates --sort lr --columns name,steps", 0);
     let cells: Vec<&str> = table.split_whitespace().collect();

@@ -62,6 +62,9 @@ pub(crate) async fn run(context: &Context, wait: bool, yes: bool) -> Result<Exit
         return Err(CliError::Failed { message, exit });
     }
 
+    for build in own.iter().filter(|work| work.kind() == "build") {
+        output.say(describe(build, &build.notes.join("; ")));
+    }
     if !active.is_empty() {
         output.say(format!("{} {}; nothing was deleted", if wait { "stopped" } else { "stopping" }, active.len()));
     }

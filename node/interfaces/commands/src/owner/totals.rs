@@ -158,8 +158,11 @@ mod tests {
     use crate::Target;
     use std::time::Duration;
 
+    /// A month with its items.
+    type Month<'a> = (&'a str, &'a [(&'a str, &'a str, i64)]);
+
     /// Charges whose months are all fetched already, so the client is not used.
-    fn charges(now: &str, months: &[(&str, &[(&str, &str, i64)])]) -> Charges {
+    fn charges(now: &str, months: &[Month<'_>]) -> Charges {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let target = Target { url: "http://127.0.0.1:0".to_owned(), key: None, ca_file: None, node: None };
         let mut charges =

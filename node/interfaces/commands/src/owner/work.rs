@@ -21,6 +21,8 @@ use std::collections::BTreeMap;
 
 /// The number of hexadecimal digits after `env-` in the name of a build.
 const BUILD_KEY_DIGITS: usize = 20;
+/// The note of a build that is folded under nothing.
+const UNWANTED_BUILD: &str = "nothing waits for it, so it ends within seconds";
 
 /// Prices in millionths per hour, by currency.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -87,6 +89,7 @@ impl Work {
         work.tasks.push(task.id.clone());
         work.rates.add_run(task);
         work.notes.extend(task.array.as_ref().map(|array| array.summary.clone()));
+        work.notes.extend(is_build(task).then(|| UNWANTED_BUILD.to_owned()));
         work
     }
 

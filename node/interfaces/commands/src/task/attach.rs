@@ -51,7 +51,7 @@ pub(crate) async fn run(arguments: AttachArgs, context: &Context) -> Result<Exit
         0 => Logs::All,
         _ => Logs::Last(arguments.tail),
     };
-    let following = Following { logs, folder: Some(folder), submitted: None, no_summary: true };
+    let following = Following { logs, folder: Some(folder), submitted: None, no_summary: true, is_sweep: false };
     context.output.concisely(arguments.verbose, Box::pin(follow_to_end(context, &client, following))).await
 }
 

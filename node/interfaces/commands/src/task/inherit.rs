@@ -4,6 +4,7 @@ use crate::Context;
 use crate::exit::CliError;
 use cpi::task::job::Environment;
 use cpi::task::{InputFile, TaskDocument};
+use cpi::units::DurationText;
 use node_api::tasks::DocumentView;
 use node_api::tasks::table::NAME_SEPARATOR;
 use serde_json::{Map, Value, json};
@@ -11,6 +12,8 @@ use std::path::Path;
 
 /// Leaves room for the random end of a default name.
 const NAME_CHARS_MAX: usize = 59;
+/// The settings that a document has as a number of seconds.
+const DURATIONS: [&str; 4] = ["every", "grace_period", "max_runtime", "stall_timeout"];
 
 /// Which of the flags are given that make other settings of the earlier task meaningless.
 #[derive(Debug, Clone, Copy, Default)]
@@ -119,7 +122,7 @@ fn describe(field: &str, old: &Value, new: &Value) -> Option<String> {
             let kept = entries.iter().filter(|(name, value)| new[*name] == **value);
             kept.map(|(name, value)| if field == "env" { name.clone() } else { setting_text(name, value) }).collect()
         }
-        _ => Vec::from_iter((old == new).then(|| words(old))),
+        _ => Vec::from_iter((old == new).then(|| value_text(field, old))),
     };
     (!parts.is_empty()).then(|| format!("{field}: {}", parts.join(", ")))
 }
@@ -139,7 +142,15 @@ fn first_text<'a>(fields: &'a Map<String, Value>, names: &[&str]) -> Option<&'a 
 
 fn setting_text(name: &str, value: &Value) -> String {
     // These may be long, or hold a credential.
-    if ["on_exit", "env", "setup"].contains(&name) { name.to_owned() } else { format!("{name} {}", words(value)) }
+    if ["on_exit", "env", "setup"].contains(&name) {
+        return name.to_owned();
+    }
+    format!("{name} {}", value_text(name, value))
+}
+
+fn value_text(name: &str, value: &Value) -> String {
+    let seconds = value.as_u64().filter(|_| DURATIONS.contains(&name));
+    seconds.map_or_else(|| words(value), |seconds| DurationText::from_secs(seconds).to_string())
 }
 
 fn words(value: &Value) -> String {
@@ -165,6 +176,7 @@ mod tests {
             "name": "train.py~k3f9",
             "command": ["python", "train.py"],
             "ranks": 8,
+            "checkpoint": { "path": "state", "every": "10m" },
             "env": { "TOKEN": "private", "CAUSEWAY_ARRAY_INDEX": "3" },
             "environment": { "file": ".causeway-requirements/requirements.txt" },
             "inputs": [
@@ -187,6 +199,7 @@ mod tests {
         assert_eq!(old.fields["environment"]["file"], "requirements.txt");
 
         let summary = old.summary(&old.fields);
+        assert!(summary.iter().any(|line| line.contains("every 10m")), "{summary:?}");
         for expected in [
             "command: python train.py",
             "env: TOKEN",

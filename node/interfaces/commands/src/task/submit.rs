@@ -81,6 +81,8 @@ pub(super) struct Following {
     pub submitted: Option<SystemTime>,
     /// As in [`SubmitOptions`].
     pub no_summary: bool,
+    /// It is a sweep that this command submitted. Programs read the summary of other arrays.
+    pub is_sweep: bool,
 }
 
 /// `task run`.
@@ -196,7 +198,8 @@ pub(super) async fn follow_submitted(
     }
 
     let logs = if arguments.logs && task.array.is_none() { Logs::All } else { Logs::None };
-    let following = Following { logs, folder: arguments.output, submitted, no_summary: arguments.no_summary };
+    let is_sweep = !spec.job.sweep.is_empty();
+    let following = Following { logs, folder: arguments.output, submitted, no_summary: arguments.no_summary, is_sweep };
     follow_to_end(context, &client, following).await
 }
 
@@ -232,7 +235,7 @@ pub(super) async fn follow_to_end(
     client: &TaskClient<'_>,
     following: Following,
 ) -> Result<Exit, CliError> {
-    let Following { logs, folder, submitted, no_summary } = following;
+    let Following { logs, folder, submitted, no_summary, is_sweep } = following;
     let id = client.id;
     let output = &context.output;
 
@@ -275,6 +278,7 @@ pub(super) async fn follow_to_end(
     match output.format {
         _ if folder.as_deref().is_some_and(is_stdout) => {}
         Format::Table if task.array.is_none() && no_summary => {}
+        Format::Table if is_sweep && output.is_concise() => {}
         Format::Table if task.array.is_none() => output.list(&task.json, COLUMNS, "id")?,
         _ => super::overview::print_plain(&output, &task)?,
     }

@@ -51,9 +51,8 @@ impl EarlierFiles {
             let place = place.display();
             if self.saved == SavedState::LeaveOut {
                 entries.retain(|entry| !is_saved(entry));
-                warnings.push(format!(
-                    "the local checkpoint is not sent: {files}; only --resume TASK or --input {place} starts from one"
-                ));
+                warnings
+                    .push(format!("the local checkpoint is not sent: {files}; to start from it, add --input {place}"));
             } else {
                 warnings.push(format!(
                     "the run starts with the local checkpoint: {files}; to start fresh, list {place} in .causewayignore"
