@@ -27,7 +27,12 @@ function kind(address) {
 
 /** Runs in the page. Waits until React has no work left, and returns whether the content is there. */
 async function isRendered() {
-  await new Promise((resolve) => requestAnimationFrame(() => requestIdleCallback(resolve)));
+  // An idle callback may never come. The next attempt then asks for a new frame.
+  const { didTimeout } = await new Promise<IdleDeadline>((resolve) =>
+    requestAnimationFrame(() => requestIdleCallback(resolve, { timeout: 2000 })),
+  );
+  if (didTimeout) return false;
+
   return Boolean(document.querySelector('h1, .notice')?.checkVisibility()) && !document.querySelector('.loading');
 }
 
@@ -62,6 +67,9 @@ async function crawl(page, role, inspect) {
   await openAs(page, role, '/');
 
   const queue = new Map([['/', '/']]);
+  // A button leads to the form, and the crawl follows only links.
+  if (['admin', 'submitter'].includes(role)) queue.set('/tasks/new', '/tasks/new');
+
   for (const [name, address] of queue) {
     await visit(page, address);
     await settled();
