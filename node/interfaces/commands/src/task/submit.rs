@@ -64,6 +64,9 @@ pub(super) struct SubmitOptions {
     /// Leaves out the final table, so that standard output has only what the task wrote.
     #[arg(skip)]
     pub no_summary: bool,
+    /// The document has a `sweep`.
+    #[arg(skip)]
+    pub is_sweep: bool,
     /// Set by `causeway run` without `--time`.
     #[arg(skip)]
     pub has_default_time_limit: bool,
@@ -156,6 +159,8 @@ pub(super) async fn submit(
     {
         output.say(warning);
     }
+
+    let arguments = SubmitOptions { is_sweep: !spec.job.sweep.is_empty(), ..arguments };
     follow_submitted(context, client, task, arguments, submitted).await
 }
 
@@ -198,7 +203,7 @@ pub(super) async fn follow_submitted(
     }
 
     let logs = if arguments.logs && task.array.is_none() { Logs::All } else { Logs::None };
-    let is_sweep = !spec.job.sweep.is_empty();
+    let is_sweep = arguments.is_sweep;
     let following = Following { logs, folder: arguments.output, submitted, no_summary: arguments.no_summary, is_sweep };
     follow_to_end(context, &client, following).await
 }
