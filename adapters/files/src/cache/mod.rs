@@ -9,7 +9,11 @@
 //! index/<key>.parts/       listings or archives of its small files, for backends that need a copy
 //! index/<name>.trash/      being deleted
 //! ```
+//!
+//! Folders of one *lineage*, such as the environments of a project, share their identical files as hard links. The
+//! newest counts those files, because it is usually evicted last.
 
+mod linking;
 mod listing;
 #[cfg(test)]
 mod tests;
@@ -92,6 +96,16 @@ pub struct CachedFolder {
     #[serde(skip)]
     pub runs: usize,
     name: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lineage: Option<Lineage>,
+}
+
+/// A folder's place among those that share files.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Lineage {
+    id: ContentDigest,
+    /// The part of the folder's size that others of the lineage may have links to.
+    linked_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -106,6 +120,12 @@ struct State {
 }
 
 impl State {
+    /// The most recently used folder of a lineage.
+    fn latest_of(&self, lineage: ContentDigest) -> Option<(ContentDigest, CachedFolder)> {
+        let members = self.folders.iter().filter(|(_, folder)| folder.lineage.is_some_and(|it| it.id == lineage));
+        members.max_by_key(|(_, folder)| folder.used).map(|(key, folder)| (*key, folder.clone()))
+    }
+
     fn is_held(&self, key: &ContentDigest) -> bool {
         self.holds.iter().any(|(held, _)| held == key)
     }
@@ -243,7 +263,7 @@ impl FolderCache {
         self.touch(&key);
         match self.find(&key) {
             // Somebody has cleaned up the disk.
-            Some(path) if !path.is_dir() => self.unlist(&key).map(|()| None),
+            Some(path) if !path.is_dir() => self.unlist(&key).map(|_| None),
             found => Ok(found),
         }
     }
@@ -296,13 +316,56 @@ impl FolderCache {
 
     /// Makes a draft read-only and durable, and returns its final path.
     pub fn publish(&self, key: &ContentDigest, label: &str) -> io::Result<PathBuf> {
+        self.publish_in_lineage(key, label, None)
+    }
+
+    /// Like [`Self::publish`], and links the files that the latest folder of `lineage` has too. A link shows that the
+    /// other folder has that file, so one lineage must have one owner.
+    #[doc(hidden)]
+    pub fn publish_in_lineage(
+        &self,
+        key: &ContentDigest,
+        label: &str,
+        lineage: Option<ContentDigest>,
+    ) -> io::Result<PathBuf> {
         let draft = self.path(key, "draft");
+        let name = random_name()?;
+        let path = self.root.join(&name);
+
+        let earlier = lineage.and_then(|id| lock(&self.state).latest_of(id));
+        let scratch = self.path(key, "link");
+        unless_missing(fs::remove_file(&scratch))?;
+        let linked_bytes = earlier
+            .as_ref()
+            .map_or(0, |(_, earlier)| linking::link_identical(&draft, &self.root.join(&earlier.name), &scratch));
         let size_bytes = tree::seal(&draft)?;
-        let (label, name) = (label.to_owned(), random_name()?);
-        let (path, _changing) = (self.root.join(&name), lock(&self.changing));
+
+        let _changing = lock(&self.changing);
         fs::rename(draft, &path)?;
-        self.write(key, CachedFolder { label, size_bytes, used: SystemTime::now(), runs: 0, name })?;
+        if let Some((earlier, _)) = earlier {
+            self.resize(&earlier, |folder| folder.size_bytes = folder.size_bytes.saturating_sub(linked_bytes));
+        }
+
+        let lineage = lineage.map(|id| Lineage { id, linked_bytes });
+        let used = SystemTime::now();
+        self.write(key, CachedFolder { label: label.to_owned(), size_bytes, used, runs: 0, name, lineage })?;
         Ok(path)
+    }
+
+    /// Changes what a folder counts, if it still exists. The caller holds `changing`.
+    fn resize(&self, key: &ContentDigest, change: impl FnOnce(&mut CachedFolder)) {
+        let mut state = lock(&self.state);
+        let Some(folder) = state.folders.get_mut(key) else { return };
+        change(folder);
+        let folder = folder.clone();
+        drop(state);
+
+        // Eviction must work on a full disk. If this fails, the earlier size returns at the next start.
+        let path = self.path(key, "json");
+        let _ = serde_json::to_vec(&folder)
+            .map_err(io::Error::from)
+            .and_then(|json| write_durably(&path, &json))
+            .and_then(|()| File::open(&path)?.set_modified(folder.used));
     }
 
     fn write(&self, key: &ContentDigest, folder: CachedFolder) -> io::Result<()> {
@@ -387,8 +450,7 @@ impl FolderCache {
         folders.sort_by_key(|(_, folder)| folder.used);
         for (key, folder) in folders {
             if bytes > 0 && folder.runs == 0 {
-                bytes = bytes.saturating_sub(folder.size_bytes);
-                self.unlist(&key)?;
+                bytes = bytes.saturating_sub(self.unlist(&key)?);
             }
         }
         drop(changing);
@@ -442,9 +504,9 @@ impl FolderCache {
         for (key, folder) in folders.iter().filter(|(_, folder)| folder.runs == 0) {
             let idle_max = if lacking > 0 { RECENT } else { IDLE_MAX };
             if excess > 0 || unwanted.contains(key) || folder.used.elapsed().is_ok_and(|idle| idle > idle_max) {
-                lacking = lacking.saturating_sub(folder.size_bytes);
-                self.unlist(key)?;
-                excess = excess.saturating_sub(folder.size_bytes);
+                let freed_bytes = self.unlist(key)?;
+                lacking = lacking.saturating_sub(freed_bytes);
+                excess = excess.saturating_sub(freed_bytes);
             }
         }
         unwanted.iter().try_for_each(|key| self.discard(&self.path(key, "draft")))?;
@@ -452,12 +514,22 @@ impl FolderCache {
         self.empty_trash()
     }
 
-    /// Removes a folder from the index. The caller holds `changing`.
-    fn unlist(&self, key: &ContentDigest) -> io::Result<()> {
-        let Some(folder) = lock(&self.state).folders.remove(key) else { return Ok(()) };
+    /// Removes a folder from the index, and returns the space that its deletion frees. The caller holds `changing`.
+    fn unlist(&self, key: &ContentDigest) -> io::Result<u64> {
+        let Some(folder) = lock(&self.state).folders.remove(key) else { return Ok(0) };
         self.discard(&self.path(key, "parts"))?;
-        self.discard(&self.root.join(folder.name))?;
-        unless_missing(fs::remove_file(self.path(key, "json")))
+        self.discard(&self.root.join(&folder.name))?;
+        unless_missing(fs::remove_file(self.path(key, "json")))?;
+
+        // Linked files stay while the lineage has another folder, which counts them from now on.
+        let Some(Lineage { id, linked_bytes }) = folder.lineage else { return Ok(folder.size_bytes) };
+        let Some((heir, _)) = lock(&self.state).latest_of(id) else { return Ok(folder.size_bytes) };
+        let kept_bytes = linked_bytes.min(folder.size_bytes);
+        self.resize(&heir, |heir| {
+            heir.size_bytes += kept_bytes;
+            heir.lineage = heir.lineage.map(|it| Lineage { linked_bytes: it.linked_bytes + kept_bytes, ..it });
+        });
+        Ok(folder.size_bytes - kept_bytes)
     }
 
     fn discard(&self, path: &Path) -> io::Result<()> {

@@ -2,6 +2,7 @@
 
 use super::*;
 use cpi::ids::{Epoch, Fence, MemberId, TaskId};
+use std::os::unix::fs::MetadataExt as _;
 
 fn run(n: u8) -> RunKey {
     RunKey { task: TaskId([n; 16]), fence: Fence { epoch: Epoch { counter: 1, member: MemberId(1) }, attempt: 1 } }
@@ -131,4 +132,63 @@ fn only_what_no_run_holds_gives_way_to_other_writers() {
     cache.ledger.make_headroom(u64::MAX / 2);
     assert_eq!(cached(&cache), [2]);
     assert_eq!(drafts.map(|draft| draft.exists()), [false, true]);
+}
+
+/// Caches a folder of a lineage for run `n`. Its file `lib/same` is the same in all, and `lib/own` differs.
+fn fill_in_lineage(cache: &FolderCache, n: u8, lineage: u8) -> PathBuf {
+    cache.hold(key(n), run(n)).unwrap();
+    let (draft, _reservation) = cache.begin(&key(n), 4 << 20).unwrap();
+    write_library(&draft, n);
+    cache.publish_in_lineage(&key(n), "test", Some(key(lineage))).unwrap()
+}
+
+fn write_library(folder: &Path, n: u8) {
+    fs::create_dir(folder.join("lib")).unwrap();
+    for (name, bytes) in [("lib/same", vec![7; 3 << 20]), ("lib/own", vec![n; 1 << 20])] {
+        fs::write(folder.join(name), bytes).unwrap();
+        File::open(folder.join(name)).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    }
+}
+
+fn names_of(file: &Path) -> u64 {
+    file.metadata().unwrap().nlink()
+}
+
+fn sizes_mib(cache: &FolderCache) -> Vec<u64> {
+    cache.list().into_iter().map(|(_, folder)| folder.size_bytes >> 20).collect()
+}
+
+#[test]
+fn folders_of_one_lineage_store_and_count_an_identical_file_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let cache = FolderCache::open(dir.path(), 0).unwrap();
+    let first = fill_in_lineage(&cache, 1, 8);
+    let second = fill_in_lineage(&cache, 2, 8);
+    let foreign = fill_in_lineage(&cache, 3, 9);
+
+    assert_eq!([&first, &second, &foreign].map(|folder| names_of(&folder.join("lib/same"))), [2, 2, 1]);
+    assert_eq!(fs::read(second.join("lib/own")).unwrap(), vec![2; 1 << 20]);
+    assert_eq!(sizes_mib(&cache), [1, 4, 4]);
+
+    let cache = FolderCache::open(dir.path(), 0).unwrap();
+    assert_eq!(sizes_mib(&cache), [1, 4, 4]);
+    cache.release(run(2));
+    cache.remove(&key(2)).unwrap();
+    assert_eq!(sizes_mib(&cache), [4, 4]);
+    assert_eq!(fs::read(first.join("lib/same")).unwrap(), vec![7; 3 << 20]);
+}
+
+#[test]
+fn no_file_is_linked_through_a_symbolic_link() {
+    let dir = tempfile::tempdir().unwrap();
+    write_library(dir.path(), 2);
+    let cache = FolderCache::open(&dir.path().join("cache"), 0).unwrap();
+
+    cache.hold(key(1), run(1)).unwrap();
+    let (draft, _reservation) = cache.begin(&key(1), 0).unwrap();
+    std::os::unix::fs::symlink(dir.path().join("lib"), draft.join("lib")).unwrap();
+    cache.publish_in_lineage(&key(1), "test", Some(key(8))).unwrap();
+
+    let second = fill_in_lineage(&cache, 2, 8);
+    assert_eq!(names_of(&second.join("lib/same")), 1);
 }

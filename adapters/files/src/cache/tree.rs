@@ -58,7 +58,7 @@ fn sum(folder: &Path, mut bytes_of: impl FnMut(&Metadata) -> u64) -> io::Result<
 }
 
 /// Some file systems count blocks only once they are written.
-fn on_disk(meta: &Metadata) -> u64 {
+pub(super) fn on_disk(meta: &Metadata) -> u64 {
     (meta.blocks() * 512).max(meta.len())
 }
 

@@ -173,6 +173,9 @@ pub struct ResolvedEnvironment {
     /// The task that builds it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build: Option<TaskId>,
+    /// The same for a project's builds that differ only in their packages. Caches store their common files once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<String>,
     /// The servers that it runs on.
     pub architecture: Architecture,
     /// The only region in which it works, because it uses the Python of that region's machines.

@@ -7,9 +7,9 @@ use crate::{Datasets, failed, random_id};
 use adapter_contract::job::RunMount;
 use async_trait::async_trait;
 use consensus_core::negotiation::RunOutcome;
-use cpi::ids::{MemberId, TaskId};
+use cpi::ids::{ContentDigest, MemberId, TaskId};
 use cpi::reason::{Reason, ReasonCode};
-use cpi::task::job::{DatasetInput, DatasetRef, JobFeatures, TaskDocument};
+use cpi::task::job::{DatasetInput, DatasetRef, Environment, EnvironmentStage, JobFeatures, TaskDocument};
 use cpi::units::{ByteSize, DurationText};
 use node_artifacts::ArtifactStore;
 use node_mesh::CallError;
@@ -139,7 +139,7 @@ impl Datasets {
         let key = cache_key(home, &content.digest);
         self.end_purge(&key).await?;
 
-        let entry = CacheEntry::new(key, label, content.size_bytes);
+        let entry = CacheEntry::new(key, label, content.size_bytes).in_lineage(lineage_of(run, input));
         let fill = |draft: PathBuf| self.fill(run, home, input, content, draft);
         self.parts.cache.deliver(run, &input.path, &entry, fill).await
     }
@@ -222,6 +222,16 @@ impl Datasets {
             outage.wait(run, reason).await?;
         }
     }
+}
+
+/// The lineage of an input that is an environment. An origin cannot name one of another origin.
+fn lineage_of(run: &StagingRun, input: &DatasetInput) -> Option<ContentDigest> {
+    let resolved = run.spec.job.environment.as_ref()?.resolved.as_ref()?;
+
+    // A build's only dataset is the environment before it.
+    let is_environment = resolved.stage == EnvironmentStage::Building || input.path == Environment::FOLDER;
+    let lineage = resolved.lineage.as_ref().filter(|_| is_environment)?;
+    Some(ContentDigest::of(format!("{} {lineage}", run.lease.origin).as_bytes()))
 }
 
 fn site_mount(run: &StagingRun, input: &DatasetInput, folder: String, pools: &[String]) -> Result<Delivery, Reason> {

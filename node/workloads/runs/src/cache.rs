@@ -33,12 +33,19 @@ pub struct CacheEntry {
     key: ContentDigest,
     label: String,
     size_bytes: u64,
+    lineage: Option<ContentDigest>,
 }
 
 impl CacheEntry {
     /// Whoever names `key` gets the folder, so check a run's right first. `label` is for messages and operators.
     pub fn new(key: ContentDigest, label: impl Into<String>, size_bytes: u64) -> Self {
-        Self { key, label: label.into(), size_bytes }
+        Self { key, label: label.into(), size_bytes, lineage: None }
+    }
+
+    /// Lets it share identical files with the other folders of `lineage`, which must all have one owner.
+    #[doc(hidden)]
+    pub fn in_lineage(self, lineage: Option<ContentDigest>) -> Self {
+        Self { lineage, ..self }
     }
 
     /// Runs a step of the cache on a blocking thread.
@@ -210,9 +217,10 @@ impl RegionCache {
             entry.blocking(move || here.begin(&key, size_bytes).map(|begun| (begun, turn))).await?;
         fill(draft).await?;
         let (here, label) = (cache.clone(), entry.label.clone());
+        let lineage = entry.lineage;
         let publish = move || {
             let _turn = turn;
-            here.publish(&key, &label)
+            here.publish_in_lineage(&key, &label, lineage)
         };
         entry.blocking(publish).await
     }

@@ -38,6 +38,7 @@ pub(super) fn await_build(spec: &mut TaskDocument, base: &Base, build: &Build) {
     if let Some(resolved) = spec.job.environment.as_mut().and_then(|environment| environment.resolved.as_mut()) {
         resolved.dataset.clone_from(&build.dataset);
         resolved.build = Some(build.task);
+        resolved.lineage.clone_from(&build.lineage);
     }
     spec.job.after.push(build.task.to_string());
 }

@@ -357,7 +357,10 @@ impl TaskService {
         let (base, mut task) = self.choose_builder(project, recipe, bases).await?;
         self.share_budget(project, recipe.task(), &mut task).await?;
 
-        let lineage = recipe.lineage(base);
+        let lineage = recipe.lineage(project, base);
+        if let Some(resolved) = task.job.environment.as_mut().and_then(|environment| environment.resolved.as_mut()) {
+            resolved.lineage.clone_from(&lineage);
+        }
         if let Some(lineage) = &lineage
             && let Some(mut previous) = self.previous_environment(project, lineage, base).await?
         {

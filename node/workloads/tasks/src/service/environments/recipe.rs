@@ -167,7 +167,7 @@ impl Recipe {
 
     /// The key without the lists of packages. `None` if a build cannot copy from an earlier one, because `setup` may
     /// change any file.
-    pub fn lineage(&self, base: &Base) -> Option<String> {
+    pub fn lineage(&self, project: &str, base: &Base) -> Option<String> {
         let Environment { python, setup, env, secrets, .. } = &self.environment;
         if setup.is_some() {
             return None;
@@ -175,7 +175,7 @@ impl Recipe {
 
         let is_conda = self.environment.file_kind() == Some(EnvironmentFile::Conda);
         let place = json!([base.image, base.architecture, self.task.job.user, is_conda]);
-        Some(short_digest(&json!([FORMAT, place, python, env, secrets, restrictions_of(&self.task)])))
+        Some(short_digest(&json!([FORMAT, project, place, python, env, secrets, restrictions_of(&self.task)])))
     }
 
     /// The task of a new build, with the least amounts. Each build writes a dataset of its own.

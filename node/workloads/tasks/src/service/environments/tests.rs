@@ -148,9 +148,10 @@ fn conda_builds_for_the_oldest_driver_and_its_need_limits_placement() {
 
 #[test]
 fn builds_that_differ_only_in_packages_share_a_lineage() {
-    let lineage = |task: TaskDocument| Recipe::of(&task).unwrap().lineage(&Base::default());
+    let lineage = |task: TaskDocument| Recipe::of(&task).unwrap().lineage("vision", &Base::default());
 
     assert_eq!(lineage(task("six", "")), lineage(task("idna", "")));
+    assert_ne!(lineage(task("six", "")), Recipe::of(&task("six", "")).unwrap().lineage("speech", &Base::default()));
     assert_ne!(lineage(task("six", "")), lineage(task("six", "env: { PIP_INDEX_URL: x }")));
 
     let conda = lineage(task_with("environment.yml", ""));
