@@ -2,6 +2,7 @@
 //! task with it. The counts are kept in memory, and rebuilt from the uploads' records and the tasks' pins.
 
 use crate::ArtifactStore;
+use crate::layout::Form;
 use crate::pins::PinOwner;
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, TaskId};
@@ -194,9 +195,22 @@ impl ArtifactStore {
 
     /// Counts an artifact for `project`, if it is stored.
     pub fn count_for(&self, project: &str, digest: ContentDigest) {
-        if let Some(size_bytes) = self.size(&digest) {
+        if let Some(size_bytes) = self.counted_size(&digest) {
             self.project_bytes().add(project, digest, size_bytes);
         }
+    }
+
+    /// What an artifact adds to a project's stored bytes. For a folder in chunks that is what it stores, so holes and
+    /// further names of a file add next to nothing.
+    #[doc(hidden)]
+    pub fn counted_size(&self, digest: &ContentDigest) -> Option<u64> {
+        let size_bytes = self.size(digest)?;
+        let Some(folder) = self.catalog().get(digest).filter(|summary| summary.form != Form::File) else {
+            return Some(size_bytes);
+        };
+
+        let layout_bytes = self.layout_path(digest).metadata().map_or(0, |file| file.len());
+        Some(size_bytes.min(folder.chunk_bytes + layout_bytes))
     }
 }
 

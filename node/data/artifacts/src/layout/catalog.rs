@@ -20,6 +20,8 @@ use std::sync::{Arc, Mutex, Weak};
 pub(crate) struct Summary {
     pub form: Form,
     pub size_bytes: u64,
+    /// The length of its distinct chunks.
+    pub chunk_bytes: u64,
     pub hold: Arc<Hold>,
     /// Shared by all who have the artifact open.
     loaded: Mutex<Weak<Layout>>,
@@ -29,7 +31,10 @@ impl Summary {
     fn new(objects: &Objects, table: &Table) -> Arc<Self> {
         let hold = Arc::new(objects.hold());
         table.rows.iter().for_each(|(chunk, id)| hold.add(*id, chunk.size_bytes));
-        Arc::new(Self { form: table.form, size_bytes: table.size_bytes, hold, loaded: Mutex::default() })
+
+        let distinct: BTreeSet<_> = table.rows.iter().map(|(chunk, _)| chunk).collect();
+        let chunk_bytes = distinct.iter().map(|chunk| chunk.size_bytes).sum();
+        Arc::new(Self { form: table.form, size_bytes: table.size_bytes, chunk_bytes, hold, loaded: Mutex::default() })
     }
 }
 

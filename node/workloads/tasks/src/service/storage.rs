@@ -104,7 +104,7 @@ impl TaskService {
             let listed = self.deferred().read_parent(id, |array, _| array.row.id).unwrap_or(id);
             artifacts.entry(listed).or_default().extend(store.artifacts_of(id));
         }
-        let size = |digests: BTreeSet<_>| digests.iter().filter_map(|digest| store.size(digest)).sum::<u64>();
+        let size = |digests: BTreeSet<_>| digests.iter().filter_map(|digest| store.counted_size(digest)).sum::<u64>();
         let sizes: BTreeSet<_> = artifacts.into_iter().map(|(id, digests)| (size(digests), id)).collect();
         let view = |(stored_bytes, id)| {
             let task = self.get(id).ok().filter(|task| project.is_none_or(|project| project == task.project))?;
