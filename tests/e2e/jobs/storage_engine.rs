@@ -80,6 +80,10 @@ async fn assert_addresses_are_narrow(server: &S3Server) {
     }
     assert_eq!(bucket.get("ab/own").unwrap(), b"own");
     assert_eq!(bucket.get("ab/other").unwrap_err().kind(), ErrorKind::NotFound);
+
+    bucket.put("ab/kept", b"kept".to_vec()).unwrap();
+    bucket.delete_all(&["ab/own".to_owned(), "ab/other".to_owned()]).unwrap();
+    assert_eq!(bucket.list("ab").unwrap(), ["ab/kept"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

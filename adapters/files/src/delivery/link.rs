@@ -1,5 +1,6 @@
 //! The protocol between a rank and its node's store, and the rank's client. Every request may be repeated.
 
+use super::window::Window;
 use super::{TRANSFER_THREADS, invalid};
 use crate::engine::{get_direct, put_direct};
 use crate::store::{Chunk, ChunkKey, ChunkSource, Direct, FolderManifest, encode_chunks, for_each};
@@ -7,6 +8,7 @@ use adapter_contract::chunks::{Part, StoreLink, StoreMessage};
 use adapter_contract::sync::lock;
 use cpi::ids::ContentDigest;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -139,11 +141,12 @@ impl StoreLink for Interruptible {
 
 pub(super) struct StoreClient<'a> {
     link: &'a dyn StoreLink,
+    window: Window,
 }
 
 impl<'a> StoreClient<'a> {
     pub fn new(link: &'a dyn StoreLink) -> Self {
-        Self { link }
+        Self { link, window: Window::default() }
     }
 
     pub fn call(&self, request: &Request, body: Vec<u8>) -> io::Result<Response> {
@@ -153,7 +156,7 @@ impl<'a> StoreClient<'a> {
     }
 
     /// One entry for each of `chunks`.
-    pub fn addresses(&self, request: &Request, chunks: &[Chunk]) -> io::Result<Vec<Option<Direct>>> {
+    fn addresses(&self, request: &Request, chunks: &[Chunk]) -> io::Result<Vec<Option<Direct>>> {
         let mut addresses = self.call(request, encode_chunks(chunks))?.addresses;
         addresses.resize_with(chunks.len(), || None);
 
@@ -172,40 +175,68 @@ impl<'a> StoreClient<'a> {
         }
     }
 
-    /// Stores offered chunks in parallel.
+    /// Moves each chunk directly if the node has an address for it and `direct` returns true, and otherwise with
+    /// `through_node`. Both get the chunk's index. Returns the chunks that moved directly.
+    fn move_batch(
+        &self,
+        request: &Request,
+        chunks: &[Chunk],
+        direct: &(dyn Fn(usize, &Direct) -> io::Result<bool> + Sync),
+        through_node: &(dyn Fn(usize) -> io::Result<()> + Sync),
+    ) -> io::Result<Vec<Chunk>> {
+        let addresses = self.addresses(request, chunks)?.into_iter().enumerate();
+        let addressed: Vec<_> = addresses.filter_map(|(index, address)| Some((index, address?))).collect();
+        let sizes: Vec<u64> = addressed.iter().map(|(index, _)| chunks[*index].size_bytes).collect();
+
+        let moved = Mutex::new(BTreeSet::new());
+        self.window.run(&sizes, &|position| {
+            let (index, address) = &addressed[position];
+            let has_moved = direct(*index, address)?;
+            if has_moved {
+                lock(&moved).insert(*index);
+            }
+            Ok(has_moved)
+        })?;
+
+        // The node serves all ranks, so it never gets a whole window at once.
+        let moved = std::mem::take(&mut *lock(&moved));
+        let others: Vec<usize> = (0..chunks.len()).filter(|index| !moved.contains(index)).collect();
+        for_each(&others, TRANSFER_THREADS, &|index| through_node(*index))?;
+        Ok(moved.into_iter().map(|index| chunks[index]).collect())
+    }
+
+    /// Stores offered chunks in parallel. `read` returns verified content.
     pub fn upload_batch(
         &self,
         chunks: &[Chunk],
         read: &(dyn Fn(&Chunk) -> io::Result<Vec<u8>> + Sync),
     ) -> io::Result<()> {
-        let addresses = self.addresses(&Request::UploadAddresses, chunks)?;
-        let uploads: Vec<_> = chunks.iter().copied().zip(addresses).collect();
+        let direct = |index: usize, address: &Direct| Ok(put_direct(address, &read(&chunks[index])?).is_ok());
+        let through_node = |index: usize| {
+            let chunk = &chunks[index];
+            self.call(&Request::Put { digest: chunk.digest }, read(chunk)?).map(drop)
+        };
 
-        let written = Mutex::new(Vec::new());
-        for_each(&uploads, TRANSFER_THREADS, &|(chunk, direct)| {
-            if self.upload(chunk, read(chunk)?, direct.as_ref())? {
-                lock(&written).push(*chunk);
-            }
-            Ok(())
-        })?;
-
-        let written = encode_chunks(&lock(&written));
-        if written.is_empty() { Ok(()) } else { self.call(&Request::Confirm, written).map(drop) }
+        let written = self.move_batch(&Request::UploadAddresses, chunks, &direct, &through_node)?;
+        if written.is_empty() { Ok(()) } else { self.call(&Request::Confirm, encode_chunks(&written)).map(drop) }
     }
 
-    /// Stores a verified chunk. Returns whether it was written directly, and must be confirmed.
-    fn upload(&self, chunk: &Chunk, bytes: Vec<u8>, direct: Option<&Direct>) -> io::Result<bool> {
-        if direct.is_some_and(|direct| put_direct(direct, &bytes).is_ok()) {
-            return Ok(true);
-        }
-        self.call(&Request::Put { digest: chunk.digest }, bytes).map(|_| false)
+    /// Fetches chunks in parallel, and calls `write` with the index and the verified content of each.
+    pub fn download_batch(
+        &self,
+        chunks: &[Chunk],
+        write: &(dyn Fn(usize, Vec<u8>) -> io::Result<()> + Sync),
+    ) -> io::Result<()> {
+        let direct = |index: usize, address: &Direct| match get_direct(address, &chunks[index]) {
+            Ok(bytes) => write(index, bytes).map(|()| true),
+            Err(_) => Ok(false),
+        };
+        let through_node = |index: usize| write(index, self.download_from_node(&chunks[index])?);
+
+        self.move_batch(&Request::DownloadAddresses, chunks, &direct, &through_node).map(drop)
     }
 
-    pub fn download(&self, chunk: &Chunk, direct: Option<&Direct>) -> io::Result<Vec<u8>> {
-        if let Some(bytes) = direct.and_then(|direct| get_direct(direct, chunk).ok()) {
-            return Ok(bytes);
-        }
-
+    fn download_from_node(&self, chunk: &Chunk) -> io::Result<Vec<u8>> {
         let response = self.call(&Request::GetObject, encode_chunks(&[*chunk]))?;
         let bytes = match response.key {
             None => response.body,
@@ -223,6 +254,9 @@ impl<'a> StoreClient<'a> {
 impl ChunkSource for StoreClient<'_> {
     fn get(&self, chunk: &Chunk) -> io::Result<Vec<u8>> {
         let direct = self.addresses(&Request::DownloadAddresses, &[*chunk])?.pop().flatten();
-        self.download(chunk, direct.as_ref())
+        match direct.and_then(|direct| get_direct(&direct, chunk).ok()) {
+            Some(bytes) => Ok(bytes),
+            None => self.download_from_node(chunk),
+        }
     }
 }

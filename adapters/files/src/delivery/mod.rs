@@ -24,6 +24,7 @@ mod stream;
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests;
+mod window;
 
 pub(crate) use descriptor::MAGIC;
 pub use descriptor::{Descriptor, Header, Kind, content_bytes};
@@ -42,7 +43,7 @@ use std::io;
 pub const FRAME_BYTES_MAX: u32 = 256 << 10;
 /// The file in a rank's store that lists the step folders which it is to delete.
 pub(crate) const DELETED_STEPS: &str = "checkpoint.deleted";
-/// Chunks that one rank moves at once.
+/// Chunks that one rank moves at once through its node, and at least to a storage engine.
 const TRANSFER_THREADS: usize = 8;
 /// Chunks whose addresses are requested together.
 const BATCH_CHUNKS: usize = 256;

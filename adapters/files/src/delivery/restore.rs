@@ -11,7 +11,7 @@
 
 use super::attributes::{self, HardLinks, is_sparse};
 use super::holes::is_hole;
-use super::link::{Request, StoreClient};
+use super::link::StoreClient;
 use super::send::read_verified;
 use super::spool::Spool;
 use super::{BATCH_CHUNKS, TRANSFER_THREADS, invalid, shards};
@@ -21,13 +21,14 @@ use crate::ranks::VARIANTS;
 use crate::space::{Claim, Ledger};
 use crate::store::{Chunk, Content, Entry, FolderManifest, for_each, read_archive};
 use adapter_contract::chunks::{PartName, Restore, StoreLink};
+use adapter_contract::sync::lock;
 use cpi::ids::ContentDigest;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
 use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 const FILES: &str = "files";
 const EARLIER: &str = "earlier";
@@ -215,15 +216,19 @@ fn fill(files: &Path, entries: &[Entry], client: &StoreClient<'_>, claim: &Claim
 }
 
 fn fetch(extents: &[Extent], client: &StoreClient<'_>, claim: &Claim) -> io::Result<()> {
-    let chunks: Vec<Chunk> = extents.iter().map(|extent| extent.chunk).collect();
-    let downloads: Vec<_> = extents.iter().zip(client.addresses(&Request::DownloadAddresses, &chunks)?).collect();
-
-    for_each(&downloads, TRANSFER_THREADS, &|(extent, direct)| {
-        if extent.may_exist && read_verified(&extent.file, extent.offset, &extent.chunk).is_some() {
-            return Ok(());
+    let (reusable, absent): (Vec<&Extent>, Vec<&Extent>) = extents.iter().partition(|extent| extent.may_exist);
+    let missing = Mutex::new(absent);
+    for_each(&reusable, TRANSFER_THREADS, &|extent| {
+        if read_verified(&extent.file, extent.offset, &extent.chunk).is_none() {
+            lock(&missing).push(*extent);
         }
+        Ok(())
+    })?;
 
-        let bytes = client.download(&extent.chunk, direct.as_ref())?;
+    let missing = std::mem::take(&mut *lock(&missing));
+    let chunks: Vec<Chunk> = missing.iter().map(|extent| extent.chunk).collect();
+    client.download_batch(&chunks, &|index, bytes| {
+        let extent = missing[index];
         if extent.is_sparse {
             data_blocks(&bytes).try_for_each(|(at, block)| extent.file.write_all_at(block, extent.offset + at))?;
         } else {

@@ -1,15 +1,19 @@
 //! Objects in a bucket of an S3-compatible server. Credentials come only from the caller.
 
-use super::Backend;
-use super::request::send;
+use super::request::{post, send};
+use super::{Backend, DELETING_THREADS};
 use crate::remote::Settings;
 use crate::remote::s3::{Cursor, SIGNED_FOR, Store, list_url, parse_page};
+use crate::store::for_each;
 use reqwest::{Method, Url};
+use rusty_s3::actions::ObjectIdentifier;
 use rusty_s3::{Bucket, Credentials, S3Action as _};
 use std::collections::BTreeMap;
 use std::io;
 
 const CREDENTIAL_NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+/// The limit of `DeleteObjects`.
+const DELETED_AT_ONCE_MAX: usize = 1000;
 
 /// How to reach a bucket.
 pub struct BucketSettings<'a> {
@@ -65,6 +69,21 @@ impl S3Bucket {
 
     fn get_url(&self, name: &str) -> Url {
         self.bucket.get_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR)
+    }
+
+    /// Sends one `DeleteObjects` request. Returns whether the server has deleted every object.
+    fn delete_together(&self, names: &[String]) -> bool {
+        let objects: Vec<_> = names.iter().map(|name| ObjectIdentifier::new(self.key(name))).collect();
+        let mut action = self.bucket.delete_objects(Some(&self.credentials), objects.iter());
+        action.set_quiet(true);
+
+        let (document, content_md5) = action.clone().body_with_md5();
+        action.headers_mut().insert("content-md5", content_md5.clone());
+        let response = post(action.sign(SIGNED_FOR), document, &content_md5).unwrap_or_default();
+
+        // The status is 200 also if some objects remain.
+        let response = String::from_utf8_lossy(&response);
+        response.contains("<DeleteResult") && !response.contains("<Error")
     }
 
     /// The names that begin with `start`.
@@ -125,6 +144,14 @@ impl Backend for S3Bucket {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
+    }
+
+    fn delete_all(&self, names: &[String]) -> io::Result<()> {
+        // Single requests work on every server, and their errors name the cause.
+        for batch in names.chunks(DELETED_AT_ONCE_MAX).filter(|batch| !self.delete_together(batch)) {
+            for_each(batch, DELETING_THREADS, &|name| self.delete(name))?;
+        }
+        Ok(())
     }
 
     fn list(&self, folder: &str) -> io::Result<Vec<String>> {

@@ -11,7 +11,7 @@ pub use bucket::{BucketSettings, S3Bucket};
 pub use folder::SharedFolder;
 
 use crate::chunks::Chunk;
-use crate::store::Direct;
+use crate::store::{Direct, for_each};
 use std::io;
 use std::path::Path;
 
@@ -19,6 +19,9 @@ use std::path::Path;
 pub const MARKER: &str = "store-id";
 /// More than any encrypted chunk or page of a listing.
 const OBJECT_BYTES_MAX: u64 = 16 << 20;
+
+/// Concurrent deletions in a store that takes no batches.
+const DELETING_THREADS: usize = 8;
 
 /// Objects below one prefix. A name is `NAME` or `FOLDER/NAME`. Errors never contain a signature.
 pub trait Backend: Send + Sync {
@@ -30,6 +33,11 @@ pub trait Backend: Send + Sync {
 
     /// Succeeds also if there is no such object.
     fn delete(&self, name: &str) -> io::Result<()>;
+
+    /// Like [`Self::delete`], in as few requests as the store allows.
+    fn delete_all(&self, names: &[String]) -> io::Result<()> {
+        for_each(names, DELETING_THREADS, &|name| self.delete(name))
+    }
 
     /// The full names of a folder's objects.
     fn list(&self, folder: &str) -> io::Result<Vec<String>>;

@@ -70,17 +70,28 @@ pub(super) fn send_direct(method: Method, address: &str, body: Vec<u8>) -> io::R
 
 /// Returns the body of the successful response. `body` is sent only with PUT.
 pub(super) fn send(method: Method, url: Url, body: Vec<u8>) -> io::Result<Vec<u8>> {
-    let connections = CONNECTIONS.as_ref().map_err(|error| io::Error::other(error.to_string()))?;
-
     let timeout = RESPONSE_TIMEOUT * (1 + (body.len() >> 20) as u32);
-    let mut request = connections.client.request(method.clone(), url);
+    let mut request = connections()?.client.request(method.clone(), url);
     if method == Method::PUT {
         request = request.header("content-length", body.len()).body(body);
     }
+    execute(request, timeout)
+}
 
+/// Posts an XML document with its checksum, and returns the body of the successful response.
+pub(super) fn post(url: Url, document: String, content_md5: &str) -> io::Result<Vec<u8>> {
+    let request = connections()?.client.post(url).header("content-md5", content_md5);
+    execute(request.header("content-type", "application/xml").body(document), RESPONSE_TIMEOUT)
+}
+
+fn connections() -> io::Result<&'static Connections> {
+    CONNECTIONS.as_ref().map_err(|error| io::Error::other(error.to_string()))
+}
+
+fn execute(request: RequestBuilder, timeout: Duration) -> io::Result<Vec<u8>> {
     // Unlike `block_on`, a channel works on any thread.
     let (sender, receiver) = mpsc::sync_channel(1);
-    connections.runtime.spawn(async move {
+    connections()?.runtime.spawn(async move {
         let result = repeat(request, timeout).await;
         let _ = sender.send(result);
     });

@@ -376,10 +376,10 @@ impl ObjectStore for Engine {
         Err(failure.unwrap_or_else(|| io::ErrorKind::NotFound.into()))
     }
 
-    fn delete(&self, name: &str) -> io::Result<()> {
+    fn delete_all(&self, names: &[String]) -> io::Result<()> {
         for store in self.all().iter().rev() {
             let deleted = match self.ownership.may_delete_in(&store.id) {
-                true => self.with(&store.settings, |backend| backend.delete(name)),
+                true => self.with(&store.settings, |backend| backend.delete_all(names)),
                 false => Err(io::Error::other(Closed::NotOwner)),
             };
 

@@ -4,7 +4,7 @@
 use super::ownership::RECORD_NAME;
 use super::{Destination, Engine, Progress, Stage, Store};
 use crate::internal::ObjectStore as _;
-use crate::objects::{THREADS, if_found, remove_file};
+use crate::objects::{DELETION_BATCH, THREADS, if_found, remove_file};
 use crate::upkeep::Proceed;
 use adapter_contract::sync::lock;
 use adapter_files::store::for_each;
@@ -163,8 +163,10 @@ impl Engine {
                 self.copy(store, &folder, &names, &proceed)?;
             }
             if is_emptying {
-                let delete = |name: &String| self.with(&store.settings, |backend| backend.delete(name));
-                for_each(&names, THREADS, &|name| proceed().and_then(|()| delete(name)))?;
+                for batch in names.chunks(DELETION_BATCH) {
+                    proceed()?;
+                    self.with(&store.settings, |backend| backend.delete_all(batch))?;
+                }
             }
         }
         proceed()?;

@@ -75,13 +75,13 @@ fn a_restored_node_reads_and_writes_and_deletes_nothing() {
 
     let engine = start(&site, "a", &[]);
     engine.put("ab/2", b"two".to_vec()).unwrap();
-    assert!(!engine.is_owner() && !engine.may_delete() && engine.delete("ab/1").is_err());
+    assert!(!engine.is_owner() && !engine.may_delete() && engine.delete_all(&["ab/1".to_owned()]).is_err());
     drop(engine);
 
     // It owns a scratch store, but not the one that it has copied from.
     let engine = start(&site, "scratch", &[]);
     engine.move_earlier_stores(&|| false);
-    engine.delete("ab/1").unwrap();
+    engine.delete_all(&["ab/1".to_owned()]).unwrap();
     assert!(!engine.is_owner() && engine.empty_earlier().is_err());
     assert_eq!(["a", "scratch"].map(|name| objects_in(&site, name)), [2, 1]);
 }
@@ -146,7 +146,7 @@ fn a_broken_earlier_store_holds_up_no_deletion() {
     engine.put("ab/2", b"two".to_vec()).unwrap();
 
     engine.move_earlier_stores(&|| false);
-    engine.delete("ab/2").unwrap();
+    engine.delete_all(&["ab/2".to_owned()]).unwrap();
     assert!(!site.path().join("b/causeway-region/ab/2").exists());
 }
 

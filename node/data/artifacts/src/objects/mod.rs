@@ -33,6 +33,8 @@ use waiting::Waiting;
 
 /// Concurrent requests of one operation to the engine, or to the disk's journal.
 pub(crate) const THREADS: usize = 8;
+/// The objects that are deleted from the engine together, and repeated together after a failure.
+pub(crate) const DELETION_BATCH: usize = 256;
 /// For more objects than this, one sync of the whole file system is cheaper, although it waits for others' writes too.
 const SYNCED_FILES_MAX: usize = 16 << 10;
 
@@ -46,8 +48,8 @@ pub trait ObjectStore: Send + Sync + Debug {
     /// Reads a whole object.
     fn get(&self, name: &str) -> io::Result<Vec<u8>>;
 
-    /// Deletes an object.
-    fn delete(&self, name: &str) -> io::Result<()>;
+    /// Deletes those of the objects that exist.
+    fn delete_all(&self, names: &[String]) -> io::Result<()>;
 
     /// The full names of the objects in a folder such as `ab`.
     fn list(&self, folder: &str) -> io::Result<Vec<String>>;

@@ -1,7 +1,9 @@
 //! Deletes unused objects, compares the index with what exists, and copies objects between the disk and the engine.
 
 use super::index::{Fault, State};
-use super::{Hold, ObjectId, ObjectStore, Objects, THREADS, if_found, read_file, remove_file, sync_path};
+use super::{
+    DELETION_BATCH, Hold, ObjectId, ObjectStore, Objects, THREADS, if_found, read_file, remove_file, sync_path,
+};
 use crate::room::Promise;
 use crate::upkeep::{Proceed, Sweep};
 use adapter_contract::sync::lock;
@@ -12,8 +14,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::Ordering;
 
-/// The deletions from the engine that are repeated together after a failure.
-const DELETION_BATCH: usize = 256;
 /// The waiting chunks that a full engine gives up in one round, about a gigabyte.
 const GIVEN_UP_AT_ONCE: usize = 1024;
 /// More at once could overflow the kernel's queue of changes, which the standby's mirror reads.
@@ -79,13 +79,6 @@ impl Objects {
             lock(&self.index.engine_garbage).extend(oldest);
         }
 
-        let delete = |id: &ObjectId| {
-            let _turn = self.index.take_turn(*id);
-            // An artifact's chunks are marked before they are released, so the mark is checked last.
-            let is_due = self.index.forget(*id) && !self.waiting.contains(*id);
-            if is_due { if_found(engine.delete(&id.name())).map(drop) } else { Ok(()) }
-        };
-
         while may_delete() {
             let mut garbage = lock(&self.index.engine_garbage);
             let kept = garbage.len().saturating_sub(DELETION_BATCH);
@@ -95,12 +88,24 @@ impl Objects {
                 break;
             }
 
-            if let Err(error) = proceed().and_then(|()| for_each(&batch, THREADS, &delete)) {
+            if let Err(error) = proceed().and_then(|()| self.delete_from(&**engine, &batch)) {
                 lock(&self.index.engine_garbage).extend(batch);
                 return Err(error);
             }
         }
         Ok(())
+    }
+
+    /// Deletes those of `batch` that nothing holds and that do not wait.
+    fn delete_from(&self, engine: &dyn ObjectStore, batch: &[ObjectId]) -> io::Result<()> {
+        // The turns are taken in order, so that two callers cannot wait for each other.
+        let ids: BTreeSet<ObjectId> = batch.iter().copied().collect();
+        let _turns: Vec<_> = ids.iter().map(|id| self.index.take_turn(*id)).collect();
+
+        // An artifact's chunks are marked before they are released, so the mark is checked last.
+        let due = ids.iter().filter(|id| self.index.forget(**id) && !self.waiting.contains(**id));
+        let names: Vec<String> = due.map(|id| id.name()).collect();
+        if names.is_empty() { Ok(()) } else { engine.delete_all(&names) }
     }
 
     /// Lists all objects. Records those that are missing or are back, and gives up those that nothing holds.

@@ -77,8 +77,8 @@ impl ObjectStore for MemoryEngine {
         self.objects()?.get(name).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    fn delete(&self, name: &str) -> io::Result<()> {
-        self.objects()?.remove(name);
+    fn delete_all(&self, names: &[String]) -> io::Result<()> {
+        self.objects()?.retain(|name, _| !names.contains(name));
         Ok(())
     }
 
@@ -144,6 +144,23 @@ fn the_verification_of_a_replaced_checkpoint_ends_at_once() {
 
     kept.objects().purge();
     assert!(object_files(&kept).is_empty());
+}
+
+#[test]
+fn a_folder_counts_towards_its_project_with_what_it_stores() {
+    let dir = tempfile::tempdir().unwrap();
+    let here = store(&dir, "here");
+    let chunks = here.run_store(run(1));
+
+    let mut writer = FolderWriter::new(&*chunks, 2);
+    for name in ["best", "last"] {
+        writer.add_file(entry(name), &mut noise(1, LARGE).as_slice()).unwrap();
+    }
+    let (digest, size_bytes) = chunks.commit_folder(&writer.finish().unwrap(), Naming::Manifest).unwrap();
+    here.count_for("vision", digest);
+
+    assert!(size_bytes > 2 * LARGE as u64);
+    assert_eq!(here.project_bytes().used("vision") >> 20, LARGE as u64 >> 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]
