@@ -153,13 +153,17 @@ struct SpecArgs {
 /// Arguments of `workspace update`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The value none restores a default.\n\nExample:\n  causeway workspace update lab --gpus H800:8 --cpu none"
+    after_help = "The value none restores a default.\n\nExamples:\n  causeway workspace update lab --gpus H800:8 --cpu none\n  \
+    causeway workspace update lab --workdir . --restart"
 )]
 pub struct UpdateArgs {
     /// The workspace's name.
     name: String,
     #[command(flatten)]
     spec: SpecArgs,
+    /// Stop it and start it again if the change needs that. Its processes end, and its home is kept.
+    #[arg(long)]
+    restart: bool,
 }
 
 fn size(text: &str) -> Result<u64, String> {
@@ -285,13 +289,29 @@ async fn extend(context: &Context, client: &Client, name: &str, by_s: u64) -> Re
 }
 
 async fn update(context: &Context, client: &Client, arguments: UpdateArgs) -> Result<(), CliError> {
-    let UpdateArgs { name, spec: SpecArgs { file, work, idle } } = arguments;
+    let UpdateArgs { name, spec: SpecArgs { file, work, idle }, restart } = arguments;
     let mut workspace: Reply<WorkspaceView> = client.get_as(&path(&name, ""), Vec::new()).await?;
 
     let draft = Draft::new(context, file.as_deref(), workspace.document.clone())?;
     let document = draft.finish(context, Some(client), &work, work.fields()?).await?;
+
+    let mut restart_options = None;
     if document != workspace.document {
-        workspace = client.call_as(Method::PUT, &path(&name, "/document"), Extra::json(&document)).await?;
+        let route = path(&name, "/document");
+        let replace = || client.call_as(Method::PUT, &route, Extra::json(&document));
+        workspace = match replace().await {
+            Err(CliError::Problem(problem)) if restart && problem.code == Code::Conflict.text() => {
+                let mut options = StartWorkspace::default();
+                options.without_chips =
+                    workspace.without_chips && document.get("resources") == workspace.document.get("resources");
+                restart_options = Some(options);
+
+                stop(context, client, &name).await?;
+                let advice = format!("it is stopped and unchanged; `causeway workspace start {name}` starts it");
+                replace().await.inspect_err(|_| context.output.say(advice))?
+            }
+            replaced => replaced?,
+        };
     }
 
     if idle.is_some() {
@@ -299,7 +319,10 @@ async fn update(context: &Context, client: &Client, arguments: UpdateArgs) -> Re
         spec.idle_after_s = idle;
         workspace = client.call_as(Method::PUT, &path(&name, "/spec"), Extra::json(&spec)).await?;
     }
-    show_changed(context, &workspace)
+
+    let Some(options) = restart_options else { return show_changed(context, &workspace) };
+    let started = client.post_as(&path(&name, "/start"), &options).await?;
+    show_started(context, client, started, false).await
 }
 
 /// Shows a workspace, and how long it will run.

@@ -279,7 +279,8 @@ impl Workspaces {
 
         let detail =
             format!("workspace {} has not stopped, so only its idle time can change, or its time limit rise", key.1);
-        Err(ApiError::new(Code::Conflict, detail).hint(format!("Run `causeway workspace stop {}` first.", key.1)))
+        let hint = format!("Run `causeway workspace stop {}` first, or add --restart to `workspace update`.", key.1);
+        Err(ApiError::new(Code::Conflict, detail).hint(hint))
     }
 
     /// Replaces the definition, and begins the idle time again.

@@ -37,6 +37,8 @@ fails 2 nonesuch causeway workspace update lab --gpus nonesuch:1
 causeway workspace update lab --gpus H800:2 --env SEED=7
 causeway workspace start lab
 prints 'kept 2 7' causeway exec lab -- sh -c 'echo $(cat ~/notes) $CAUSEWAY_CHIPS $SEED'
+causeway workspace update lab --env SEED=8 --restart
+prints 'kept 2 8' causeway exec lab -- sh -c 'echo $(cat ~/notes) $CAUSEWAY_CHIPS $SEED'
 causeway workspace delete lab --yes
 fails 3 lab-home causeway volume get lab-home
 

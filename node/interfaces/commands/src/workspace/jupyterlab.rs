@@ -23,7 +23,7 @@ pub(super) async fn add(
     let name = &workspace.name;
     if !std::io::stdin().is_terminal() {
         let message = format!(
-            "the workspace has no jupyter-lab: stop it, and `causeway workspace update {name} --package jupyterlab` \
+            "the workspace has no jupyter-lab: `causeway workspace update {name} --package jupyterlab --restart` \
              adds it without chips; or run `causeway exec {name} -- pip install --user jupyterlab`"
         );
         return Err(CliError::Failed { message, exit: Exit::Failed });
