@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from causeway import ApiError, CausewayError, Client, TaskFailed, WaitTimeout
+from causeway import ApiError, CausewayError, Client, TaskFailed, WaitTimeout, _chunks
 
 
 @pytest.fixture
@@ -192,6 +192,22 @@ def test_only_the_change_in_a_large_file_is_uploaded(client, tmp_path):
         sent.clear()
         task = client.wait(client.submit(document))
         assert hashlib.sha256(data).hexdigest() in client.logs(task)
+    assert sum(sent) < 5 << 20
+
+
+def test_an_upload_reuses_the_chunks_of_the_cli(client, tmp_path, monkeypatch):
+    program, content, sent = os.environ["CAUSEWAY_CLIENT_PROGRAM"], random.Random(2).randbytes(16 << 20), []
+    monkeypatch.setattr(_chunks, "_client_program", lambda: program)
+    (tmp_path / "data").write_bytes(content)
+    subprocess.run([program, "run", "--", "true"], cwd=tmp_path, check=True)
+
+    (tmp_path / "data").write_bytes(content + b"appended")
+    count = [lambda request: sent.append(int(request.headers.get("content-length", 0)))]
+    client._connection.http.event_hooks = {"request": count}
+    document = {"name": "large", "run": "sha256sum data", "inputs": [{"path": "data", "from": str(tmp_path / "data")}]}
+    task = client.wait(client.submit(document))
+
+    assert hashlib.sha256(content + b"appended").hexdigest() in client.logs(task)
     assert sum(sent) < 5 << 20
 
 

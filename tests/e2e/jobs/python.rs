@@ -19,6 +19,7 @@ async fn the_python_sdk_passes_its_tests() {
         .args(["-ec", SCRIPT])
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .env("CAUSEWAY_PROGRAM", e2e::ring::binary("causeway").unwrap())
+        .env("CAUSEWAY_CLIENT_PROGRAM", e2e::ring::binary("causeway-client").unwrap())
         .env("WORK", work.path())
         .env("CAUSEWAY_ADDR", ring.client(0).unwrap().base())
         .env("CAUSEWAY_TOKEN", std::fs::read_to_string(ring.nodes[0].data_dir.join("api.key")).unwrap().trim())

@@ -1,9 +1,11 @@
 //! The client-only program, which the Python wheel installs as `causeway`. It has no node, and nothing that sets one up.
 
+use adapter_files::chunks::Chunker;
 use clap::{CommandFactory as _, Parser, Subcommand};
 use node_commands::internal::{Draining, WithRemovals};
 use node_commands::program::{self, UserVerb};
 use node_commands::{CliError, Context, Exit, Global, block_on};
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 /// The commit that this program is built from; see `node/build.rs`.
@@ -14,6 +16,8 @@ const COMMIT: &str = env!("BUILT_FROM_COMMIT");
 
 /// The stack of the main thread on Linux and macOS. On Windows it has 2 MiB at most.
 const STACK_BYTES: usize = 8 << 20;
+/// The argument with which the SDK asks for the chunk list of its standard input. It is no command for users.
+const CHUNK_LIST: &str = "--internal-chunk-list";
 
 /// Runs jobs in a Causeway federation.
 #[derive(Debug, Parser)]
@@ -78,6 +82,9 @@ fn run() -> ExitCode {
     // This fails only if a provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let first = std::env::args_os().nth(1).unwrap_or_default();
+    if first == CHUNK_LIST {
+        return print_chunk_list().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     if let Some(name) = node_commands::help::names().find(|name| first == *name)
         && Cli::command().find_subcommand(name).is_none()
     {
@@ -112,6 +119,15 @@ fn run() -> ExitCode {
         Command::Version => block_on(node_commands::version(&context, COMMIT)),
     };
     program::finish(result.map_err(for_client), &context, is_plan)
+}
+
+fn print_chunk_list() -> io::Result<()> {
+    let mut chunker = Chunker::default();
+    io::copy(&mut io::stdin().lock(), &mut chunker)?;
+
+    let mut stdout = io::stdout().lock();
+    stdout.write_all(chunker.finish().as_bytes())?;
+    stdout.flush()
 }
 
 /// Replaces advice to start a node, which this program cannot do.

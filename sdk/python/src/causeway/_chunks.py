@@ -1,9 +1,12 @@
 """Uploads a large file in chunks: only those that the project lacks, and from where an earlier upload stopped."""
 
 import hashlib
+import importlib.metadata
+import subprocess
 import time
 import zlib
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import accumulate
 from pathlib import Path
@@ -17,6 +20,8 @@ CHUNKED_BYTES_MIN = 8 << 20
 CHUNK_BYTES_MIN = 256 << 10
 CHUNK_BYTES_MAX = 4 << 20
 WINDOW_BYTES = 32
+DIGEST_BYTES = 32
+ENTRY_BYTES = DIGEST_BYTES + 4
 REQUEST_CHUNKS_MAX = 512
 # Before it responds, the node may read all that it has of the file.
 TIMEOUT = httpx.Timeout(6 * 3600, connect=10)
@@ -25,7 +30,8 @@ TIMEOUT = httpx.Timeout(6 * 3600, connect=10)
 def _cut(data: bytes) -> int:
     """The length of the first chunk. It ends at a line feed whose preceding bytes hash to a rare value.
 
-    FastCDC, which the CLI uses, would take a Python step for each byte. So the two share no chunks.
+    This serves an SDK that was installed without the client program. FastCDC, which the program uses, would take a
+    Python step for each byte.
     """
     at = data.find(b"\n", CHUNK_BYTES_MIN, CHUNK_BYTES_MAX)
     while at >= 0:
@@ -43,6 +49,26 @@ def chunks(path: Path) -> Iterator[bytes]:
             length = _cut(data)
             yield data[:length]
             data = data[length:]
+
+
+def _client_program() -> Path | None:
+    """The program that came in the SDK's wheel."""
+    try:
+        files = importlib.metadata.files("causeway-sdk") or []
+    except importlib.metadata.PackageNotFoundError:
+        return None
+    return next((Path(str(file.locate())) for file in files if file.name in ("causeway", "causeway.exe")), None)
+
+
+def chunk_list(path: Path) -> bytes:
+    """Cuts the file as the CLI does, so that each reuses the other's uploads. An entry is a SHA-256 and a length."""
+    if program := _client_program():
+        # Another package may have replaced the program, or its folder may forbid execution.
+        with path.open("rb") as file, suppress(OSError, subprocess.CalledProcessError):
+            command = [str(program), "--internal-chunk-list"]
+            return subprocess.run(command, stdin=file, capture_output=True, check=True).stdout
+
+    return b"".join(hashlib.sha256(chunk).digest() + len(chunk).to_bytes(4, "big") for chunk in chunks(path))
 
 
 @dataclass(frozen=True)
@@ -63,14 +89,14 @@ class _Ranges:
 
 def upload(connection: Connection, digest: str, path: Path) -> bool:
     """Returns False if the node's release takes no chunks."""
-    entries, sizes = bytearray(), []
-    for chunk in chunks(path):
-        entries += hashlib.sha256(chunk).digest() + len(chunk).to_bytes(4, "big")
-        sizes.append(len(chunk))
+    entries = chunk_list(path)
+    starts = range(0, len(entries), ENTRY_BYTES)
+    sizes = [int.from_bytes(entries[start + DIGEST_BYTES : start + ENTRY_BYTES], "big") for start in starts]
+
     offsets, outage = list(accumulate(sizes, initial=0)), Outage()
     while True:
         try:
-            _attempt(connection, f"/v1/artifacts/{digest}/chunks", path, bytes(entries), offsets)
+            _attempt(connection, f"/v1/artifacts/{digest}/chunks", path, entries, offsets)
             return True
         except CausewayError as error:
             status = error.status if isinstance(error, ApiError) else None
