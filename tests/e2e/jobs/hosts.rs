@@ -101,6 +101,28 @@ async fn a_job_on_the_nodes_machine_resumes_after_drains_and_a_shutdown() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_return_repeats_the_check_that_has_quarantined_the_machine() {
+    let dir = tempfile::tempdir().unwrap();
+    let broken = dir.path().join("broken");
+    let passed = dir.path().join("passed");
+    let check = dir.path().join("check");
+    script(&check, &format!("test ! -e {broken:?} && touch {passed:?}"));
+
+    let settings = format!("[adapters.local.devices]\ncheck_command = [{check:?}]\ncheck_interval_ms = 1000\n");
+    let ring = node(&settings, pool(&[("", 0)])).await;
+    let faults = async || ring.client(0).unwrap().get("/v1/hosts/@node").await.unwrap()["faults"].to_string();
+
+    ring.wait_for_value("the check after the boot", async || passed.exists(), |exists| *exists).await.unwrap();
+    std::fs::write(&broken, "").unwrap();
+    ring.wait_for_value("the quarantine", faults, |faults| faults.contains("quarantined")).await.unwrap();
+    assert!(refusal(cli(&ring, "host return @node")).contains("still fails its check"));
+
+    std::fs::remove_file(&broken).unwrap();
+    ok(&ring, "host return @node");
+    assert_eq!(faults().await, "[]");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_with_a_broken_disk_is_quarantined_until_it_is_returned() {
     let (mut ring, _port) = one_node().await;
     let (a, b) = two_workers(&ring).await;

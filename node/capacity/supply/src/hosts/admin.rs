@@ -1,6 +1,6 @@
 //! Lists and checks hosts, and excludes and returns their parts.
 
-use super::host::part_for;
+use super::host::{part_for, quarantining_failure};
 use super::{Hosts, Machine, key_of, reason_of, unstored};
 use adapter_contract::host::HostRequest;
 use node_api::hosts::{ExcludeHost, HostState, HostView};
@@ -9,6 +9,9 @@ use node_api::problem::{ApiError, Code, FieldError};
 const REASON_CHARS_MAX: usize = 200;
 /// Shorter than the timeout of an HTTP request, and of a hanging tool.
 const CHECK_WAIT: std::time::Duration = std::time::Duration::from_secs(20);
+/// How long a return waits for the operator's own check, which may take an hour.
+const OWN_CHECK_WAIT: std::time::Duration = std::time::Duration::from_secs(8);
+const OWN_CHECK_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
 
 impl Hosts {
     pub(super) fn machine(&self, name: &str) -> Result<Machine, ApiError> {
@@ -122,9 +125,39 @@ impl Hosts {
         let (chip, mut request) = (chip.as_deref(), HostRequest::default());
         (request.recheck_disk, request.recheck_chips) = (chip.is_none(), chip.is_some());
         self.recheck(&machine, request).await?;
-        self.table.with(name, |host| host.put_back(chip)).map_err(|why| {
-            ApiError::new(Code::Conflict, format!("it still fails its check: {why}")).hint("Repair it, and try again.")
-        })?;
+        if chip.is_none() {
+            self.repeat_failed_check(&machine).await?;
+        }
+
+        self.table.with(name, |host| host.put_back(chip)).map_err(|why| still_failing(&why))?;
         self.publish(&machine).await
     }
+
+    /// Repeats the operator's own check if it has quarantined the machine, and fails unless it passes in a few seconds.
+    async fn repeat_failed_check(&self, machine: &Machine) -> Result<(), ApiError> {
+        let report = || self.table.with(&machine.name, |host| host.report.clone());
+        let Some(failure) = quarantining_failure(&report()).map(|problem| problem.detail.clone()) else {
+            return Ok(());
+        };
+
+        let until_ended = async {
+            let mut request = HostRequest::default();
+            request.start_check = !report().is_checking;
+            self.poll(machine, request).await?;
+
+            while report().is_checking {
+                tokio::time::sleep(OWN_CHECK_POLL_INTERVAL).await;
+                self.poll(machine, HostRequest::default()).await?;
+            }
+            report().check.map_or(Ok(()), |problem| Err(still_failing(&problem.detail)))
+        };
+        tokio::time::timeout(OWN_CHECK_WAIT, until_ended).await.unwrap_or_else(|_| {
+            let detail = format!("its check is running again; the last one failed: {failure}");
+            Err(ApiError::new(Code::Conflict, detail).hint("Try again when the check has had time to end."))
+        })
+    }
+}
+
+fn still_failing(why: &str) -> ApiError {
+    ApiError::new(Code::Conflict, format!("it still fails its check: {why}")).hint("Repair it, and try again.")
 }

@@ -31,7 +31,7 @@ fn is_lasting(fault: &HostFault) -> bool {
 }
 
 /// The fault that a periodic check has found, until the operator's check passes again.
-fn quarantining_failure(report: &HostReport) -> Option<&Problem> {
+pub(super) fn quarantining_failure(report: &HostReport) -> Option<&Problem> {
     report.check.as_ref().filter(|problem| problem.severity > Severity::Transient)
 }
 

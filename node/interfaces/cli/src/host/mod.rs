@@ -57,16 +57,6 @@ enum HostCommand {
     Shutdown(shutdown::ShutdownArgs),
 }
 
-/// The operator's own check may take minutes, so `host return` judges by its last result.
-fn advise_check(mut error: CliError) -> CliError {
-    if error.exit() == Exit::Conflict
-        && let CliError::Problem(problem) = &mut error
-    {
-        problem.hint.push_str(" If a check of your own has failed, repeat it first with `causeway host check HOST`.");
-    }
-    error
-}
-
 #[derive(Debug, Args)]
 struct Name {
     /// A worker, or @node for the node's machine.
@@ -109,7 +99,7 @@ pub async fn run(arguments: HostArgs, context: &Context) -> Result<Exit, CliErro
         HostCommand::Return(part) => {
             let mut request = ReturnHost::default();
             request.chip = part.chip;
-            context.client()?.post_as(&part.name.path("/return"), &request).await.map_err(advise_check)?
+            context.client()?.post_as(&part.name.path("/return"), &request).await?
         }
     };
     if is_table {

@@ -100,9 +100,9 @@ impl Login {
 
         let as_user = user.map(|user| format!(" as {user}")).unwrap_or_default();
         let message = format!(
-            "ssh could not log in to {}{as_user}\nhint: check the names of the user and the host; run this command in \
-             a terminal, where ssh can ask about the host's key or for a second factor; set a key, port or jump host \
-             in ~/.ssh/config or --ssh-config FILE",
+            "ssh could not log in to {}{as_user}\nhint: ssh's own message is above. Check the user, the host and its \
+             port, which ~/.ssh/config or --ssh-config FILE can set, like a key or jump host. In a terminal, ssh can \
+             also ask about the host's key or for a second factor",
             self.destination
         );
         Err(CliError::Failed { message, exit: Exit::Unavailable })
