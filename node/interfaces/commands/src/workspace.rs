@@ -475,12 +475,12 @@ async fn open(context: &Context, client: &Client, name: &str, port: u16, no_open
     }
     tokio::select! {
         served = forward.serve(context) => served,
-        stopped = watch(context, client, name) => Err(stopped),
+        stopped = watch(context, client, name, task) => Err(stopped),
     }
 }
 
-/// Shows each warning that the workspace will stop. Completes when the workspace has stopped.
-async fn watch(context: &Context, client: &Client, name: &str) -> CliError {
+/// Shows each warning that the workspace will stop. Completes when it has stopped, or no longer runs as `task`.
+async fn watch(context: &Context, client: &Client, name: &str, task: &str) -> CliError {
     let mut is_warned = false;
     loop {
         tokio::time::sleep(WATCH_INTERVAL).await;
@@ -488,6 +488,11 @@ async fn watch(context: &Context, client: &Client, name: &str) -> CliError {
         if workspace.state == WorkspaceState::Stopped {
             let why = workspace.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
             return CliError::Failed { message: format!("workspace {name} has stopped{why}"), exit: Exit::Conflict };
+        }
+        if workspace.task.as_deref().is_some_and(|current| current != task) {
+            let message =
+                format!("workspace {name} has started again; `causeway workspace open {name}` gives a new link");
+            return CliError::Failed { message, exit: Exit::Conflict };
         }
         if let Some(warning) = workspace.warning.as_ref().filter(|_| !is_warned) {
             context.output.say(format!("warning: {warning}"));

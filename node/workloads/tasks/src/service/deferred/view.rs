@@ -75,7 +75,7 @@ impl TaskService {
                 reason.next_step = "No action needed: those in `after_any` need not succeed.".to_owned();
             }
             if let (Some(reason), Some(build)) = (reason.as_mut(), task.build) {
-                self.explain_build(reason, build);
+                self.explain_build(reason, build, task.schedule.snapshot().after.contains(&build));
             }
             TaskView {
                 id: id.to_string(),

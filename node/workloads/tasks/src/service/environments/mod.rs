@@ -233,14 +233,16 @@ impl TaskService {
     }
 
     /// Rewords the reason of a task that waits for `build`, has failed with it, or was cancelled before its end.
-    pub(super) fn explain_build(&self, reason: &mut ReasonView, build: TaskId) {
-        let Ok(Some(state)) = self.read_model().state(build) else { return };
-        let has_failed = state.is_ended() && state != TaskState::Succeeded;
-
-        if reason.code == ReasonCode::WaitingForTasks.code() && !state.is_ended() {
+    /// A build `is_awaited` until its result has reached this region.
+    pub(super) fn explain_build(&self, reason: &mut ReasonView, build: TaskId, is_awaited: bool) {
+        if reason.code == ReasonCode::WaitingForTasks.code() && is_awaited {
             reason.sentence = "The task waits for its environment to be built.".to_owned();
             reason.next_step = format!("No action needed; `causeway task logs -f {build}` follows the build.");
-        } else if reason.code == ReasonCode::DependencyFailed.code() && has_failed {
+        }
+
+        let Ok(Some(state)) = self.read_model().state(build) else { return };
+        let has_failed = state.is_ended() && state != TaskState::Succeeded;
+        if reason.code == ReasonCode::DependencyFailed.code() && has_failed {
             reason.sentence = "The task's environment could not be built.".to_owned();
             reason.next_step =
                 format!("`causeway task logs {build}` shows why. Correct it, and submit the task again.");

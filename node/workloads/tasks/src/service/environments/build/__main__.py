@@ -66,7 +66,7 @@ def main():
     if os.path.exists(PYTHON):
         finish.finish_python()
     reuse.save()
-    finish.fix_times()
+    finish.fix_times_and_modes()
 
     uses_machine = not SETTINGS["has_image"] and (uses_machine or finish.needs_this_system())
     if uses_machine:

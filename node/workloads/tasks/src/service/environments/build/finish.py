@@ -103,7 +103,11 @@ def needed_cuda():
     return needed
 
 
-def fix_times():
+def fix_times_and_modes():
+    """Both are in the archive's headers, so they decide whether two builds share chunks. Runs see only `x`."""
     for folder, folders, files in os.walk(PREFIX):
         for name in folders + files:
-            os.utime(os.path.join(folder, name), (FILE_TIME, FILE_TIME), follow_symlinks=False)
+            path = os.path.join(folder, name)
+            os.utime(path, (FILE_TIME, FILE_TIME), follow_symlinks=False)
+            if not os.path.islink(path):
+                os.chmod(path, 0o755 if os.stat(path).st_mode & 0o100 else 0o644)
