@@ -110,11 +110,12 @@ async fn a_return_repeats_the_check_that_has_quarantined_the_machine() {
 
     let settings = format!("[adapters.local.devices]\ncheck_command = [{check:?}]\ncheck_interval_ms = 1000\n");
     let ring = node(&settings, pool(&[("", 0)])).await;
-    let faults = async || ring.client(0).unwrap().get("/v1/hosts/@node").await.unwrap()["faults"].to_string();
+    let faults =
+        async || ring.client(0).unwrap().get("/v1/hosts/@node", Vec::new()).await.unwrap()["faults"].to_string();
 
-    ring.wait_for_value("the check after the boot", async || passed.exists(), |exists| *exists).await.unwrap();
+    ring.wait_for_value("the check after the boot", async || passed.exists(), |exists| *exists).await;
     std::fs::write(&broken, "").unwrap();
-    ring.wait_for_value("the quarantine", faults, |faults| faults.contains("quarantined")).await.unwrap();
+    ring.wait_for_value("the quarantine", faults, |faults| faults.contains("quarantined")).await;
     assert!(refusal(cli(&ring, "host return @node")).contains("still fails its check"));
 
     std::fs::remove_file(&broken).unwrap();
