@@ -479,12 +479,16 @@ async fn open(context: &Context, client: &Client, name: &str, port: u16, no_open
     }
 }
 
-/// Shows each warning that the workspace will stop. Completes when it has stopped, or no longer runs as `task`.
+/// Shows each warning that the workspace will stop. Completes when it no longer runs as `task`.
 async fn watch(context: &Context, client: &Client, name: &str, task: &str) -> CliError {
     let mut is_warned = false;
     loop {
         tokio::time::sleep(WATCH_INTERVAL).await;
-        let Ok(workspace) = client.get_as::<WorkspaceView>(&path(name, ""), Vec::new()).await else { continue };
+        let workspace = match client.get_as::<WorkspaceView>(&path(name, ""), Vec::new()).await {
+            Ok(workspace) => workspace,
+            Err(deleted) if deleted.exit() == Exit::NotFound => return deleted,
+            Err(_) => continue,
+        };
         if workspace.state == WorkspaceState::Stopped {
             let why = workspace.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
             return CliError::Failed { message: format!("workspace {name} has stopped{why}"), exit: Exit::Conflict };

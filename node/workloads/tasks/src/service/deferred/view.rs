@@ -132,7 +132,13 @@ impl TaskService {
         self.deferred().read(id, |task| {
             let events: Vec<_> =
                 task.row.events.iter().filter(|event| event.seq > after_seq).take(limit).cloned().collect();
-            history(after_seq, &events, task.row.origin, &self.parts.members)
+            let mut views = history(after_seq, &events, task.row.origin, &self.parts.members);
+
+            if let Some(build) = task.build {
+                let reasons = views.iter_mut().filter_map(|view| view.reason.as_mut());
+                reasons.for_each(|reason| self.explain_build(reason, build, true));
+            }
+            views
         })
     }
 
