@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, DuplexStream, ReadBuf};
 use tokio::net::TcpStream;
@@ -162,12 +162,31 @@ impl std::fmt::Debug for BulkStream {
     }
 }
 
+/// Reports the end of a forwarded connection only once its leg has ended too, which follows at once. A leg that is
+/// dropped with its own end unread is reset, and the relay then loses what this side has written last.
+fn poll_decrypted(
+    stream: &mut TlsStream<BulkStream>,
+    cx: &mut Context<'_>,
+    buf: &mut ReadBuf<'_>,
+) -> Poll<io::Result<()>> {
+    let free_bytes = buf.remaining();
+    ready!(Pin::new(&mut *stream).poll_read(cx, buf))?;
+
+    let has_ended = free_bytes > 0 && buf.remaining() == free_bytes;
+    let (leg, _) = stream.get_mut();
+    if has_ended && !leg.is_socket() {
+        // The content is complete, whatever this returns.
+        let _ = ready!(Pin::new(leg).poll_read(cx, &mut ReadBuf::new(&mut [0])));
+    }
+    Poll::Ready(Ok(()))
+}
+
 impl AsyncRead for BulkStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let polled = match &mut self.inner {
             Inner::Shared(stream, _) => Pin::new(stream).poll_read(cx, buf),
             Inner::Socket(stream, _) => Pin::new(stream).poll_read(cx, buf),
-            Inner::Encrypted(stream) => Pin::new(stream).poll_read(cx, buf),
+            Inner::Encrypted(stream) => poll_decrypted(stream, cx, buf),
             Inner::Local(stream) => Pin::new(stream).poll_read(cx, buf),
         };
 
