@@ -74,6 +74,12 @@ impl Drop for RunnerGateway {
 }
 
 impl RunnerGateway {
+    /// Stops listening, as dropping it does.
+    #[doc(hidden)]
+    pub fn close(&self) {
+        self.inner.stop.cancel();
+    }
+
     /// Loads the folder and starts listening. Requires a tokio runtime.
     pub fn open(config: GatewayConfig) -> BoxFuture<'static, Result<Self, GatewayError>> {
         Self::open_with(config, Routes::default())

@@ -27,6 +27,18 @@ const HOST_FILE: &str = "gateway.host";
 pub(crate) struct OpenGateway {
     pub(crate) gateway: Arc<RunnerGateway>,
     pub(crate) address: GatewayAddress,
+    /// `None` for the gateway of the configuration, which stays open.
+    _closer: Option<Arc<Closer>>,
+}
+
+/// Closes an added gateway once neither the node nor a trial has it. A removed plugin may refer to it for much longer,
+/// while the removal of one of its runs is retried.
+struct Closer(Arc<RunnerGateway>);
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        self.0.close();
+    }
 }
 
 /// The host name or IP address in `https://HOST:PORT`.
@@ -133,7 +145,9 @@ async fn open(config: &NodeConfig, address: GatewayAddress, is_new: bool) -> Res
         gateway.serve_runners_from(&config.adapters.desk.runners_dir);
     }
     tracing::info!(address = %gateway.address(), url = address.url, "runner gateway listening");
-    Ok(OpenGateway { gateway: Arc::new(gateway), address })
+
+    let gateway = Arc::new(gateway);
+    Ok(OpenGateway { _closer: Some(Arc::new(Closer(Arc::clone(&gateway)))), gateway, address })
 }
 
 /// Opens the stored gateway at the node's start, unless the configuration has its own.
@@ -153,7 +167,7 @@ impl Plugins {
         let scheme = if section.tls_cert.as_os_str().is_empty() { "http" } else { "https" };
         let listen = gateway.address().to_string();
         let url = if section.advertise.is_empty() { format!("{scheme}://{listen}") } else { section.advertise };
-        Some(OpenGateway { gateway, address: GatewayAddress { listen, url } })
+        Some(OpenGateway { gateway, address: GatewayAddress { listen, url }, _closer: None })
     }
 
     /// The URLs at which runners may find the added gateway, if the region's nodes are the machines `hosts`.
