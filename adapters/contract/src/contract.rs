@@ -438,6 +438,17 @@ pub trait Adapter: Send + Sync + 'static {
         Err(AdapterError::unsupported("cache folders"))
     }
 
+    /// Like [`Self::hold_folder`], with parts that are unpacked as they arrive. `None` if the backend cannot do that.
+    #[doc(hidden)]
+    async fn fill_folder(
+        &self,
+        key: RunKey,
+        fill: crate::job::FolderFill,
+    ) -> Result<Option<crate::job::FillState>, AdapterError> {
+        let _ = (key, fill);
+        Ok(None)
+    }
+
     /// Deletes folders from the backend's own cache, each as soon as no run holds it. Returns those that may remain.
     #[doc(hidden)]
     async fn purge_folders(

@@ -169,6 +169,25 @@ impl FolderHold {
     }
 }
 
+/// One call of a transfer that fills a backend's cache from a stream. `fills.proto` describes it.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum FolderFill {
+    Begin { key: ContentDigest, size_bytes: u64, parts: FolderParts, part_bytes: Vec<u64> },
+    Write { key: ContentDigest, offset: u64, bytes: Vec<u8> },
+}
+
+/// The response to a [`FolderFill`].
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FillState {
+    /// The stream continues at this offset.
+    At(u64),
+    /// The transfer must begin again, as after a restart of the backend.
+    Unknown,
+    Complete,
+}
+
 /// The folder that holds a run's checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunCheckpoint {

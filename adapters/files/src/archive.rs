@@ -37,6 +37,8 @@ pub use merge::Merge;
 pub use pack::{Packed, Skipped, pack, pack_to_file};
 #[cfg(target_os = "linux")]
 pub(crate) use pack::{Packer, to_file};
+#[doc(hidden)]
+pub use unpack::unpack_stream;
 pub use unpack::{UnpackOptions, Unpacked, is_safe_link, move_file, place_file, unpack, unpack_only, unpack_read_only};
 
 use crate::store::{ReadError, ReadFault};

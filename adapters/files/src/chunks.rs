@@ -115,6 +115,18 @@ impl ChunkList {
         Self(chunks.iter().flat_map(|chunk| chunk.to_entry()).collect())
     }
 
+    /// The *list name* of content that has these chunks, and whose SHA-256 is stated to be `sha256`.
+    ///
+    /// Checking the chunks proves this name, but not the statement. The hash function differs from those of other
+    /// names, so that no upload and no folder can get the same one.
+    #[doc(hidden)]
+    pub fn name(&self, sha256: ContentDigest) -> ContentDigest {
+        let mut hash = ring::digest::Context::new(&ring::digest::SHA384);
+        hash.update(&sha256.0);
+        hash.update(&self.0);
+        ContentDigest(*hash.finish().as_ref().first_chunk().expect("SHA-384 has 48 bytes"))
+    }
+
     /// The encoded list.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0

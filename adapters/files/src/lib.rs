@@ -14,6 +14,9 @@ pub mod delivery;
 #[cfg(target_os = "linux")]
 pub mod engine;
 pub mod folder;
+#[doc(hidden)]
+#[cfg(target_os = "linux")]
+pub mod inflow;
 #[cfg(target_os = "linux")]
 pub mod limits;
 #[cfg(target_os = "linux")]

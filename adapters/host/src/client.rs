@@ -8,6 +8,7 @@ use adapter_protocol::wire::proto::chunks_client::ChunksClient;
 use adapter_protocol::wire::proto::dictionaries_client::DictionariesClient;
 use adapter_protocol::wire::proto::exports_client::ExportsClient;
 use adapter_protocol::wire::proto::failover_client::FailoverClient;
+use adapter_protocol::wire::proto::fills_client::FillsClient;
 use adapter_protocol::wire::proto::folders_client::FoldersClient;
 use adapter_protocol::wire::proto::host_client::HostClient;
 use adapter_protocol::wire::proto::images_client::ImagesClient;
@@ -29,6 +30,7 @@ pub(super) struct Client {
     pub(super) failover: FailoverClient<Channel>,
     pub(super) lineages: LineagesClient<Channel>,
     pub(super) folders: FoldersClient<Channel>,
+    pub(super) fills: FillsClient<Channel>,
     pub(super) purges: PurgesClient<Channel>,
     pub(super) usage: LiveUsageClient<Channel>,
     pub(super) host: HostClient<Channel>,
@@ -52,6 +54,7 @@ pub(super) fn client_of(channel: Channel) -> Client {
         failover: FailoverClient::new(channel.clone()),
         lineages: LineagesClient::new(channel.clone()),
         folders: FoldersClient::new(channel.clone()),
+        fills: FillsClient::new(channel.clone()),
         purges: PurgesClient::new(channel.clone()),
         usage: LiveUsageClient::new(channel.clone()),
         host: HostClient::new(channel.clone()),

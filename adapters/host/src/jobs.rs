@@ -21,7 +21,7 @@ use tonic::{Code, Response, Status};
 /// The slowest rate at which a plugin is expected to copy inputs into a run's folder, in bytes per ms.
 const PLACING_BYTES_PER_MS: u64 = 10_000;
 /// The time for deleting other folders, and for creating many small files, when a plugin caches a folder.
-const HOLDING_MS: u64 = 3_600_000;
+pub(super) const HOLDING_MS: u64 = 3_600_000;
 /// The same for deleting cached folders, which may have millions of files.
 const PURGING_MS: u64 = 600_000;
 
@@ -101,6 +101,9 @@ impl PluginAdapter {
     pub(super) async fn plugin_hold_folder(&self, key: RunKey, folder: FolderHold) -> Result<bool, AdapterError> {
         let inputs_written = self.unit.transfers_files() && folder.parts.is_some();
         if let Some(parts) = folder.parts.as_ref().filter(|_| inputs_written) {
+            if self.stream_folder(key, &folder, parts).await? {
+                return Ok(true);
+            }
             self.write_inputs(key, &parts.files).await?;
             self.write_inputs(key, &parts.archives).await?;
         }

@@ -35,6 +35,7 @@ mod credentials;
 mod dictionary;
 mod engine;
 pub mod enrolment;
+mod fills;
 mod gateway_runs;
 mod group;
 mod instance;

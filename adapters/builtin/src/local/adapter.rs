@@ -19,7 +19,7 @@ use adapter_contract::contract::{
 use adapter_contract::gang::RankCheckpoint;
 use adapter_contract::host::{ChipReport, HostReport, HostRequest, RECHECK_TIMEOUT};
 use adapter_contract::internal::{check_shared_folder, has_shared_folder};
-use adapter_contract::job::{CheckpointFound, FolderHold, RunOptions};
+use adapter_contract::job::{CheckpointFound, FillState, FolderFill, FolderHold, RunOptions};
 use adapter_contract::limits::PoolLimits;
 use adapter_contract::resources::Capabilities;
 use adapter_contract::usage::Sample;
@@ -460,6 +460,11 @@ impl Adapter for LocalAdapter {
         held.unwrap_or_else(|error| Err(AdapterError::fatal(ReasonCode::Internal, error.to_string())))
     }
 
+    async fn fill_folder(&self, key: RunKey, fill: FolderFill) -> Result<Option<FillState>, AdapterError> {
+        let Some(cache) = &self.inner.cache else { return Ok(None) };
+        cache.fills.call(key, fill).await.map(Some).map_err(|reason| AdapterError { retryable: false, reason })
+    }
+
     async fn purge_folders(&self, folders: Vec<ContentDigest>) -> Result<Vec<ContentDigest>, AdapterError> {
         let inner = Arc::clone(&self.inner);
         let purge = move || inner.cache.as_ref().map_or(Ok(Vec::new()), |cache| cache.purge(folders));
@@ -647,6 +652,7 @@ impl Adapter for LocalAdapter {
         let name = folder::name_of(&key);
         if let (Some(cache), None | Some(RunState::Ended(_))) = (&self.inner.cache, self.inner.state_of(&name)) {
             cache.folders.release(key);
+            cache.fills.end_abandoned().await;
         }
         let uid = {
             let mut runs = lock(&self.inner.runs);

@@ -23,6 +23,7 @@ mod container;
 mod control;
 mod disk;
 mod exports;
+mod fills;
 pub mod folder;
 pub mod group;
 mod inputs;

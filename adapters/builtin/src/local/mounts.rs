@@ -1,5 +1,6 @@
 //! Decides which folders of the machine a run may mount, and keeps the cache of a backend that has its own.
 
+use super::fills::{Fills, LABEL, disk_failure};
 use super::known::{Runs, lock};
 use adapter_contract::contract::{AdapterError, RunKey};
 use adapter_contract::job::{FolderHold, RunMount};
@@ -22,6 +23,7 @@ const UNSUBMITTED_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// The backend's own cache.
 pub(super) struct OwnCache {
     pub folders: FolderCache,
+    pub fills: Fills,
     filling: Mutex<()>,
 }
 
@@ -32,18 +34,17 @@ impl OwnCache {
         let root = runs_dir.join(CACHE);
         let folders = FolderCache::open(&root, Ledger::of(&root).floor())?;
         folders.set_limit(settings.cache_bytes);
-        Ok(Some(Self { folders, filling: Mutex::default() }))
+        Ok(Some(Self { fills: Fills::new(folders.clone()), folders, filling: Mutex::default() }))
     }
 
     /// Blocking.
     pub fn hold(&self, run: RunKey, folder: &FolderHold) -> Result<bool, Reason> {
-        let (key, label) = (folder.key, "a folder for this machine");
-        let disk = |error: io::Error| Reason::new(ReasonCode::DiskFull, format!("{label}: {error}"));
-        if self.folders.hold(key, run).map_err(disk)?.is_some() {
+        let key = folder.key;
+        if self.folders.hold(key, run).map_err(disk_failure)?.is_some() {
             return Ok(true);
         }
         let Some(parts) = &folder.parts else {
-            return self.folders.reserve(folder.size_bytes).map(|_| false).map_err(|error| error.reason(label));
+            return self.folders.reserve(folder.size_bytes).map(|_| false).map_err(|error| error.reason(LABEL));
         };
         let _filling = lock(&self.filling);
         if self.folders.find(&key).is_none() {
@@ -52,9 +53,9 @@ impl OwnCache {
             let may_take = parts.files.iter().all(|part| is_writable(&part.source));
             let copied = parts.archives.iter().chain(parts.files.iter().filter(|_| !may_take));
             let bytes = copied.filter_map(|part| part.source.metadata().ok()).map(|meta| meta.len()).sum();
-            let (draft, _reservation) = self.folders.begin(&key, bytes).map_err(|error| error.reason(label))?;
+            let (draft, _reservation) = self.folders.begin(&key, bytes).map_err(|error| error.reason(LABEL))?;
             assemble(&draft, parts, may_take)?;
-            self.folders.publish(&key, label).map_err(disk)?;
+            self.folders.publish(&key, LABEL).map_err(disk_failure)?;
         }
         Ok(true)
     }
@@ -71,6 +72,10 @@ impl OwnCache {
 pub(super) async fn keep_swept(runs: Arc<Runs>) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
+        if let Some(cache) = &runs.cache {
+            cache.fills.end_abandoned().await;
+        }
+
         let runs = Arc::clone(&runs);
         let sweep = move || {
             let Some(cache) = &runs.cache else { return Ok(()) };

@@ -22,6 +22,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 use tar::EntryType;
 
+/// The holes of all sparse entries in an archive of unknown length.
+const STREAM_HOLE_BYTES_MAX: u64 = 1 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 /// The most earlier files that a hard link is compared with.
 const LINK_CANDIDATES_MAX: usize = 256;
@@ -80,6 +82,15 @@ pub fn unpack_read_only(archive: &mut dyn Read, root: &Path, limits: Limits) -> 
     extract(archive, Writer { is_read_only: true, ..Writer::open(root, &options, None)? }, ".", Path::new(""))
 }
 
+/// Like [`unpack`], for an archive of unknown length. Only sparse entries can be longer than their archive, so it limits
+/// their holes instead of the total.
+#[doc(hidden)]
+pub fn unpack_stream(archive: &mut dyn Read, root: &Path, into: &str) -> Result<Unpacked, ArchiveError> {
+    let options = UnpackOptions::default();
+    let writer = Writer { hole_bytes_left: STREAM_HOLE_BYTES_MAX, ..Writer::open(root, &options, None)? };
+    extract(archive, writer, into, Path::new(""))
+}
+
 pub(super) fn extract(
     archive: &mut dyn Read,
     mut writer: Writer<'_>,
@@ -104,6 +115,11 @@ pub(super) fn extract(
             continue;
         }
         options.limits.admit(&mut done.entries, &mut done.bytes, size)?;
+        if entry_type.is_gnu_sparse() {
+            let hole_bytes = size.saturating_sub(entry.header().entry_size().map_err(ArchiveError::Malformed)?);
+            let left = writer.hole_bytes_left.checked_sub(hole_bytes);
+            writer.hole_bytes_left = left.ok_or(ArchiveError::TooLarge(done.bytes - hole_bytes))?;
+        }
         writer.entries = done.entries;
         writer.check_entries()?;
         #[cfg(target_os = "linux")]
@@ -208,6 +224,8 @@ pub(super) struct Writer<'a> {
     options: &'a UnpackOptions,
     /// See [`unpack_read_only`].
     is_read_only: bool,
+    /// See [`unpack_stream`].
+    hole_bytes_left: u64,
     /// The folder of the previous entry, which is usually that of the next.
     last: Option<(PathBuf, Folder)>,
     buffer: Vec<u8>,
@@ -228,6 +246,7 @@ impl<'a> Writer<'a> {
             root_path: root.to_owned(),
             options,
             is_read_only: false,
+            hole_bytes_left: u64::MAX,
             last: None,
             buffer: vec![0; BUFFER_BYTES],
             entries: 0,

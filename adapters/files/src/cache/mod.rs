@@ -13,6 +13,8 @@
 //! Folders of one *lineage*, such as the environments of a project, share their identical files as hard links. The
 //! newest counts those files, because it is usually evicted last.
 
+mod digests;
+mod filling;
 mod linking;
 mod listing;
 #[cfg(test)]
@@ -23,6 +25,8 @@ pub use tree::{assemble, mount_point};
 
 #[doc(hidden)]
 pub mod internal {
+    pub use super::digests::FileDigests;
+    pub use super::filling::{Filling, StreamedParts};
     pub use super::listing::InputReader;
 }
 
@@ -247,6 +251,12 @@ impl FolderCache {
         state.folders.iter().map(|(key, folder)| (*key, CachedFolder { runs: runs(key), ..folder.clone() })).collect()
     }
 
+    /// Whether a run holds this folder or its draft. It does not block.
+    #[doc(hidden)]
+    pub fn is_held(&self, key: &ContentDigest) -> bool {
+        lock(&self.state).is_held(key)
+    }
+
     /// The runs that hold anything. It does not block.
     pub fn holders(&self) -> BTreeSet<RunKey> {
         lock(&self.state).holds.iter().map(|(_, run)| *run).collect()
@@ -401,7 +411,12 @@ impl FolderCache {
         let reservation = self.reserve(tree::split_bytes(&source, form)?)?;
         reservation.claim.follow(&folder);
         fs::create_dir_all(&folder)?;
-        let parts = tree::split(&source, &folder, form)?;
+        let known = match form {
+            Form::Listing => digests::FileDigests::load(&archives),
+            // Another kind of backend might trust a digest without checking it.
+            Form::Tar => digests::FileDigests::default(),
+        };
+        let parts = tree::split(&source, &folder, form, &known)?;
         write_durably(&folder.join(PARTS_LIST), &serde_json::to_vec(&parts).map_err(io::Error::from)?)?;
 
         let (added, _changing) = (tree::size_of(&folder)?, lock(&self.changing));

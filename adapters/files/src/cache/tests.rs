@@ -192,3 +192,66 @@ fn no_file_is_linked_through_a_symbolic_link() {
     let second = fill_in_lineage(&cache, 2, 8);
     assert_eq!(names_of(&second.join("lib/same")), 1);
 }
+
+/// A folder with a large file and a small one, its parts, and their stream.
+fn streamed_folder(dir: &Path) -> (internal::StreamedParts, Vec<u8>) {
+    let cache = FolderCache::open(&dir.join("source"), 0).unwrap();
+    cache.hold(key(1), run(1)).unwrap();
+    let (draft, _reservation) = cache.begin(&key(1), 0).unwrap();
+    fs::create_dir(draft.join("deep")).unwrap();
+    File::create(draft.join("deep/large")).unwrap().set_len(256 << 20).unwrap();
+    fs::write(draft.join("small"), vec![7; 100_000]).unwrap();
+    cache.publish(&key(1), "test").unwrap();
+
+    let parts = cache.parts(&key(1)).unwrap();
+    let contents: Vec<_> = parts.files.iter().chain(&parts.archives).map(|it| fs::read(&it.source).unwrap()).collect();
+    let lengths: Vec<u64> = contents.iter().map(|content| content.len() as u64).collect();
+    (internal::StreamedParts::new(parts, &lengths).unwrap(), contents.concat())
+}
+
+#[test]
+fn a_stream_resumes_after_its_last_recorded_part_and_starts_again_after_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let (parts, mut stream) = streamed_folder(dir.path());
+    let draft = dir.path().join("draft");
+    fs::create_dir(&draft).unwrap();
+    fs::write(draft.join("stale"), "").unwrap();
+    let open = || internal::Filling::open(&draft, parts.clone()).unwrap();
+    let (resumed_at, in_small) = (256 << 20, stream.len() - 50_000);
+
+    let interrupted = open().read_from(&mut &stream[..in_small]).unwrap_err();
+    assert_eq!((interrupted.code, open().offset()), (ReasonCode::InputLost, resumed_at as u64));
+
+    open().read_from(&mut &stream[resumed_at..]).unwrap();
+    let names: BTreeSet<_> = fs::read_dir(&draft).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    assert_eq!(names, BTreeSet::from(["deep".into(), "small".into()]));
+    assert_eq!(draft.join("deep/large").metadata().unwrap().len(), resumed_at as u64);
+    assert_eq!(fs::read(draft.join("small")).unwrap(), vec![7; 100_000]);
+
+    stream[in_small] ^= 1;
+    let damaged = open().read_from(&mut stream.as_slice()).unwrap_err();
+    assert_eq!((damaged.code, open().offset()), (ReasonCode::InputCorrupt, 0));
+}
+
+#[test]
+fn a_stated_digest_saves_hashing_unless_its_file_was_replaced_or_the_backend_may_trust_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let cache = FolderCache::open(dir.path(), 0).unwrap();
+    cache.hold(key(1), run(1)).unwrap();
+    let (draft, _reservation) = cache.begin(&key(1), 0).unwrap();
+    let mut digests = internal::FileDigests::default();
+    for name in ["kept", "replaced", "new"] {
+        File::create(draft.join(name)).unwrap().set_len(64 << 20).unwrap();
+        digests.add(&draft, name, key(9));
+    }
+    fs::rename(draft.join("new"), draft.join("replaced")).unwrap();
+    digests.save(&draft).unwrap();
+    cache.publish(&key(1), "test").unwrap();
+
+    let stated = |parts: FolderParts| -> Vec<String> {
+        parts.files.into_iter().filter(|file| file.digest == key(9)).map(|file| file.path).collect()
+    };
+    let has_birth_times = dir.path().metadata().unwrap().created().is_ok();
+    assert_eq!(stated(cache.listed_parts(&key(1)).unwrap()), Vec::from_iter(has_birth_times.then_some("kept")));
+    assert!(stated(cache.parts(&key(1)).unwrap()).is_empty());
+}

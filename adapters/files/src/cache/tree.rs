@@ -1,6 +1,7 @@
 //! The files of a cached folder: sealing them, splitting them into parts, and putting parts together again. Memory does
 //! not grow with the number of files.
 
+use super::digests::FileDigests;
 use super::listing::{InputReader, ListingWriter};
 use crate::archive::{self, ArchiveError, Limits, UnpackOptions};
 use crate::folder::{Hashing, digest_of};
@@ -16,7 +17,7 @@ use std::path::{Path, PathBuf};
 /// This many entries are synced one by one. With more, the whole file system is.
 const SYNCED_SINGLY_MAX: u64 = 64;
 /// Files from this size are parts of their own, up to a number that leaves room for a run's other inputs.
-const LARGE_BYTES: u64 = 64 << 20;
+pub(super) const LARGE_BYTES: u64 = 64 << 20;
 const LARGE_FILES_MAX: usize = 500;
 const LARGE_PATH_BYTES_MAX: usize = 700;
 /// An archive ends after this many bytes or entries. Workers of earlier releases unpack at most a million.
@@ -132,8 +133,9 @@ fn part_of(listing: ListingWriter, form: Form) -> io::Result<RunInput> {
     Ok(RunInput { path: label, source, digest, executable: false })
 }
 
-/// Hashes the large files of `folder` where they are, and divides everything else among archives in `archives`.
-pub(super) fn split(folder: &Path, archives: &Path, form: Form) -> io::Result<FolderParts> {
+/// Hashes the large files of `folder` where they are, unless they are `known`, and divides everything else among archives
+/// in `archives`.
+pub(super) fn split(folder: &Path, archives: &Path, form: Form, known: &FileDigests) -> io::Result<FolderParts> {
     let begin = |number: usize| ListingWriter::create(archives.join(number.to_string()), folder);
     let mut parts = FolderParts::default();
     let mut listing = begin(0)?;
@@ -141,7 +143,10 @@ pub(super) fn split(folder: &Path, archives: &Path, form: Form) -> io::Result<Fo
         let (path, executable) = (source.strip_prefix(folder).unwrap_or(source), meta.mode() & 0o100 != 0);
         let is_large = meta.is_file() && meta.len() >= LARGE_BYTES && parts.files.len() < LARGE_FILES_MAX;
         if let Some(path) = path.to_str().filter(|path| is_large && path.len() <= LARGE_PATH_BYTES_MAX) {
-            let (digest, _) = digest_of(File::open(source)?)?;
+            let digest = match known.get(path, meta) {
+                Some(digest) => digest,
+                None => digest_of(File::open(source)?)?.0,
+            };
             parts.files.push(RunInput { path: path.to_owned(), source: source.to_owned(), digest, executable });
             return Ok(());
         }

@@ -122,6 +122,17 @@ impl Manifest {
         archives.chain(self.files.iter().map(|part| (part.digest, part.size_bytes)))
     }
 
+    /// The same folder with other names for its parts. Its encoding has the same length.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn renamed(mut self, name_of: &dyn Fn(ContentDigest) -> ContentDigest) -> Self {
+        let archives = self.archives.iter_mut().map(|part| &mut part.digest);
+        for digest in archives.chain(self.files.iter_mut().map(|part| &mut part.digest)) {
+            *digest = name_of(*digest);
+        }
+        self
+    }
+
     /// The total length of the parts.
     pub fn parts_bytes(&self) -> u64 {
         self.parts().map(|(_, size_bytes)| size_bytes).fold(0, u64::saturating_add)

@@ -10,6 +10,7 @@ use crate::archive::{ArchiveError, header};
 use crate::chunks::{BackgroundChunker, CHUNKED_BYTES_MIN, ChunkList};
 use crate::portable::{path_bytes, read_exact_at};
 use cpi::ids::ContentDigest;
+use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io::{self, BufWriter, Write};
 use std::ops::Range;
@@ -290,7 +291,21 @@ impl Write for Reporting<'_> {
 
 /// Splits and hashes the sorted `entries` of a folder. Returns the manifest and the other parts. Blocking.
 pub fn split(entries: &[Entry], progress: &(dyn Fn(u64) + Sync)) -> Result<(Part, Vec<Part>), ArchiveError> {
-    split_with(entries, progress, None)
+    split_with(entries, progress, None, None)
+}
+
+/// The chunks of large archives, by their SHA-256. Each list comes from the same read as its digest.
+#[doc(hidden)]
+pub type ArchiveChunks = BTreeMap<ContentDigest, ChunkList>;
+
+/// Like [`split`], and adds to `chunks`.
+#[doc(hidden)]
+pub fn split_for_upload(
+    entries: &[Entry],
+    progress: &(dyn Fn(u64) + Sync),
+    chunks: &mut ArchiveChunks,
+) -> Result<(Part, Vec<Part>), ArchiveError> {
+    split_with(entries, progress, None, Some(chunks))
 }
 
 type Hashed<'a> = &'a mut dyn FnMut(&Path, ContentDigest);
@@ -300,6 +315,7 @@ pub(super) fn split_with(
     entries: &[Entry],
     progress: &(dyn Fn(u64) + Sync),
     mut hashed: Option<Hashed<'_>>,
+    mut chunks: Option<&mut ArchiveChunks>,
 ) -> Result<(Part, Vec<Part>), ArchiveError> {
     let entries: Vec<(&Entry, u64)> = entries.iter().map(|entry| (entry, entry.path_hash())).collect();
     let count = |bytes: u64| {
@@ -337,7 +353,9 @@ pub(super) fn split_with(
         groups.push(group);
     }
     for group in groups {
-        let (content, mut archive) = (Content::Archive(group), Hashing::new(Reporting(progress)));
+        let content = Content::Archive(group);
+        let mut chunking = Chunking(chunks.is_some().then(BackgroundChunker::default), Reporting(progress));
+        let mut archive = Hashing::new(&mut chunking);
         content.write(&mut archive, &mut |path, file, out| {
             let Some(hashed) = &mut hashed else { return file.write_to(out) };
             let mut out = Hashing::new(out);
@@ -346,6 +364,10 @@ pub(super) fn split_with(
             Ok(())
         })?;
         let (digest, size_bytes) = archive.finish();
+
+        if let Some(chunks) = &mut chunks {
+            chunks.extend(chunking.0.and_then(BackgroundChunker::finish).map(|list| (digest, list)));
+        }
         archives.push(ArchivePart { digest, size_bytes });
         parts.push(Part { digest, size_bytes, content });
     }

@@ -74,6 +74,18 @@ impl Listing {
         index: &mut FileIndex,
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(Part, Vec<Part>), ArchiveError> {
+        self.split_for_upload(into, index, progress, &mut super::ArchiveChunks::new())
+    }
+
+    /// Like [`Self::split`], and adds to `chunks`.
+    #[doc(hidden)]
+    pub fn split_for_upload(
+        &self,
+        into: &str,
+        index: &mut FileIndex,
+        progress: &(dyn Fn(u64) + Sync),
+        chunks: &mut super::ArchiveChunks,
+    ) -> Result<(Part, Vec<Part>), ArchiveError> {
         let into = Path::new(if into == "." { "" } else { into });
         for (entry, &modified) in self.scan.entries.iter().zip(&self.times) {
             let digest = if let EntryKind::Link(target) = &entry.kind { Some(link_digest(target)) } else { None };
@@ -82,7 +94,7 @@ impl Listing {
         let mut hashed = |path: &Path, digest| {
             index.items.entry(into.join(path)).and_modify(|item| item.digest = Some(digest));
         };
-        split_with(&self.scan.entries, progress, Some(&mut hashed))
+        split_with(&self.scan.entries, progress, Some(&mut hashed), Some(chunks))
     }
 }
 

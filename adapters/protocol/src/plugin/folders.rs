@@ -1,10 +1,11 @@
-//! The gRPC services `Folders` and `Purges`.
+//! The gRPC services `Folders`, `Fills` and `Purges`.
 
 use super::service::{Answer, Service, key, wrong};
 use crate::wire::proto::folders_server;
 use crate::wire::{digest, proto, status_of};
-use adapter_contract::job::{FolderHold, FolderParts};
-use tonic::{Request, Response};
+use adapter_contract::contract::RunKey;
+use adapter_contract::job::{FillState, FolderFill, FolderHold, FolderParts};
+use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
 impl folders_server::Folders for Service {
@@ -23,6 +24,36 @@ impl folders_server::Folders for Service {
         }
         Ok(Response::new(proto::HoldFolderReply { complete: held.map_err(|error| status_of(&error))? }))
     }
+}
+
+#[tonic::async_trait]
+impl proto::fills_server::Fills for Service {
+    async fn begin_fill(&self, request: Request<proto::BeginFillRequest>) -> Answer<proto::FillReply> {
+        let asked = request.into_inner();
+        let begin = FolderFill::Begin {
+            key: digest("folder", &asked.folder).map_err(wrong)?,
+            size_bytes: asked.size_bytes,
+            parts: FolderParts::try_from(asked.parts.unwrap_or_default()).map_err(wrong)?,
+            part_bytes: asked.part_bytes,
+        };
+        fill(self, key(asked.run)?, begin).await
+    }
+
+    async fn write_fill(&self, request: Request<proto::WriteFillRequest>) -> Answer<proto::FillReply> {
+        let asked = request.into_inner();
+        let folder = digest("folder", &asked.folder).map_err(wrong)?;
+        fill(self, key(asked.run)?, FolderFill::Write { key: folder, offset: asked.offset, bytes: asked.bytes }).await
+    }
+}
+
+async fn fill(service: &Service, run: RunKey, call: FolderFill) -> Answer<proto::FillReply> {
+    let state = service.adapter()?.fill_folder(run, call).await.map_err(|error| status_of(&error))?;
+    let reply = match state.ok_or_else(|| Status::unimplemented("the backend takes folders only as files"))? {
+        FillState::At(offset) => proto::FillReply { complete: false, offset: Some(offset) },
+        FillState::Unknown => proto::FillReply { complete: false, offset: None },
+        FillState::Complete => proto::FillReply { complete: true, offset: None },
+    };
+    Ok(Response::new(reply))
 }
 
 #[tonic::async_trait]

@@ -70,6 +70,7 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
     let chunks = crate::wire::proto::chunks_server::ChunksServer::from_arc(Arc::clone(&service))
         .max_decoding_message_size(adapter_contract::chunks::STORE_MESSAGE_BYTES_MAX);
     let folders = FoldersServer::from_arc(Arc::clone(&service));
+    let fills = crate::wire::proto::fills_server::FillsServer::from_arc(Arc::clone(&service));
     let purges = crate::wire::proto::purges_server::PurgesServer::from_arc(Arc::clone(&service));
     let host = HostServer::from_arc(Arc::clone(&service));
     let checks = crate::wire::proto::checks_server::ChecksServer::from_arc(Arc::clone(&service));
@@ -82,6 +83,7 @@ pub(super) fn server(mut builder: Server, backend: Arc<dyn Backend>, stop: Cance
     builder
         .add_service(bounded(service))
         .add_service(folders)
+        .add_service(fills)
         .add_service(purges)
         .add_service(chunks)
         .add_service(usage)

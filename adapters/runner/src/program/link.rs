@@ -1,6 +1,7 @@
 //! One connection to the gateway, from Hello until it is lost or the result is acknowledged.
 
 use super::Setting;
+use super::arrivals::{self, Unpacking};
 use super::checkpoints::Outgoing;
 use super::dial::{self, CONNECT_WITHIN};
 use super::job::{Job, JobControl, JobState};
@@ -11,7 +12,7 @@ use super::transfers::{Progress, Transfer, input_path};
 use crate::jobs::RUNNER_FEATURES;
 use crate::{MESSAGE_BYTES_MAX, PIECE_BYTES_MAX, RUN_PROTOCOL, proto};
 use adapter_builtin::local::folder::is_inside;
-use adapter_contract::job::RunOptions;
+use adapter_contract::job::{RunArchive, RunOptions};
 use adapter_files::log::Part;
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::job::JobFeatures;
@@ -322,7 +323,7 @@ impl Session<'_> {
             let order = order.ok_or("received Welcome without an order")?;
             let mut options =
                 RunOptions::try_from(order.options.clone().unwrap_or_default()).map_err(|e| e.to_string())?;
-            match self.fetch(&order).await? {
+            match self.fetch(&order, &arrivals::streamed(&order, &options)).await? {
                 Fetched::All => {}
                 Fetched::Never(reason) => return Ok(Ok(Job::never(order, reason))),
                 Fetched::NotWanted(why) => return Ok(Err(why)),
@@ -446,8 +447,8 @@ impl Session<'_> {
         }
     }
 
-    /// Fetches inputs that are missing or incomplete.
-    async fn fetch(&mut self, order: &proto::Order) -> Result<Fetched, String> {
+    /// Fetches inputs that are missing or incomplete, and then unpacks the `streamed` archives.
+    async fn fetch(&mut self, order: &proto::Order, streamed: &[(usize, &RunArchive)]) -> Result<Fetched, String> {
         let work = match super::folder::create(self.setting, order) {
             Ok(work) => work,
             Err(reason) => return Ok(Fetched::Never(reason)),
@@ -459,48 +460,122 @@ impl Session<'_> {
                 return Ok(Fetched::Never(Reason::new(ReasonCode::InvalidTask, why)));
             }
         }
-        if let Err(why) = super::volumes::link(&order.volumes, self.setting.volumes.as_deref(), &work) {
+
+        let mut arrivals = self.setting.arrivals.lock().await;
+        let has_unpacked = arrivals.next_archive > 0 || arrivals.unpacking.is_some();
+        if !has_unpacked && let Err(why) = super::volumes::link(&order.volumes, self.setting.volumes.as_deref(), &work)
+        {
             return Ok(Fetched::Never(Reason::new(ReasonCode::StartFailed, why)));
         }
-        for (index, input) in order.inputs.iter().enumerate() {
-            let path = input_path(self.setting.folder(), order, index);
-            let index = u32::try_from(index).map_err(|_| "too many inputs".to_owned())?;
-            let mode = if input.executable { 0o700 } else { 0o600 };
-            let mut tries = 0;
-            while digest_of(&path).await.ok().as_deref() != Some(input.digest.as_slice()) {
-                tries += 1;
-                if tries > INPUT_TRIES_MAX {
-                    let why = format!("{}: content does not match its digest", input.path);
-                    return Ok(Fetched::Never(Reason::new(ReasonCode::InputCorrupt, why)));
+
+        for index in arrivals.next_file..order.inputs.len() {
+            if streamed.iter().all(|(archive, _)| *archive != index) {
+                match self.fetch_file(order, index).await? {
+                    Fetched::All => {}
+                    ended => return Ok(ended),
                 }
-                // Resume a partial download on the first attempt; restart from zero after a digest mismatch.
-                let have = if tries == 1 { std::fs::metadata(&path).map_or(0, |meta| meta.len()) } else { 0 };
-                let mut file = match open_input(&path, mode, have) {
-                    Ok(file) => file,
-                    Err(error) => return Ok(unwritable(input, &error)),
+            }
+            arrivals.next_file = index + 1;
+        }
+
+        for (index, archive) in streamed.iter().skip(arrivals.next_archive) {
+            let input = &order.inputs[*index];
+            let resumed = arrivals.unpacking.take();
+            let unpacking = match resumed.map_or_else(|| arrivals::begin_unpacking(&work, input, &archive.into), Ok) {
+                Ok(unpacking) => arrivals.unpacking.insert(unpacking),
+                Err(error) => return Ok(unwritable(input, &error)),
+            };
+
+            let fetched = self.fetch_archive(input, *index, unpacking).await?;
+            arrivals.unpacking = None;
+            match fetched {
+                Fetched::All => arrivals.next_archive += 1,
+                ended => return Ok(ended),
+            }
+        }
+        Ok(Fetched::All)
+    }
+
+    async fn fetch_file(&mut self, order: &proto::Order, index: usize) -> Result<Fetched, String> {
+        let input = &order.inputs[index];
+        let path = input_path(self.setting.folder(), order, index);
+        let mode = if input.executable { 0o700 } else { 0o600 };
+        let mut tries = 0;
+        while digest_of(&path).await.ok().as_deref() != Some(input.digest.as_slice()) {
+            tries += 1;
+            if tries > INPUT_TRIES_MAX {
+                let why = format!("{}: content does not match its digest", input.path);
+                return Ok(Fetched::Never(Reason::new(ReasonCode::InputCorrupt, why)));
+            }
+
+            // Resume a partial download on the first attempt; restart from zero after a digest mismatch.
+            let have = if tries == 1 { std::fs::metadata(&path).map_or(0, |meta| meta.len()) } else { 0 };
+            let mut file = match open_input(&path, mode, have) {
+                Ok(file) => file,
+                Err(error) => return Ok(unwritable(input, &error)),
+            };
+            self.request_input(index, have).await?;
+            loop {
+                let piece = match self.next_piece(index).await? {
+                    Ok(piece) => piece,
+                    Err(ended) => return Ok(ended),
                 };
-                self.send(ToGateway::Input(proto::InputWanted { index, offset: have })).await?;
-                loop {
-                    match receive(&mut self.inbound).await? {
-                        FromGateway::Input(piece) if piece.index == index => {
-                            if let Err(error) = file.write_all(&piece.bytes) {
-                                return Ok(unwritable(input, &error));
-                            }
-                            if piece.last {
-                                break;
-                            }
-                        }
-                        FromGateway::NotWanted(refusal) => return Ok(Fetched::NotWanted(refusal.why)),
-                        FromGateway::Cancel(_) => {
-                            let why = Reason::new(ReasonCode::Cancelled, "before it began");
-                            return Ok(Fetched::Never(why));
-                        }
-                        _ => {}
-                    }
+                if let Err(error) = file.write_all(&piece.bytes) {
+                    return Ok(unwritable(input, &error));
+                }
+                if piece.last {
+                    break;
                 }
             }
         }
         Ok(Fetched::All)
+    }
+
+    /// Passes the rest of an archive to `unpacking`, and waits for its result.
+    async fn fetch_archive(
+        &mut self,
+        input: &proto::Input,
+        index: usize,
+        unpacking: &mut Unpacking,
+    ) -> Result<Fetched, String> {
+        if unpacking.is_open() {
+            self.request_input(index, unpacking.offset()).await?;
+        }
+        while unpacking.is_open() {
+            let piece = match self.next_piece(index).await? {
+                Ok(piece) => piece,
+                Err(ended) => return Ok(ended),
+            };
+            unpacking.write(piece.bytes).await;
+            if piece.last {
+                break;
+            }
+        }
+
+        Ok(match unpacking.finish().await {
+            Ok(Ok(())) => Fetched::All,
+            Ok(Err(reason)) => Fetched::Never(reason),
+            Err(error) => unwritable(input, &error),
+        })
+    }
+
+    async fn request_input(&self, index: usize, offset: u64) -> Result<(), String> {
+        let index = u32::try_from(index).map_err(|_| "too many inputs".to_owned())?;
+        self.send(ToGateway::Input(proto::InputWanted { index, offset })).await
+    }
+
+    /// The inner error is why no more pieces are wanted.
+    async fn next_piece(&mut self, index: usize) -> Result<Result<proto::InputPiece, Fetched>, String> {
+        loop {
+            match receive(&mut self.inbound).await? {
+                FromGateway::Input(piece) if piece.index as usize == index => return Ok(Ok(piece)),
+                FromGateway::NotWanted(refusal) => return Ok(Err(Fetched::NotWanted(refusal.why))),
+                FromGateway::Cancel(_) => {
+                    return Ok(Err(Fetched::Never(Reason::new(ReasonCode::Cancelled, "before it began"))));
+                }
+                _ => {}
+            }
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! `causeway-runner`, which a platform's job executes. It connects to the runner gateway, runs the command, reports the
 //! result, and exits with the command's exit code.
 
+mod arrivals;
 mod checkpoints;
 mod dial;
 mod folder;
@@ -79,6 +80,7 @@ struct Setting {
     rank: Option<u32>,
     /// Set with the runner's folder, if the run has a shared folder.
     shared: std::cell::OnceCell<std::sync::Arc<shared::SharedFolder>>,
+    arrivals: tokio::sync::Mutex<arrivals::Arrivals>,
     progress: transfers::Progress,
     /// Whether the command was started. Its watcher then handles SIGTERM.
     has_started: Cell<bool>,
@@ -182,6 +184,7 @@ fn setting() -> Result<Setting, String> {
         mounts: None,
         volumes: std::env::var_os(VOLUMES_VARIABLE).map(PathBuf::from),
         rank,
+        arrivals: Default::default(),
         progress: std::sync::Arc::default(),
         has_started: Cell::new(false),
         has_chips: Cell::new(false),

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Where an input is stored. Archives stay outside the command's folder.
+/// Where an input is stored, unless it is unpacked as it arrives. Archives stay outside the command's folder.
 pub(super) fn input_path(folder: &Path, order: &proto::Order, index: usize) -> PathBuf {
     let path = &order.inputs[index].path;
     if order.options.iter().flat_map(|options| &options.archives).any(|archive| archive.input == *path) {
@@ -141,7 +141,7 @@ impl Transfer {
     }
 }
 
-/// Unpacks and deletes the archives, then creates the folders that hold outputs.
+/// Unpacks and deletes the archives that arrived as files, then creates the folders that hold outputs.
 fn unpack(
     folder: &Path,
     order: &proto::Order,
@@ -151,7 +151,7 @@ fn unpack(
     is_cancelled: &Arc<AtomicBool>,
 ) -> Result<(), Reason> {
     let work = folder.join("work");
-    for wanted in &options.archives {
+    for wanted in options.archives.iter().skip(super::arrivals::streamed(order, options).len()) {
         let lost = |error: io::Error| Reason::new(ReasonCode::InputLost, format!("input {}: {error}", wanted.input));
         let index = order.inputs.iter().position(|input| input.path == wanted.input);
         let path = input_path(folder, order, index.ok_or_else(|| lost(io::ErrorKind::NotFound.into()))?);

@@ -232,3 +232,55 @@ async fn packing_is_not_charged() {
     let usage = end(&gateway, &asked.key).await.usage;
     assert!(usage.wall_ms <= before_ms, "{usage:?}, but the packing began after {before_ms} ms");
 }
+
+/// A run with an archive that has `first`, and then 48 MiB in `large`.
+fn with_archive(dir: &std::path::Path, script: &str) -> (adapters::contract::RunRequest, RunOptions) {
+    let make = "echo one > first; head -c 48M /dev/zero > large; tar cf part.tar first large; rm first large";
+    assert!(std::process::Command::new("sh").args(["-ec", make]).current_dir(dir).status().unwrap().success());
+
+    let source = dir.join("part.tar");
+    let digest = cpi::ids::ContentDigest::of(&std::fs::read(&source).unwrap());
+    let (mut asked, mut options) = (request(&["sh", "-c", script]), RunOptions::default());
+    asked.inputs.push(adapters::contract::RunInput { path: "part.tar".into(), source, digest, executable: false });
+    options.archives.push(adapter_contract::job::RunArchive { input: "part.tar".into(), into: "data".into() });
+    (asked, options)
+}
+
+#[tokio::test]
+async fn an_archive_is_unpacked_as_it_arrives_and_resumes_after_a_restart_of_the_gateway() {
+    let dir = tempfile::tempdir().unwrap();
+    let (asked, options) = with_archive(dir.path(), "cat data/first; wc -c < data/large");
+    let first = open_gateway(dir.path()).await;
+    first.accept_job(OWNER, &asked, &options).unwrap();
+    let _runner = start(&first, &asked.key, dir.path());
+
+    // The gateway sends only while this task yields, so it is far from the archive's end when `first` appears.
+    let folder = dir.path().join(format!("causeway-{}", asked.key.task));
+    let unpacked = async {
+        while !folder.join("work/data/first").exists() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(180), unpacked).await.unwrap();
+    assert!(!folder.join("work/data/large").exists() && !folder.join("archive-0").exists());
+
+    let mut config = GatewayConfig::new(&dir.path().join("desk"));
+    config.listen = first.address();
+    drop(first);
+    let again = timing::until!(RunnerGateway::open(config.clone()).await, "the port is free");
+    assert_eq!(code(&end(&again, &asked.key).await), None);
+    assert_eq!(log(&again, &asked.key, LogStream::Stdout), "one\n50331648\n");
+}
+
+#[tokio::test]
+async fn a_command_never_starts_with_an_archive_that_does_not_match_its_digest() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut asked, options) = with_archive(dir.path(), "echo started");
+    asked.inputs[0].digest.0[0] ^= 1;
+    let gateway = open_gateway(dir.path()).await;
+    gateway.accept_job(OWNER, &asked, &options).unwrap();
+    let _runner = start(&gateway, &asked.key, dir.path());
+
+    assert_eq!(code(&end(&gateway, &asked.key).await), Some(ReasonCode::InputCorrupt));
+    assert_eq!(log(&gateway, &asked.key, LogStream::Stdout), "");
+}

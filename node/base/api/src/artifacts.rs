@@ -30,6 +30,17 @@ pub struct MissingArtifacts {
     pub missing: Vec<String>,
 }
 
+/// The missing artifacts, and how they may be named.
+#[doc(hidden)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct MissingWithNaming {
+    #[serde(flatten)]
+    pub artifacts: MissingArtifacts,
+    /// Whether a large file may be uploaded under its list name.
+    #[serde(default)]
+    pub takes_list_names: bool,
+}
+
 /// The chunks of a list from `from` up to, but not including, `to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]

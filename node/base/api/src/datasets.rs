@@ -18,7 +18,12 @@ pub struct DatasetView {
     /// The artifact that lists its parts. Absent for a folder of the site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
-    /// The size of that artifact and of its parts. Absent for a folder of the site.
+    /// The same manifest with the list names of its large parts, if it was uploaded so. A download by those names need
+    /// not wait for the node to hash them.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed_digest: Option<String>,
+    /// The size of `digest` and of its parts. Absent for a folder of the site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<u64>,
     /// The number of files, if its uploader stated it.

@@ -203,6 +203,8 @@ fn limit_writes(state: &AppState, method: &Method, template: &str) -> Result<(),
 fn time_limit(state: &AppState, method: &Method, template: &str) -> Duration {
     let transfer = matches!(template, "/v1/artifacts" | "/v1/artifacts/{digest}" | "/v1/artifacts/{digest}/chunks")
         && matches!(*method, Method::PUT | Method::POST);
+    // A download by SHA-256 may wait until the node has hashed the file.
+    let transfer = transfer || (template == "/v1/artifacts/{digest}" && *method == Method::GET);
     let is_slow = transfer || matches!(template, "/v1/audit:verify" | "/v1/tasks/{id}/results" | "/v1/tasks/{id}/apps");
     if is_slow {
         // A terabyte takes five days at 20 Mbit/s.

@@ -110,10 +110,11 @@ impl ArtifactStore {
         self.pins().of_task(task).filter(|pin| is_settled(pin)).flat_map(|pin| pin.into_owned().digests).collect()
     }
 
-    /// The tasks that have `digest` as a verified input or result, under any of its names.
+    /// The tasks that have `digest` as a verified input or result, or the checkpoint whose second name it is.
     #[doc(hidden)]
     pub fn tasks_with(&self, digest: &ContentDigest) -> BTreeSet<TaskId> {
-        let names = self.catalog().folders_of(digest).into_iter().chain([*digest]);
+        let folders = self.catalog().first_names(digest).into_iter().filter(|name| self.is_named_by_manifest(name));
+        let names = folders.chain([*digest]);
         names.flat_map(|name| self.pins().tasks_with(&name)).collect()
     }
 

@@ -40,6 +40,8 @@ mod layout;
 mod limits;
 mod metering;
 pub mod metrics;
+#[doc(hidden)]
+pub mod names;
 mod objects;
 mod outages;
 mod parts;
@@ -59,6 +61,7 @@ pub mod routes;
 mod runs;
 mod serve;
 pub mod store;
+mod twins;
 mod upkeep;
 pub mod usage;
 mod verify;

@@ -20,16 +20,18 @@ pub struct ProjectArtifacts {
     pub(crate) store: ArtifactStore,
     pub(crate) records: Records,
     pub(crate) sessions: std::sync::Arc<crate::chunked::upload::Sessions>,
+    /// Returns the federation's ring version.
+    pub(crate) ring_version: Option<std::sync::Arc<dyn Fn() -> u32 + Send + Sync>>,
 }
 
-fn failed(error: StoreError) -> ApiError {
+pub(crate) fn failed(error: StoreError) -> ApiError {
     ApiError::new(Code::Internal, format!("failed to access the owners of artifacts: {error}"))
 }
 
 impl ProjectArtifacts {
     /// Creates the service.
     pub fn new(store: ArtifactStore, records: Records) -> Self {
-        Self { store, records, sessions: Default::default() }
+        Self { store, records, sessions: Default::default(), ring_version: None }
     }
 
     /// Whether `project` has uploaded this content.
@@ -84,9 +86,9 @@ impl ProjectArtifacts {
 /// Whether `caller` may download an artifact, or use it as an input.
 pub async fn may_read(state: &AppState, caller: &Caller, digest: &ContentDigest) -> Result<bool, ApiError> {
     let artifacts = state.extension::<ProjectArtifacts>();
-    let folders = artifacts.map(|artifacts| artifacts.store.catalog().folders_of(digest)).unwrap_or_default();
-    for folder in folders {
-        if may_read_named(state, caller, &folder).await? {
+    let first_names = artifacts.map(|artifacts| artifacts.store.catalog().first_names(digest)).unwrap_or_default();
+    for name in first_names {
+        if may_read_named(state, caller, &name).await? {
             return Ok(true);
         }
     }

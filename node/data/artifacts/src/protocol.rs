@@ -97,7 +97,8 @@ impl Check {
 /// A request of a chunked transfer. It is authorized like an [`Ask`], and the response begins with an [`Answer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Chunked {
-    /// `Here` is followed by any number of [`LIST_PENDING`], and then by [`LIST_ABSENT`] or [`LIST_FOLLOWS`].
+    /// `Here` is followed by any number of [`LIST_PENDING`], and then by [`LIST_ABSENT`], [`LIST_FOLLOWS`] or
+    /// [`NAMING_LIST_FOLLOWS`].
     List { task: TaskId, digest: ContentDigest },
     /// After `Here` the requester sends ranges, each as a 64-bit offset and a 32-bit length, and gets their bytes.
     Ranges { task: TaskId, digest: ContentDigest },
@@ -115,6 +116,8 @@ pub(super) const LIST_PENDING: u8 = 0;
 pub(super) const LIST_FOLLOWS: u8 = 1;
 /// The artifact travels whole, or by its manifest.
 pub(super) const LIST_ABSENT: u8 = 2;
+/// Like [`LIST_FOLLOWS`], for a file under its list name. The list begins with the stated SHA-256.
+pub(super) const NAMING_LIST_FOLLOWS: u8 = 3;
 
 impl Chunked {
     pub fn to_header(self) -> bytes::Bytes {

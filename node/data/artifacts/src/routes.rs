@@ -2,6 +2,7 @@
 
 mod chunks;
 
+use crate::names::{DOWNLOAD_WAIT, REQUEST_WAIT, prove_sha256};
 use crate::projects::{ProjectArtifacts, may_read};
 use crate::reads;
 use crate::verify::ReadBudget;
@@ -13,7 +14,7 @@ use axum::response::{IntoResponse, Response};
 use cpi::ids::ContentDigest;
 use futures::{StreamExt as _, TryStreamExt as _};
 use node_api::access::Permission;
-use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts, StoredView};
+use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts, MissingWithNaming, StoredView};
 use node_api::problem::{ApiError, Code};
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path};
@@ -124,12 +125,12 @@ pub async fn post(
 
 /// Returns those of the given artifacts that the caller must upload before a task can use them.
 #[utoipa::path(post, path = "/v1/artifacts:missing", tag = "artifacts", request_body = DigestList,
-    responses((status = 200, description = "The artifacts to upload", body = MissingArtifacts)))]
+    responses((status = 200, description = "The artifacts to upload", body = MissingWithNaming)))]
 pub async fn missing(
     State(state): State<AppState>,
     caller: Caller,
     Json(DigestList { digests }): Json<DigestList>,
-) -> Result<Json<MissingArtifacts>, ApiError> {
+) -> Result<Json<MissingWithNaming>, ApiError> {
     if digests.len() > DIGESTS_MAX {
         return Err(ApiError::parameter("digests", format!("expected at most {DIGESTS_MAX}")));
     }
@@ -141,7 +142,9 @@ pub async fn missing(
             missing.push(digest);
         }
     }
-    Ok(Json(MissingArtifacts { missing }))
+
+    let takes_list_names = state.extension::<ProjectArtifacts>().is_some_and(|it| it.takes_list_names());
+    Ok(Json(MissingWithNaming { artifacts: MissingArtifacts { missing }, takes_list_names }))
 }
 
 /// Checks whether an artifact is stored and returns its size.
@@ -154,6 +157,8 @@ pub async fn head(
     Path(digest): Path<String>,
 ) -> Result<Response, ApiError> {
     let digest = digest_of(&digest)?;
+    // A client that is told 404 meanwhile uploads no more than the list.
+    let _ = prove_sha256(&state, &caller, digest, REQUEST_WAIT).await;
     let size = reusable_size(&state, &caller, digest, &mut ReadBudget::default()).await?;
     let size = size.ok_or_else(|| ApiError::not_found(format!("artifact {digest}")))?;
     let mut response = StatusCode::OK.into_response();
@@ -177,6 +182,7 @@ pub async fn get(
     let digest = digest_of(&digest)?;
     let port = state.services().artifacts()?;
     let absent = || ApiError::not_found(format!("artifact {digest}"));
+    prove_sha256(&state, &caller, digest, DOWNLOAD_WAIT).await?;
     if !may_read(&state, &caller, &digest).await? {
         return Err(node_http::audited::hidden_if(port.size(&digest).is_some(), absent()));
     }

@@ -9,6 +9,9 @@ use node_storage::encrypted::content::Source;
 use std::io;
 use std::time::{Duration, Instant};
 
+/// Up to this much stored content is read before it stands in for content that is not sent.
+pub(crate) const READ_FOR_REUSE_BYTES: u64 = 128 << 20;
+
 type Pace<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
 
 /// How much one request may read to verify what a client wants to reuse without sending it.
@@ -27,7 +30,7 @@ impl ReadBudget {
 
 impl Default for ReadBudget {
     fn default() -> Self {
-        Self { bytes: 128 << 20, until: Some(Instant::now() + Duration::from_secs(3)) }
+        Self { bytes: READ_FOR_REUSE_BYTES, until: Some(Instant::now() + Duration::from_secs(3)) }
     }
 }
 

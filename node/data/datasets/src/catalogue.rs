@@ -395,7 +395,11 @@ impl Datasets {
         let mut view = DatasetView::default();
         (view.project, (view.name, view.version)) = key.clone();
         view.reference = reference(key);
-        view.digest = version.content.map(|content| content.digest.to_string());
+        if let Some(Content { digest, .. }) = version.content {
+            let sha256 = self.uploads().sha256_name(&digest).map_err(|error| failed(error.detail))?;
+            view.digest = Some(sha256.unwrap_or(digest).to_string());
+            view.listed_digest = sha256.map(|_| digest.to_string());
+        }
         (view.size_bytes, view.files) = (version.content.map(|content| content.size_bytes), version.files);
         (view.residency, view.classifications) = (version.residency.clone(), version.classifications.clone());
         (view.site_folder, view.pools) = (version.site_folder.clone(), version.pools.clone());

@@ -2,7 +2,7 @@
 
 use crate::protocol::{CopyHealth, CopyStatus, Grant, Keep, cache_key, ticket};
 use crate::rows::{COPIES, Content, StoredCopy};
-use crate::transfer::stored_artifacts;
+use crate::transfer::{sha256_manifest, stored_artifacts};
 use crate::{Datasets, failed};
 use adapter_contract::sync::lock;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -84,8 +84,10 @@ impl Datasets {
             // The collector may have removed one before it was pinned.
             stored_artifacts(store, content)
         };
-        let Some(digests) = self.with_store(pin_all).await? else { return Ok(false) };
+        let Some(mut digests) = self.with_store(pin_all).await? else { return Ok(false) };
         if let Some(project) = &copy.project {
+            digests.extend(self.add_sha256_manifest(content, pin).await?);
+
             let (uploads, mut added) = (self.uploads(), Vec::new());
             for digest in &digests {
                 self.store().count_for(project, *digest);
@@ -95,6 +97,23 @@ impl Datasets {
         }
         COPIES.store(self.records(), &(home, id), &StoredCopy { is_complete: true, ..copy }).await.map_err(failed)?;
         Ok(true)
+    }
+
+    /// Stores and pins the manifest by which a project downloads a dataset that has list names. Returns its digest.
+    async fn add_sha256_manifest(&self, content: Content, pin: TaskId) -> Result<Option<ContentDigest>, Reason> {
+        let add = move |store: &ArtifactStore| -> Result<Option<ContentDigest>, Reason> {
+            let Some(manifest) = sha256_manifest(store, content)? else { return Ok(None) };
+            let stored = store.for_results().put_reader(&mut manifest.as_slice()).map_err(failed)?;
+            store.pin_lasting(pin, [stored.digest]).map_err(failed)?;
+            Ok(Some(stored.digest))
+        };
+        let stored = self.with_store(add).await?;
+
+        // A dataset that is one archive has no manifest.
+        if let Some(sha256) = stored.or_else(|| self.store().stated_sha256(&content.digest)) {
+            self.uploads().note_sha256_name(content.digest, sha256).await.map_err(|error| failed(error.detail))?;
+        }
+        Ok(stored)
     }
 
     /// Whether a copy is whole. If this is its home, its project can then download the artifacts.

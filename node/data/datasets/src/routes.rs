@@ -16,6 +16,7 @@ use node_api::places::{Declassification, Restrictions};
 use node_api::problem::{ApiError, Code, FieldError};
 use node_api::spending::EstimateView;
 use node_api::storage::PurgeView;
+use node_artifacts::names::{REQUEST_WAIT, prove_sha256};
 use node_artifacts::projects::may_read;
 use node_dependencies::internal::{Kind, Mode, Removal};
 use node_http::caller::{Caller, Creator};
@@ -90,6 +91,7 @@ impl Datasets {
     async fn uploaded(&self, state: &AppState, caller: &Caller, content: Content) -> Result<(), ApiError> {
         let absent =
             |digest: ContentDigest| ApiError::new(Code::Conflict, format!("{digest} is not here: upload it first"));
+        prove_sha256(state, caller, content.digest, REQUEST_WAIT).await?;
         if !may_read(state, caller, &content.digest).await? || !self.store().has(&content.digest) {
             return Err(absent(content.digest));
         }
@@ -97,6 +99,7 @@ impl Datasets {
         let manifest = manifest.map_err(|reason| wrong("digest", reason.detail))?;
         let parts: Vec<ContentDigest> = manifest.parts().map(|(digest, _)| digest).collect();
         for digest in parts {
+            prove_sha256(state, caller, digest, REQUEST_WAIT).await?;
             if !may_read(state, caller, &digest).await? {
                 return Err(absent(digest));
             }

@@ -4,6 +4,7 @@ use crate::protocol::Access;
 use crate::rows::Content;
 use crate::{Datasets, failed};
 use adapter_files::archive::{self, ArchiveError, Limits, UnpackOptions};
+use adapter_files::cache::internal::FileDigests;
 use adapter_files::folder::Manifest;
 use adapter_files::store::ReadError;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
@@ -33,6 +34,17 @@ pub(crate) fn stored_artifacts(store: &ArtifactStore, content: Content) -> Resul
     };
     let is_whole = manifest.parts().all(|(digest, size)| store.has(&digest) && store.size(&digest) == Some(size));
     Ok(is_whole.then(|| manifest.parts().map(|(digest, _)| digest).chain([content.digest]).collect()))
+}
+
+/// A stored dataset's manifest with the stated SHA-256 of each part in place of its list name, for clients that verify
+/// those. `None` if no part has a list name. Blocking.
+pub(crate) fn sha256_manifest(store: &ArtifactStore, content: Content) -> Result<Option<Vec<u8>>, Reason> {
+    let manifest = manifest_of(store, content, "dataset")?;
+    let is_one_archive = manifest.parts().any(|(digest, _)| digest == content.digest);
+    if manifest.parts().all(|(digest, _)| store.stated_sha256(&digest).is_none()) || is_one_archive {
+        return Ok(None);
+    }
+    Ok(Some(manifest.renamed(&|digest| store.expected_sha256(digest)).to_bytes()))
 }
 
 impl Datasets {
@@ -157,13 +169,15 @@ fn unpack(
     };
     // A new folder, because a cancelled call may still have the old one open.
     std::fs::remove_dir_all(draft).and_then(|()| std::fs::create_dir(draft)).map_err(failed)?;
+    let mut digests = FileDigests::default();
     for file in &manifest.files {
         let mode = if file.executable { 0o755 } else { 0o644 };
         archive::place_file(open(&file.digest)?, draft, &file.path, mode, &UnpackOptions::default())
             .map_err(refused)?;
+        digests.add(draft, &file.path, store.expected_sha256(file.digest));
     }
     for part in &manifest.archives {
         archive::unpack_read_only(&mut open(&part.digest)?, draft, Limits::bytes(part.size_bytes)).map_err(refused)?;
     }
-    Ok(())
+    digests.save(draft).map_err(failed)
 }

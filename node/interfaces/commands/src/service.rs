@@ -227,7 +227,10 @@ async fn up(context: &Context, arguments: UpArgs) -> Result<(), CliError> {
     arguments.work.amend(&mut parsed, file)?;
     check_task_regions(file, &parsed, context).await?;
     let mut task = check_task(file, parsed, context).await?;
-    let inputs = read_inputs(&mut task, file, arguments.work.links, SavedState::Send, output)?;
+    let mut inputs = read_inputs(&mut task, file, arguments.work.links, SavedState::Send, output)?;
+    if !arguments.dry_run {
+        inputs.use_list_names(&context.client()?, &mut task).await;
+    }
     if spec.surge == Some(0) && spec.min_replicas <= 1 {
         output.say(
             "note: with `surge: 0`, an update of a single replica takes the service down until the new one is ready",

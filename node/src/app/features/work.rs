@@ -106,7 +106,11 @@ pub(super) async fn artifacts(app: &mut App) -> anyhow::Result<()> {
     placement.tasks.service().serve_evictions();
     app.late.bulk.set(placement.bulk.clone());
     app.services.artifacts = Some(placement.artifacts.clone());
-    let uploads = app.provide(ProjectArtifacts::new(placement.artifacts.store.clone(), app.records.clone()));
+
+    let registry = app.registry.clone();
+    let ring_version = move || registry.reader().summary().map_or(0, |summary| summary.ring_version);
+    let uploads = ProjectArtifacts::new(placement.artifacts.store.clone(), app.records.clone());
+    let uploads = app.provide(uploads.in_federation(ring_version));
     background::every("upload_owners", storage::COLLECT_EVERY, &app.stop, uploads, storage::prune_uploads);
     Ok(())
 }

@@ -37,8 +37,12 @@ pub(super) fn add(
     options: &mut RunOptions,
 ) {
     let key = request.key;
-    let input =
-        |path, digest, executable| RunInput { path, source: store.input_path(key, &digest), digest, executable };
+    let input = |path, digest, executable| RunInput {
+        path,
+        source: store.input_path(key, &digest),
+        digest: store.expected_sha256(digest),
+        executable,
+    };
     let mut taken: BTreeSet<String> = request.inputs.iter().map(|input| input.path.clone()).collect();
     for (folder, manifest) in folders.iter().zip(manifests).rev() {
         for file in &manifest.files {

@@ -2,6 +2,7 @@
 //! backend.
 
 use crate::channel::RunLease;
+use crate::shared::StagingRun;
 use adapter_contract::contract::{RunInput, RunOutput, RunRequest, RunVolume};
 use adapter_contract::internal::{CONFINED_CHIPS_VARIABLE, SHARED_FOLDER_VARIABLE};
 use adapter_contract::job::{
@@ -9,7 +10,7 @@ use adapter_contract::job::{
 };
 use adapter_contract::volume::{HOME_VARIABLE, VOLUME_IDS_VARIABLE, WORKSPACE_STORAGE_VARIABLE, WORKSPACE_VARIABLE};
 use adapter_files::checkpoint::Selection;
-use adapter_files::folder::Manifest;
+use adapter_files::folder::{Manifest, digest_of};
 use adapter_files::store::ReadFault;
 use consensus_core::admission::RunKind;
 use consensus_core::negotiation::Confinement;
@@ -32,6 +33,8 @@ const STALLED_ROUND_MAX: Duration = Duration::from_secs(600);
 const ORIGIN_WAIT_MIN: Duration = Duration::from_secs(40 * 60);
 const ORIGIN_WAIT_MAX: Duration = Duration::from_secs(12 * 3600);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The backends besides the runner that keep an input only for its run.
+const OWN_BACKENDS: [&str; 2] = ["local", "workers"];
 
 /// The interval between checkpoints. The origin checked the minimum, but is not trusted.
 pub(super) fn interval_ms(checkpoint: &cpi::task::job::Checkpoint, job: &cpi::task::job::JobOptions) -> u64 {
@@ -135,6 +138,38 @@ async fn stage_once(
         Err(error) => Err(reason_of(&FetchError::Store(error))),
     };
     spawn_blocking(lay_out).await.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
+}
+
+/// Hashes the staged inputs that have list names, unless their backend is known not to trust a digest. Another might keep
+/// files by their digests, and so give one run's bytes to a run that has stated a false SHA-256.
+pub(super) async fn check_stated_digests(
+    run: &StagingRun,
+    manifests: &[Manifest],
+    store: &ArtifactStore,
+) -> Result<(), Reason> {
+    let files = run.spec.inputs.iter().filter_map(|input| input.digest);
+    let inputs = files.chain(manifests.iter().flat_map(Manifest::parts).map(|(digest, _)| digest));
+    let stated: BTreeMap<_, _> = inputs.filter_map(|name| Some((name, store.stated_sha256(&name)?))).collect();
+    if stated.is_empty() || run.adapter.capabilities().by_runner {
+        return Ok(());
+    }
+    if OWN_BACKENDS.contains(&run.adapter.describe().backend.as_str()) {
+        return Ok(());
+    }
+
+    let (key, store) = (run.lease.key, store.clone());
+    let check = move || {
+        for (name, sha256) in stated {
+            let hashed = std::fs::File::open(store.input_path(key, &name)).and_then(digest_of);
+            let (found, _) = hashed.map_err(|error| Reason::new(ReasonCode::InputLost, format!("{name}: {error}")))?;
+            if found != sha256 {
+                let why = format!("the input {name} has the SHA-256 {found}, but its upload stated {sha256}");
+                return Err(Reason::new(ReasonCode::InvalidTask, why));
+            }
+        }
+        Ok(())
+    };
+    spawn_blocking(check).await.map_err(|error| Reason::new(ReasonCode::Internal, error.to_string()))?
 }
 
 /// Pins inputs before they are fetched, so the garbage collector cannot remove one that has just arrived. The pin has no
@@ -243,7 +278,12 @@ pub(super) fn request(
     let input = |input: &InputFile| -> Result<RunInput, Reason> {
         let digest = digest(input)?;
         let source = store.input_path(lease.key, &digest);
-        Ok(RunInput { path: input.path.clone(), source, digest, executable: input.executable })
+        Ok(RunInput {
+            path: input.path.clone(),
+            source,
+            digest: store.expected_sha256(digest),
+            executable: input.executable,
+        })
     };
     let inputs: Vec<RunInput> = spec.inputs.iter().map(input).collect::<Result<_, _>>()?;
     let outputs = spec.outputs.iter().map(|output| RunOutput { path: output.path.clone(), optional: output.optional });

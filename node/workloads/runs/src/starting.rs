@@ -82,6 +82,7 @@ impl RunExecutor {
             let staging = trace.scope(async {
                 let waiter = Waiter { key, done: done.clone() };
                 let manifests = waiter.outlast(|| stage::stage(&lease, &spec, &fetcher, bytes_max)).await?;
+                stage::check_stated_digests(&run, &manifests, fetcher.store()).await?;
                 let _ = done.send(Done::Manifests(key, manifests));
                 waiter.outlast(|| crate::shared::stage(&sources, &run, fetcher.store())).await
             });

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import accumulate
 from pathlib import Path
+from subprocess import DEVNULL, PIPE
 
 import httpx
 
@@ -60,15 +61,61 @@ def _client_program() -> Path | None:
     return next((Path(str(file.locate())) for file in files if file.name in ("causeway", "causeway.exe")), None)
 
 
-def chunk_list(path: Path) -> bytes:
-    """Cuts the file as the CLI does, so that each reuses the other's uploads. An entry is a SHA-256 and a length."""
+@dataclass(frozen=True)
+class ChunkedFile:
+    """The SHA-256 of a file and its chunk list, from one read. An entry of the list is a SHA-256 and a length."""
+
+    path: Path
+    sha256: bytes
+    entries: bytes
+
+    @property
+    def digest(self) -> str:
+        return "sha256:" + self.sha256.hex()
+
+    @property
+    def list_name(self) -> str:
+        """The name under which a node needs to hash only the chunks."""
+        return "sha256:" + hashlib.sha384(self.sha256 + self.entries).digest()[:DIGEST_BYTES].hex()
+
+    @property
+    def sizes(self) -> list[int]:
+        starts = range(0, len(self.entries), ENTRY_BYTES)
+        return [int.from_bytes(self.entries[start + DIGEST_BYTES : start + ENTRY_BYTES], "big") for start in starts]
+
+
+def _read_with(program: Path, path: Path) -> ChunkedFile | None:
+    whole = hashlib.sha256()
+    with subprocess.Popen([str(program), "--internal-chunk-list"], stdin=PIPE, stdout=PIPE, stderr=DEVNULL) as cutter:
+        assert cutter.stdin is not None
+        with path.open("rb") as file:
+            while piece := file.read(1 << 20):
+                whole.update(piece)
+                cutter.stdin.write(piece)
+        entries, _ = cutter.communicate()
+    return ChunkedFile(path, whole.digest(), entries) if cutter.returncode == 0 else None
+
+
+def read(path: Path) -> ChunkedFile:
+    """Cuts the file as the CLI does, so that each reuses the other's uploads."""
     if program := _client_program():
         # Another package may have replaced the program, or its folder may forbid execution.
-        with path.open("rb") as file, suppress(OSError, subprocess.CalledProcessError):
-            command = [str(program), "--internal-chunk-list"]
-            return subprocess.run(command, stdin=file, capture_output=True, check=True).stdout
+        with suppress(OSError):
+            if found := _read_with(program, path):
+                return found
 
-    return b"".join(hashlib.sha256(chunk).digest() + len(chunk).to_bytes(4, "big") for chunk in chunks(path))
+    whole, entries = hashlib.sha256(), bytearray()
+    for chunk in chunks(path):
+        whole.update(chunk)
+        entries += hashlib.sha256(chunk).digest() + len(chunk).to_bytes(4, "big")
+    return ChunkedFile(path, whole.digest(), bytes(entries))
+
+
+def name_at(connection: Connection, file: ChunkedFile) -> str:
+    """The file's list name, unless the node takes none, or has the file only under its SHA-256."""
+    reply = connection.call("POST", "/v1/artifacts:missing", json={"digests": [file.digest, file.list_name]})
+    has_only_digest = reply["missing"] == [file.list_name]
+    return file.list_name if reply.get("takes_list_names") and not has_only_digest else file.digest
 
 
 @dataclass(frozen=True)
@@ -87,16 +134,12 @@ class _Ranges:
                 yield data
 
 
-def upload(connection: Connection, digest: str, path: Path) -> bool:
+def upload(connection: Connection, name: str, file: ChunkedFile) -> bool:
     """Returns False if the node's release takes no chunks."""
-    entries = chunk_list(path)
-    starts = range(0, len(entries), ENTRY_BYTES)
-    sizes = [int.from_bytes(entries[start + DIGEST_BYTES : start + ENTRY_BYTES], "big") for start in starts]
-
-    offsets, outage = list(accumulate(sizes, initial=0)), Outage()
+    offsets, outage = list(accumulate(file.sizes, initial=0)), Outage()
     while True:
         try:
-            _attempt(connection, f"/v1/artifacts/{digest}/chunks", path, entries, offsets)
+            _attempt(connection, name, file, offsets)
             return True
         except CausewayError as error:
             status = error.status if isinstance(error, ApiError) else None
@@ -105,10 +148,14 @@ def upload(connection: Connection, digest: str, path: Path) -> bool:
             time.sleep(1 if status == 409 else outage.pause(error))
 
 
-def _attempt(connection: Connection, url: str, path: Path, entries: bytes, offsets: list[int]) -> None:
+def _attempt(connection: Connection, name: str, file: ChunkedFile, offsets: list[int]) -> None:
+    url = f"/v1/artifacts/{name}/chunks"
     headers = {"Content-Type": "application/octet-stream"}
-    size = {"size_bytes": offsets[-1]}
-    plan = connection.call("POST", url, params=size, content=entries, headers=headers, timeout=TIMEOUT)
+    query: dict[str, int | str] = {"size_bytes": offsets[-1]}
+    if name != file.digest:
+        query["sha256"] = file.digest
+
+    plan = connection.call("POST", url, params=query, content=file.entries, headers=headers, timeout=TIMEOUT)
     if plan["is_stored"]:
         return
     missing = {index for run in plan["missing"] for index in range(run["from"], run["to"])}
@@ -116,5 +163,5 @@ def _attempt(connection: Connection, url: str, path: Path, entries: bytes, offse
         end = min(start + REQUEST_CHUNKS_MAX, len(offsets) - 1)
         ranges = [(offsets[index], offsets[index + 1]) for index in range(start, end) if index in missing]
         headers["Content-Length"] = str(sum(stop - begin for begin, stop in ranges))
-        params, body = {"from": start, "to": end}, _Ranges(path, ranges)
+        params, body = {"from": start, "to": end}, _Ranges(file.path, ranges)
         connection.call("PUT", url, params=params, content=body, headers=headers, timeout=TIMEOUT)

@@ -60,7 +60,7 @@ class DatasetCalls:
 
         self._connection.call("PUT", _path(name), params={"dry_run": True}, json=new)
         with tempfile.TemporaryDirectory() as scratch:
-            inputs = Inputs(Path(), Path(scratch), follow_links)
+            inputs = Inputs(Path(), Path(scratch), follow_links, connection=self._connection)
             content = inputs.dataset(name, Path(source))
             inputs.upload(self._connection)
         return Dataset.parse(self._connection.call("PUT", _path(name), json=new | content))
@@ -94,8 +94,12 @@ class DatasetCalls:
         try:
             root.mkdir(parents=True, exist_ok=True)
             names = Names(root)
-            for part in self._parts(found):
-                written += save(part, self._connection.download(part.digest), root, names)
+
+            # Under a list name, the node need not hash a part before it sends it.
+            parts = self._parts(found, found.raw["digest"])
+            sources = self._parts(found, found.raw["listed_digest"]) if "listed_digest" in found.raw else parts
+            for part, source in zip(parts, sources, strict=True):
+                written += save(part, self._connection.download(source.digest), root, names)
             names.report()
             remove_leftovers(root, f"{found.raw['project']}/{found.name}", written, delete)
         except OSError as error:
@@ -143,9 +147,9 @@ class DatasetCalls:
             time.sleep(POLL_SECONDS)
         raise CausewayError(f"{dataset.reference} was deleted")
 
-    def _parts(self, dataset: Dataset) -> list[Artifact]:
+    def _parts(self, dataset: Dataset, digest: str) -> list[Artifact]:
         """The files come first, because the archives carry their modes."""
-        whole = Artifact(dataset.reference, dataset.raw["digest"], dataset.raw["size_bytes"], False, ".")
+        whole = Artifact(dataset.reference, digest, dataset.raw["size_bytes"], False, ".")
         chunks, head = self._connection.download(whole.digest), b""
         while len(head) < 512 and (chunk := next(chunks, None)) is not None:
             head += chunk

@@ -63,7 +63,8 @@ class _Hashing:
 class Inputs:
     """The local inputs of one document. Archives and manifests are written to `scratch`.
 
-    `fresh` is as in `Client.submit`. The `workdir` is sent without the files whose names match `unsent`.
+    `fresh` is as in `Client.submit`. The `workdir` is sent without the files whose names match `unsent`. With a
+    `connection`, large parts get their list names if that node takes those.
     """
 
     def __init__(
@@ -73,10 +74,13 @@ class Inputs:
         follows_links: bool,
         fresh: bool | None = None,
         unsent: re.Pattern[str] | None = None,
+        connection: Connection | None = None,
     ) -> None:
         self._base = base.resolve()
         self._scratch = scratch
         self._parts: dict[str, Path] = {}
+        self._large: dict[str, _chunks.ChunkedFile] = {}
+        self._connection = connection
         self._follows_links = follows_links
         self._index = FileIndex()
         self._fresh = fresh
@@ -133,7 +137,7 @@ class Inputs:
             batch = {"digests": digests[start : start + 1000]}
             for digest in connection.call("POST", "/v1/artifacts:missing", json=batch)["missing"]:
                 path = self._parts[digest]
-                if path.stat().st_size >= _chunks.CHUNKED_BYTES_MIN and _chunks.upload(connection, digest, path):
+                if digest in self._large and _chunks.upload(connection, digest, self._large[digest]):
                     continue
                 headers = {"Content-Length": str(path.stat().st_size), "Content-Type": "application/octet-stream"}
                 connection.call("PUT", f"/v1/artifacts/{digest}", content=_Content(path), headers=headers)
@@ -154,11 +158,12 @@ class Inputs:
         status = path.stat()
         if not stat.S_ISREG(status.st_mode):
             raise CausewayError(f"the input {path} is neither a file nor a folder")
-        part = self._part(path)
-        if entry.get("digest", part["digest"]) != part["digest"]:
-            raise CausewayError(f"the input {path} has {part['digest']}, not {entry['digest']}")
+        part = self._part(path, entry.get("digest"))
+        sha256 = self._sha256_of(part["digest"])
+        if entry.get("digest", sha256) not in (sha256, part["digest"]):
+            raise CausewayError(f"the input {path} has {sha256}, not {entry['digest']}")
         place = path.name if place == "." else place
-        self._index.items[place] = (status.st_mtime_ns, part["digest"])
+        self._index.items[place] = (status.st_mtime_ns, sha256)
         if has_windows_line_ends(path, status):
             logging.getLogger("causeway").warning("input %r: %s", place, LINE_ENDS)
         is_executable = entry.get("executable") or bool(mode_of(path, status) & stat.S_IXUSR)
@@ -169,7 +174,19 @@ class Inputs:
             file.write(content)
         return self._part(Path(file.name))
 
-    def _part(self, path: Path) -> Json:
+    def _sha256_of(self, name: str) -> str:
+        return self._large[name].digest if name in self._large else name
+
+    def _part(self, path: Path, stated: str | None = None) -> Json:
+        """A file whose SHA-256 the document has `stated` keeps that as its name."""
+        if path.stat().st_size >= _chunks.CHUNKED_BYTES_MIN:
+            large = _chunks.read(path)
+            name = large.digest
+            if self._connection and stated != name:
+                name = _chunks.name_at(self._connection, large)
+            self._parts[name], self._large[name] = path, large
+            return {"digest": name, "size_bytes": sum(large.sizes)}
+
         with path.open("rb") as file:
             digest = "sha256:" + hashlib.file_digest(file, "sha256").hexdigest()
             self._parts[digest] = path
@@ -208,7 +225,7 @@ class Inputs:
                 info.type = tarfile.DIRTYPE
             elif size >= target // 4 and info.name.isprintable() and len(info.name.encode()) <= PATH_BYTES_MAX:
                 files.append({"path": info.name, **self._part(entry.path)})
-                digests[info.name] = files[-1]["digest"]
+                digests[info.name] = self._sha256_of(files[-1]["digest"])
                 # A hard link to itself carries the file's mode.
                 info.type, info.linkname = tarfile.LNKTYPE, info.name
             else:

@@ -44,8 +44,9 @@ class Merge:
         document: Json = {}
         # The inputs may be deleted, or hidden from this caller. Every recent local change then counts as a conflict.
         with suppress(ApiError):
-            document = connection.call("GET", f"/v1/tasks/{task.id}/document")["document"]
-            sent = _sent_files(connection, document.get("inputs", []))
+            view = connection.call("GET", f"/v1/tasks/{task.id}/document")
+            document = view["document"]
+            sent = _sent_files(connection, document.get("inputs", []), view.get("stated_sha256", {}))
         return cls(root, sent, sent.source == folder_digest(root), submitted, task.id[-8:], checkpoint_paths(document))
 
     def record_checkpoint(self, written: list[Path]) -> None:
@@ -94,10 +95,12 @@ def _skew(connection: Connection, task: Task) -> float:
     return asked - at_node if max(asked - at_node, at_node - time.time()) > SKEW_SECONDS_MIN else 0
 
 
-def _sent_files(connection: Connection, inputs: list[Json]) -> FileIndex:
+def _sent_files(connection: Connection, inputs: list[Json], stated_sha256: dict[str, str]) -> FileIndex:
     for entry in reversed(inputs):
         if entry.get("folder") and entry["path"] == ".":
             with connection.open("GET", f"/v1/artifacts/{entry['digest']}") as response:
                 if index := FileIndex.read(response.iter_bytes()):
                     return index
-    return FileIndex(items={entry["path"]: (0, entry["digest"]) for entry in inputs if entry.get("digest")})
+
+    digests = {entry["path"]: entry["digest"] for entry in inputs if entry.get("digest")}
+    return FileIndex(items={path: (0, stated_sha256.get(digest, digest)) for path, digest in digests.items()})

@@ -54,7 +54,7 @@ class Services:
         text, base = self._read(document)
         parsed = self._connection.call("POST", "/v1/services:parse", json={"text": text})
         with tempfile.TemporaryDirectory() as scratch:
-            inputs = Inputs(base, Path(scratch), follow_links)
+            inputs = Inputs(base, Path(scratch), follow_links, connection=self._connection)
             resolved = inputs.resolve(parsed["document"]) | {"service": parsed["service"]}
             if upload:
                 inputs.upload(self._connection)

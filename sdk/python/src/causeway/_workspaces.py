@@ -139,7 +139,7 @@ class Workspaces:
             raise ApiError(422, {"code": "invalid", "reason": "invalid_task", "detail": parsed["errors"][0]["message"]})
 
         with tempfile.TemporaryDirectory() as scratch:
-            inputs = Inputs(Path(), Path(scratch), follow_links)
+            inputs = Inputs(Path(), Path(scratch), follow_links, connection=self._connection)
             resolved = inputs.resolve(parsed["document"])
             inputs.upload(self._connection)
         return _given({**document, **{field: resolved.get(field) for field in LOCAL}})

@@ -508,7 +508,7 @@ class Client(PlaceCalls, DatasetCalls, TableCalls):
             message = error["message"].removeprefix(f"line {error.get('line')}: ")
             raise ApiError(422, {"code": "invalid", "reason": "invalid_task", "detail": place + message})
         with tempfile.TemporaryDirectory() as scratch:
-            inputs = Inputs(base, Path(scratch), follow_links, fresh, self._unsent)
+            inputs = Inputs(base, Path(scratch), follow_links, fresh, self._unsent, connection=self._connection)
             yield inputs.resolve(parsed["document"], plan._file_index if plan else b""), inputs
 
 

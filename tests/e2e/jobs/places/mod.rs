@@ -15,3 +15,11 @@ async fn a_cascade_removes_ended_tasks_and_caches_from_excluded_regions() {
     let ring = Ring::start(patient_ring(3)).await.unwrap();
     scenario_in("places", &ring, "holdings", &[]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn list_names_keep_digests_downloads_and_restrictions() {
+    let ring = Ring::start(patient_ring(2)).await.unwrap();
+    let client = e2e::ring::binary("causeway-client").unwrap();
+    let repository = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    scenario_in("places", &ring, "list_names", &[("CLIENT", client.to_str().unwrap()), ("REPOSITORY", repository)]);
+}

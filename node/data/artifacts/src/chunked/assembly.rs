@@ -7,11 +7,12 @@ use super::partial::{JOURNAL, Journal};
 use super::plan::{Place, Plan};
 use crate::draft::DraftLock;
 use crate::error::PutError;
-use crate::layout::{Folder, Layout};
+use crate::layout::{Layout, Name};
 use crate::objects::{ObjectId, THREADS, is_chunk_lost};
 use crate::plain::PlainCopy;
 use crate::room::Promise;
 use crate::store::ArtifactStore;
+use crate::verify::READ_FOR_REUSE_BYTES;
 use adapter_files::chunks::{Chunk, ChunkList};
 use adapter_files::store::{Naming, for_each};
 use bytes::Bytes;
@@ -31,13 +32,13 @@ pub(crate) struct Receiver<'a> {
     /// Which of those the sender is entitled to.
     pub may_reuse: &'a dyn Fn(&ContentDigest) -> bool,
     pub turn: Option<DraftLock>,
-    /// Set if the artifact is named by this manifest, whose chunks the list has.
-    pub folder: Option<Folder>,
+    /// Unless it is [`Name::Content`], the caller has checked the list against it.
+    pub name: Name,
 }
 
 impl<'a> Receiver<'a> {
     pub fn new(owner: String, may_reuse: &'a dyn Fn(&ContentDigest) -> bool) -> Self {
-        Self { owner, behalf: 0, scope: None, task: None, may_reuse, turn: None, folder: None }
+        Self { owner, behalf: 0, scope: None, task: None, may_reuse, turn: None, name: Name::Content }
     }
 }
 
@@ -53,12 +54,14 @@ pub(crate) struct Assembly {
     store: ArtifactStore,
     digest: ContentDigest,
     scope: Option<Scope>,
-    folder: Option<Folder>,
+    name: Name,
+    /// Whether reused chunks are read even if nothing needs their bytes, which finds damage.
+    checks_reused: bool,
     journal: Arc<Journal>,
     space: Promise,
     /// Chunks that are read or written together, in parallel.
     batch: Vec<Step>,
-    /// The chunks before the batch, and the hash of their bytes unless they are a folder's.
+    /// The chunks before the batch, and the hash of their bytes if the name covers those.
     rows: Vec<(Chunk, ObjectId)>,
     hasher: BackgroundHasher,
     pub plan: Arc<Plan>,
@@ -71,7 +74,7 @@ pub(crate) struct Assembly {
 }
 
 impl Assembly {
-    /// Resumes or starts an artifact. Resuming reads what was written.
+    /// Resumes or starts an artifact. Resuming reads what was written, unless it is known to be intact and needs no hashing.
     pub fn open(
         store: &ArtifactStore,
         digest: ContentDigest,
@@ -87,12 +90,15 @@ impl Assembly {
             }
         }
 
+        let size_bytes: u64 = list.iter().map(|chunk| chunk.size_bytes).sum();
+        let checks_reused = matches!(receiver.name, Name::List(_)) && size_bytes <= READ_FOR_REUSE_BYTES;
         let plan = Arc::new(Plan::new(store, digest, list, &receiver));
         let mut assembly = Self {
             store: store.clone(),
             digest,
             scope: receiver.scope,
-            folder: receiver.folder,
+            name: receiver.name,
+            checks_reused,
             journal: store.journal(path),
             space: store.promise_as_needed(),
             batch: Vec::new(),
@@ -152,7 +158,7 @@ impl Assembly {
 
     /// Begins a plain copy, unless the chunks are a folder's.
     pub fn with_plain_copy(mut self) -> Self {
-        if self.folder.is_none() {
+        if !matches!(self.name, Name::Manifest(_)) {
             self.plain = PlainCopy::create(&self.store, self.offset).map(Arc::new);
         }
         self
@@ -227,10 +233,11 @@ impl Assembly {
         recorded.inspect_err(|_| self.store.remove_partial(&self.journal.path)).map_err(PutError::disk)
     }
 
-    /// A file's digest covers all its bytes. A folder's covers only the digests of its chunks.
+    /// Only a SHA-256 covers all bytes. The other names cover the digests of the chunks.
     fn needs_reading(&self, step: &Step) -> bool {
         let is_stored = || step.id.get().is_some_and(|id| self.store.objects().has(*id, &step.chunk));
-        step.bytes.get().is_none() && !(self.folder.is_some() && is_stored())
+        let needs_bytes = matches!(self.name, Name::Content) || self.plain.is_some() || self.checks_reused;
+        step.bytes.get().is_none() && (needs_bytes || !is_stored())
     }
 
     fn read(&self, step: &Step) -> io::Result<()> {
@@ -252,7 +259,7 @@ impl Assembly {
 
     fn accept(&mut self, steps: &[Step]) {
         for step in steps {
-            if self.folder.is_none() {
+            if matches!(self.name, Name::Content) {
                 self.hasher.update(step.bytes.get().expect("the chunk was read"));
             }
             self.rows.push((step.chunk, *step.id.get().expect("the chunk was written")));
@@ -266,7 +273,7 @@ impl Assembly {
         self.store.remove_partial(&self.journal.path);
         stored.map_err(PutError::disk)?;
 
-        if self.folder.is_none() {
+        if matches!(self.name, Name::Content) {
             self.store.save_list(&self.digest, &self.plan.list);
         }
         if let Some(scope) = self.scope {
@@ -288,8 +295,10 @@ impl Assembly {
     fn verified_layout(&mut self) -> Result<Arc<Layout>, PutError> {
         self.flush()?;
         let rows = std::mem::take(&mut self.rows);
-        if let Some(folder) = &self.folder {
-            return Ok(Layout::folder(folder, Naming::Manifest, rows));
+        match &self.name {
+            Name::Manifest(folder) => return Ok(Layout::folder(folder, Naming::Manifest, rows)),
+            Name::List(sha256) => return Ok(Layout::listed(*sha256, rows)),
+            Name::Content => {}
         }
 
         let found = std::mem::take(&mut self.hasher).finish();

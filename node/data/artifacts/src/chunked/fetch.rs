@@ -8,10 +8,10 @@ use super::stream::Streams;
 use crate::draft::DraftLock;
 use crate::error::PutError;
 use crate::fetch::{ArtifactFetcher, BACK_OFF, CHUNKS_AND_CHECKS, FetchError, STALL, TRIES, Wanted, broken_task};
-use crate::layout::Folder;
+use crate::layout::{Folder, Name};
 use crate::objects::Salt;
 use crate::progress::FileProgress;
-use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, Transfer};
+use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, NAMING_LIST_FOLLOWS, Transfer};
 use adapter_files::chunks::{CHUNKED_BYTES_MIN, ChunkList};
 use adapter_files::store::{FolderManifest, MANIFEST_BYTES_MAX};
 use consensus_core::capability::FOLDER_MANIFESTS;
@@ -39,13 +39,22 @@ const ASSEMBLIES_MAX: u32 = 3;
 /// A member's list of an artifact.
 pub(crate) struct Listed {
     list: ChunkList,
-    /// The folder whose chunks these are, if the artifact is named by its manifest.
-    folder: Option<Folder>,
+    name: Name,
     /// The total length of the chunks.
     size_bytes: u64,
     /// The sender's name for the task's project.
     label: Option<ContentDigest>,
     streams_max: usize,
+}
+
+/// What a member sends as the list.
+#[derive(Clone, Copy)]
+enum ListKind {
+    Plain,
+    /// A stated SHA-256, and a plain list.
+    Naming,
+    /// A salt, and a folder's manifest.
+    Manifest,
 }
 
 enum ListFailure {
@@ -112,15 +121,17 @@ impl ArtifactFetcher {
             Err(_) if self.opener.may_lack(member, capability) => return Err(ListFailure::Unanswered),
             Err(error) => return Err(ListFailure::Broken(error)),
         };
-        loop {
+        let kind = loop {
             match in_time(stream.read_u8()).await.map_err(ListFailure::Broken)? {
                 LIST_PENDING => {}
-                LIST_FOLLOWS => break,
+                LIST_FOLLOWS if is_folder => break ListKind::Manifest,
+                LIST_FOLLOWS => break ListKind::Plain,
+                NAMING_LIST_FOLLOWS => break ListKind::Naming,
                 LIST_ABSENT if size_bytes < CHUNKED_BYTES_MIN => return Ok(None),
                 LIST_ABSENT => return Err(ListFailure::Absent),
                 _ => return Err(corrupt()),
             }
-        }
+        };
 
         let store = self.store.clone();
         // A damaged copy is counted already.
@@ -129,17 +140,18 @@ impl ArtifactFetcher {
         checked.map_err(|error| ListFailure::Refused(error.into()))?;
 
         let streams_max = usize::from(in_time(stream.read_u8()).await.map_err(ListFailure::Broken)?.max(1));
-        let bytes_max = match is_folder {
-            true => size_bytes.min(MANIFEST_BYTES_MAX) + size_of::<Salt>() as u64,
-            false => ChunkList::bytes_max(size_bytes),
+        let bytes_max = match kind {
+            ListKind::Manifest => size_bytes.min(MANIFEST_BYTES_MAX) + size_of::<Salt>() as u64,
+            ListKind::Naming => ChunkList::bytes_max(size_bytes) + size_of::<ContentDigest>() as u64,
+            ListKind::Plain => ChunkList::bytes_max(size_bytes),
         };
         let (label, bytes) = read_list(&mut stream, bytes_max).await.map_err(ListFailure::Broken)?;
         let label = (label != [0; 32]).then_some(ContentDigest(label));
 
         let parse = move || {
-            let (list, folder) = parse_list(bytes, digest, size_bytes, is_folder)?;
+            let (list, name) = parse_list(bytes, digest, size_bytes, kind)?;
             let size_bytes = list.iter().map(|chunk| chunk.size_bytes).sum();
-            Some(Listed { list, folder, size_bytes, label, streams_max })
+            Some(Listed { list, name, size_bytes, label, streams_max })
         };
         spawn_blocking(parse).await.ok().flatten().ok_or_else(corrupt).map(Some)
     }
@@ -167,7 +179,7 @@ impl ArtifactFetcher {
             assemblies += 1;
             let (store, digest, list, turn) = (self.store.clone(), wanted.digest, listed.list.clone(), turn.clone());
             let is_input = wanted.plain.is_some();
-            let folder = listed.folder.clone();
+            let name = listed.name.clone();
             let open = move || -> Result<Assembly, PutError> {
                 // A reader stops at the first damaged chunk, and this fetch must replace them all.
                 if store.catalog().get(&digest).is_some() && !store.has(&digest) && store.is_holder(member, &digest) {
@@ -180,7 +192,7 @@ impl ArtifactFetcher {
                     scope,
                     task: Some(task),
                     turn: Some(turn),
-                    folder,
+                    name,
                     ..Receiver::new(member.to_string(), &may_reuse)
                 };
                 let mut assembly = Assembly::open(&store, digest, list, receiver)?;
@@ -209,9 +221,9 @@ impl ArtifactFetcher {
         let (task, digest, begun) = (wanted.task, wanted.digest, Instant::now());
         let (plan, start) = (Arc::clone(&assembly.plan), (assembly.next, assembly.offset));
         progress.begin(listed.size_bytes, start.1);
-        let request = match listed.folder {
-            Some(_) => Chunked::FolderRanges { task, digest },
-            None => Chunked::Ranges { task, digest },
+        let request = match listed.name {
+            Name::Manifest(_) => Chunked::FolderRanges { task, digest },
+            Name::Content | Name::List(_) => Chunked::Ranges { task, digest },
         };
         let streams = Arc::new(Streams {
             request,
@@ -309,23 +321,27 @@ async fn read_list(stream: &mut (impl AsyncRead + Unpin), bytes_max: u64) -> io:
 }
 
 /// Returns `None` unless `bytes` describe the artifact. Blocking.
-fn parse_list(
-    mut bytes: Vec<u8>,
-    digest: ContentDigest,
-    size_bytes: u64,
-    is_folder: bool,
-) -> Option<(ChunkList, Option<Folder>)> {
-    if !is_folder {
-        return Some((ChunkList::parse(bytes, size_bytes).ok()?, None));
+fn parse_list(mut bytes: Vec<u8>, digest: ContentDigest, size_bytes: u64, kind: ListKind) -> Option<(ChunkList, Name)> {
+    match kind {
+        ListKind::Plain => Some((ChunkList::parse(bytes, size_bytes).ok()?, Name::Content)),
+        ListKind::Naming => {
+            let sha256 = ContentDigest(take_head(&mut bytes)?);
+            let list = ChunkList::parse(bytes, size_bytes).ok()?;
+            (list.name(sha256) == digest).then_some((list, Name::List(sha256)))
+        }
+        ListKind::Manifest => {
+            let salt = Salt(take_head(&mut bytes)?);
+            let folder = Folder { salt, manifest: Arc::new(FolderManifest::parse(bytes).ok()?) };
+            let is_right = folder.digest() == digest && folder.manifest.archive_bytes() == size_bytes;
+            is_right.then(|| (ChunkList::of(&folder.manifest.chunks()), Name::Manifest(folder)))
+        }
     }
+}
 
-    let salt = Salt(*bytes.first_chunk()?);
-    bytes.drain(..size_of::<Salt>());
-    let folder = Folder { salt, manifest: Arc::new(FolderManifest::parse(bytes).ok()?) };
-    if folder.digest() != digest || folder.manifest.archive_bytes() != size_bytes {
-        return None;
-    }
-    Some((ChunkList::of(&folder.manifest.chunks()), Some(folder)))
+fn take_head(bytes: &mut Vec<u8>) -> Option<[u8; 32]> {
+    let head = *bytes.first_chunk()?;
+    bytes.drain(..head.len());
+    Some(head)
 }
 
 type Arrival = oneshot::Receiver<Vec<u8>>;

@@ -9,7 +9,6 @@
 //! A scope is one project of one origin. Nothing here is synced: a lost list is computed again, and a lost link costs
 //! reuse.
 
-use crate::layout::Form;
 use crate::store::{ArtifactStore, digest_at};
 use crate::upkeep::Proceed;
 use adapter_files::chunks::{ChunkList, Chunker};
@@ -71,7 +70,7 @@ impl ArtifactStore {
     /// An artifact's list, if that needs no reading of its content. Blocking.
     pub(crate) fn known_list(&self, digest: &ContentDigest) -> Option<ChunkList> {
         self.read_list(digest, None).or_else(|| {
-            let table = self.read_table(digest).ok().filter(|table| table.form == Form::File)?;
+            let table = self.read_table(digest).ok().filter(|table| table.form.is_file())?;
             ChunkList::parse(encode_chunks(&table.chunks()), table.size_bytes).ok()
         })
     }

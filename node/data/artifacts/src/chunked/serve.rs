@@ -1,7 +1,7 @@
 //! The sender of a chunked transfer: serves an artifact's list, and ranges of its content.
 
 use crate::layout::View;
-use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, Transfer};
+use crate::protocol::{Answer, Chunked, LIST_ABSENT, LIST_FOLLOWS, LIST_PENDING, NAMING_LIST_FOLLOWS, Transfer};
 use crate::serve::ArtifactServer;
 use crate::store::ArtifactStore;
 use adapter_contract::sync::lock;
@@ -167,10 +167,10 @@ impl ArtifactServer {
             }
             stream.flush().await?;
         };
-        let Some(list) = list else { return stream.write_u8(LIST_ABSENT).await };
+        let Some((code, list)) = list else { return stream.write_u8(LIST_ABSENT).await };
         let (label, length) = (scope.map_or([0; 32], |scope| scope.0.0), list.len() as u64);
         let limits = self.store.limits();
-        let head = [&[LIST_FOLLOWS, limits.send.streams_max()][..], &label[..], &length.to_be_bytes()[..]].concat();
+        let head = [&[code, limits.send.streams_max()][..], &label[..], &length.to_be_bytes()[..]].concat();
         stream.write_all(&head).await?;
         limits.send.write(stream, &list).await
     }
@@ -217,11 +217,16 @@ impl ArtifactServer {
     }
 }
 
-/// What follows [`LIST_FOLLOWS`], or `None` if the receiver would refuse it. Blocking.
-fn encoded_list(store: &ArtifactStore, digest: &ContentDigest, size_bytes: u64) -> io::Result<Option<Vec<u8>>> {
+/// The code that announces a list, and the list. `None` if the receiver would refuse it. Blocking.
+fn encoded_list(store: &ArtifactStore, digest: &ContentDigest, size_bytes: u64) -> io::Result<Option<(u8, Vec<u8>)>> {
     if let Some(folder) = store.view(digest)?.and_then(|view| view.layout.named_folder()) {
-        return Ok(Some([&folder.salt.0[..], folder.manifest.as_bytes()].concat()));
+        return Ok(Some((LIST_FOLLOWS, [&folder.salt.0[..], folder.manifest.as_bytes()].concat())));
     }
+
     let list = store.list_of(digest, &|| Ok(()))?;
-    Ok((list.as_bytes().len() as u64 <= ChunkList::bytes_max(size_bytes)).then(|| list.as_bytes().to_vec()))
+    if let Some(sha256) = store.stated_sha256(digest) {
+        return Ok(Some((NAMING_LIST_FOLLOWS, [&sha256.0[..], list.as_bytes()].concat())));
+    }
+    let is_accepted = list.as_bytes().len() as u64 <= ChunkList::bytes_max(size_bytes);
+    Ok(is_accepted.then(|| (LIST_FOLLOWS, list.as_bytes().to_vec())))
 }

@@ -5,6 +5,7 @@
 use super::assembly::{Assembly, Receiver};
 use super::plan::Plan;
 use crate::error::PutError;
+use crate::layout::Name;
 use crate::projects::ProjectArtifacts;
 use crate::usage::{LINGER, Reservation};
 use adapter_files::chunks::{Chunk, ChunkList};
@@ -20,17 +21,21 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{OwnedMutexGuard, mpsc};
+use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 
 /// A request whose body pauses for this long fails, so that a repeated one can take over.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 const IDLE_MAX: Duration = Duration::from_secs(600);
 /// A project with more sessions loses its idle ones.
 const SESSIONS_MAX: usize = 64;
+/// The chunks of a request that are being hashed, or wait for the writer.
+const CHUNKS_AHEAD: usize = 8;
 
 struct Session {
     assembly: Assembly,
     size_bytes: u64,
+    /// As stated with a list name.
+    sha256: Option<ContentDigest>,
     used: Instant,
 }
 
@@ -131,12 +136,13 @@ impl ProjectArtifacts {
         Ok(reservation)
     }
 
-    /// Begins or resumes an upload, whose chunk list is `body`.
+    /// Begins or resumes an upload, whose chunk list is `body`. With a stated `sha256`, `digest` is a list name.
     pub(crate) async fn begin_upload(
         &self,
         project: String,
         digest: ContentDigest,
         size_bytes: u64,
+        sha256: Option<ContentDigest>,
         mut body: BodyReader,
     ) -> Result<UploadView, ApiError> {
         let mut session = self.sessions.lock(&project, digest).await;
@@ -158,12 +164,19 @@ impl ProjectArtifacts {
             let _reserved = reserved;
             let list = ChunkList::parse(bytes, size_bytes);
             let list = list.map_err(|error| ApiError::new(Code::Invalid, error.to_string()))?;
-            let mut assembly = match session.take().filter(|session| session.assembly.plan.list == list) {
+            if sha256.is_some_and(|sha256| list.name(sha256) != digest) {
+                let detail = format!("{digest} is not the name of this chunk list and `sha256`");
+                return Err(ApiError::new(Code::Invalid, detail).reason(ReasonCode::InputCorrupt));
+            }
+
+            let is_same = |session: &Session| session.assembly.plan.list == list && session.sha256 == sha256;
+            let mut assembly = match session.take().filter(is_same) {
                 Some(session) => session.assembly,
                 None => {
                     let may_reuse = |base: &ContentDigest| this.has(&project, base).unwrap_or(false);
                     let scope = Some(this.store.scope(&project));
-                    let receiver = Receiver { scope, ..Receiver::new(owner_of(&project), &may_reuse) };
+                    let name = sha256.map_or(Name::Content, Name::List);
+                    let receiver = Receiver { scope, name, ..Receiver::new(owner_of(&project), &may_reuse) };
                     Assembly::open(&this.store, digest, list, receiver)?
                 }
             };
@@ -173,7 +186,7 @@ impl ProjectArtifacts {
 
             let mut view = UploadView::default();
             (view.next_chunk, view.missing) = (assembly.next as u64, missing(&assembly.plan, assembly.next));
-            *session = Some(Session { assembly, size_bytes, used: Instant::now() });
+            *session = Some(Session { assembly, size_bytes, sha256, used: Instant::now() });
             Ok(view)
         })
         .await
@@ -196,14 +209,14 @@ impl ProjectArtifacts {
         if to < from || to > plan.list.len() {
             return Err(ApiError::parameter("to", format!("expected {from} to {}", plan.list.len())));
         }
-        let (chunks, chunks_in) = mpsc::channel(4);
+        let (chunks, chunks_in) = mpsc::channel(CHUNKS_AHEAD);
         let this = self.clone();
         let writer = blocking(move || this.write_chunks(&project, (digest, size_bytes), to, session, chunks_in));
         let reader = async move {
             for index in from..to {
                 let Some(chunk) = plan.list.get(index).filter(|chunk| plan.is_missing(chunk)) else { continue };
                 let read = body.read(chunk.size_bytes as usize).await;
-                // The writer is busy with the digest of the whole.
+                let is_broken = !read.as_ref().is_ok_and(|bytes| bytes.len() as u64 == chunk.size_bytes);
                 let verify = move || -> Result<Vec<u8>, ApiError> {
                     let bytes = read?;
                     if Chunk::of(&bytes) == chunk {
@@ -212,7 +225,13 @@ impl ProjectArtifacts {
                     let detail = format!("chunk {index} does not match the list");
                     Err(ApiError::new(Code::Invalid, detail).reason(ReasonCode::InputCorrupt))
                 };
-                if chunks.send(blocking(verify).await).await.is_err() {
+
+                // The writer takes the results in order, so the chunks that wait for it are hashed in parallel.
+                let Ok(place) = chunks.reserve().await else { break };
+                let (verified, result) = oneshot::channel();
+                place.send(result);
+                drop(spawn_blocking(move || verified.send(verify())));
+                if is_broken {
                     break;
                 }
             }
@@ -227,7 +246,7 @@ impl ProjectArtifacts {
         (digest, size_bytes): (ContentDigest, u64),
         to: usize,
         mut slot: OwnedMutexGuard<Option<Session>>,
-        mut chunks: mpsc::Receiver<Result<Vec<u8>, ApiError>>,
+        mut chunks: mpsc::Receiver<oneshot::Receiver<Result<Vec<u8>, ApiError>>>,
     ) -> Result<UploadView, ApiError> {
         let _reservation = self.reserve(project, digest, size_bytes)?;
         // After a failed write the session is not put back.
@@ -247,7 +266,7 @@ impl ProjectArtifacts {
                 session.assembly.flush().map_err(failed)?;
             }
             let ended = || Err(ApiError::from(PutError::Source(io::ErrorKind::UnexpectedEof.into())));
-            match chunks.blocking_recv().unwrap_or_else(ended) {
+            match chunks.blocking_recv().and_then(|result| result.blocking_recv().ok()).unwrap_or_else(ended) {
                 Ok(bytes) => session.assembly.push(bytes.into()).map_err(failed)?,
                 Err(error) => {
                     session.assembly.pause().map_err(failed)?;

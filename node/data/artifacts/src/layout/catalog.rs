@@ -13,7 +13,7 @@ use node_storage::encrypted::content::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 /// What stays in memory of a stored layout.
 #[derive(Debug)]
@@ -25,6 +25,10 @@ pub(crate) struct Summary {
     pub hold: Arc<Hold>,
     /// Shared by all who have the artifact open.
     loaded: Mutex<Weak<Layout>>,
+    /// Held while the artifact is read to get its second name.
+    pub naming: Arc<tokio::sync::Mutex<()>>,
+    /// The digest of its first bytes, once it has been compared with another (`twins`).
+    pub head: OnceLock<ContentDigest>,
 }
 
 impl Summary {
@@ -34,7 +38,15 @@ impl Summary {
 
         let distinct: BTreeSet<_> = table.rows.iter().map(|(chunk, _)| chunk).collect();
         let chunk_bytes = distinct.iter().map(|chunk| chunk.size_bytes).sum();
-        Arc::new(Self { form: table.form, size_bytes: table.size_bytes, chunk_bytes, hold, loaded: Mutex::default() })
+        Arc::new(Self {
+            form: table.form,
+            size_bytes: table.size_bytes,
+            chunk_bytes,
+            hold,
+            loaded: Mutex::default(),
+            naming: Arc::default(),
+            head: OnceLock::new(),
+        })
     }
 }
 
@@ -46,7 +58,7 @@ pub(crate) struct Catalog {
     unreadable: Mutex<BTreeSet<ContentDigest>>,
     /// Kept for a few seconds, because a client requests one range after the other.
     latest: Mutex<Option<Arc<Layout>>>,
-    /// The digests of the tar streams of folders that are named by their manifests.
+    /// The second names: the SHA-256 of artifacts that are named by a manifest or a list, once they have been read.
     archives: Mutex<BTreeMap<ContentDigest, Stored>>,
 }
 
@@ -75,6 +87,11 @@ impl Catalog {
         lock(&self.summaries).keys().copied().collect()
     }
 
+    pub fn matching(&self, is_wanted: impl Fn(&Summary) -> bool) -> Vec<(ContentDigest, Arc<Summary>)> {
+        let summaries = lock(&self.summaries);
+        summaries.iter().filter(|(_, it)| is_wanted(it)).map(|(digest, it)| (*digest, Arc::clone(it))).collect()
+    }
+
     pub fn is_complete(&self) -> bool {
         lock(&self.unreadable).is_empty()
     }
@@ -87,8 +104,8 @@ impl Catalog {
         lock(&self.archives).remove(folder).map(|archive| archive.digest)
     }
 
-    /// The folders that [`ArtifactStore::as_archive`] has given the second name `digest`.
-    pub fn folders_of(&self, digest: &ContentDigest) -> Vec<ContentDigest> {
+    /// The artifacts that [`ArtifactStore::as_archive`] has given the second name `digest`.
+    pub fn first_names(&self, digest: &ContentDigest) -> Vec<ContentDigest> {
         let archives = lock(&self.archives);
         archives.iter().filter(|(_, archive)| archive.digest == *digest).map(|(folder, _)| *folder).collect()
     }
@@ -225,14 +242,14 @@ impl ArtifactStore {
         Ok(stored)
     }
 
-    /// Whether `digest` is not the SHA-256 of the artifact's bytes.
+    /// Whether `digest` names a folder by its manifest, and not by the SHA-256 of its archive.
     #[doc(hidden)]
     pub fn is_named_by_manifest(&self, digest: &ContentDigest) -> bool {
         self.catalog().get(digest).is_some_and(|summary| matches!(summary.form, Form::Folder(Naming::Manifest, _)))
     }
 
-    /// The artifact under the SHA-256 of its bytes, which earlier releases verify. A folder that is named by its manifest
-    /// is read once, and gets a second name. Unless that is pinned, it is deleted with the first. Blocking.
+    /// The artifact under the SHA-256 of its bytes, which earlier releases verify. One that is named by a manifest or a
+    /// list is read once, and gets a second name. Unless that is pinned, it is deleted with the first. Blocking.
     #[doc(hidden)]
     pub fn as_archive(&self, digest: &ContentDigest) -> io::Result<Stored> {
         if let Some(archive) = self.known_archive(digest) {
@@ -240,8 +257,12 @@ impl ArtifactStore {
         }
 
         let view = self.view(digest)?.ok_or(io::ErrorKind::NotFound)?;
-        let folder = view.layout.named_folder().ok_or(io::ErrorKind::NotFound)?;
-        let archive = self.add_by_content(&Layout::folder(&folder, Naming::Content, view.layout.table.rows.clone()))?;
+        let rows = view.layout.table.rows.clone();
+        let layout = match view.layout.named_folder() {
+            Some(folder) => Layout::folder(&folder, Naming::Content, rows),
+            None => Layout::file(rows),
+        };
+        let archive = self.add_by_content(&layout)?;
         lock(&self.catalog().archives).insert(*digest, archive);
 
         // A later save may have replaced the folder while it was read.
@@ -256,7 +277,7 @@ impl ArtifactStore {
     /// [`Self::as_archive`], if that needs to read nothing.
     #[doc(hidden)]
     pub fn known_archive(&self, digest: &ContentDigest) -> Option<Stored> {
-        if !self.is_named_by_manifest(digest) {
+        if self.catalog().get(digest).is_none_or(|summary| summary.form.is_named_by_content()) {
             return Some(Stored { digest: *digest, size_bytes: self.size(digest)? });
         }
         let archive = lock(&self.catalog().archives).get(digest).copied();

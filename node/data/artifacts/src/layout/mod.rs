@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! sha256/<2>/<hex>.chunks, encrypted like a whole artifact; numbers are big-endian
-//! form: u8 (1 file, 2 folder named by content, 3 by manifest), salt, size: u64, count: u64,
+//! form: u8 (1 file, 2 folder named by content, 3 by manifest, 4 file named by its list),
+//! a folder's salt or the SHA-256 that is stated for form 4, size: u64, count: u64,
 //! count times a chunk list's entry and an object id, then the manifest
 //! ```
 
@@ -27,6 +28,19 @@ const ROW_BYTES: usize = ENTRY_BYTES + ID_BYTES;
 pub(crate) enum Form {
     File,
     Folder(Naming, Salt),
+    /// A file under its list name, with the SHA-256 that its uploader has stated. Nobody here has checked that.
+    Listed(ContentDigest),
+}
+
+impl Form {
+    pub fn is_file(self) -> bool {
+        matches!(self, Self::File | Self::Listed(_))
+    }
+
+    /// Whether the artifact's name is the SHA-256 of its bytes.
+    pub fn is_named_by_content(self) -> bool {
+        matches!(self, Self::File | Self::Folder(Naming::Content, _))
+    }
 }
 
 /// A layout without its manifest.
@@ -48,6 +62,7 @@ impl Table {
             Form::File => (1, [0; 32]),
             Form::Folder(Naming::Content, salt) => (2, salt.0),
             Form::Folder(Naming::Manifest, salt) => (3, salt.0),
+            Form::Listed(sha256) => (4, sha256.0),
         };
 
         let mut bytes = Vec::with_capacity(self.encoded_bytes());
@@ -73,6 +88,7 @@ impl Table {
             1 => Form::File,
             2 => Form::Folder(Naming::Content, salt),
             3 => Form::Folder(Naming::Manifest, salt),
+            4 => Form::Listed(ContentDigest(array(&head[1..]))),
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "a later release wrote this artifact")),
         };
         let size_bytes = u64::from_be_bytes(array(&head[33..]));
@@ -98,8 +114,16 @@ pub(crate) struct Layout {
 
 impl Layout {
     pub fn file(rows: Vec<(Chunk, ObjectId)>) -> Arc<Self> {
+        Self::of_file(Form::File, rows)
+    }
+
+    pub fn listed(sha256: ContentDigest, rows: Vec<(Chunk, ObjectId)>) -> Arc<Self> {
+        Self::of_file(Form::Listed(sha256), rows)
+    }
+
+    fn of_file(form: Form, rows: Vec<(Chunk, ObjectId)>) -> Arc<Self> {
         let size_bytes = rows.iter().map(|(chunk, _)| chunk.size_bytes).sum();
-        Self::new(Table { form: Form::File, size_bytes, rows }, None)
+        Self::new(Table { form, size_bytes, rows }, None)
     }
 
     pub fn folder(folder: &Folder, naming: Naming, rows: Vec<(Chunk, ObjectId)>) -> Arc<Self> {
@@ -114,7 +138,7 @@ impl Layout {
 
     fn read(source: &Source) -> io::Result<Arc<Self>> {
         let table = Table::read(source)?;
-        if table.form == Form::File {
+        if table.form.is_file() {
             return Ok(Self::new(table, None));
         }
 
@@ -128,6 +152,17 @@ impl Layout {
         let Form::Folder(Naming::Manifest, salt) = self.table.form else { return None };
         Some(Folder { salt, manifest: self.manifest.clone()? })
     }
+}
+
+/// What the name of an arriving artifact covers.
+#[derive(Clone)]
+pub(crate) enum Name {
+    /// Its bytes, which must be hashed in order.
+    Content,
+    /// Its chunk list, and this stated SHA-256.
+    List(ContentDigest),
+    /// The manifest of this folder.
+    Manifest(Folder),
 }
 
 /// A folder as one run saved it.

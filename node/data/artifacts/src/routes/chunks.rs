@@ -2,6 +2,7 @@
 
 use super::{digest_of, readable_size, reusable_size};
 use crate::chunked::upload::BodyReader;
+use crate::names::{REQUEST_WAIT, prove_sha256};
 use crate::projects::ProjectArtifacts;
 use crate::verify::ReadBudget;
 use axum::body::Body;
@@ -23,6 +24,8 @@ use utoipa::IntoParams;
 pub struct ListQuery {
     /// The length of the content.
     size_bytes: u64,
+    /// The SHA-256 of the content, if `digest` is its list name. The node then hashes only the chunks.
+    sha256: Option<String>,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -52,6 +55,7 @@ pub async fn list(
 ) -> Result<Vec<u8>, ApiError> {
     let digest = digest_of(&digest)?;
     let absent = || ApiError::not_found(format!("artifact {digest}"));
+    prove_sha256(&state, &caller, digest, REQUEST_WAIT).await?;
     readable_size(&state, &caller, &digest).await?.ok_or_else(absent)?;
     let list = spawn_blocking(move || artifacts.store.known_list(&digest)).await;
     let list = list.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
@@ -79,7 +83,9 @@ pub async fn begin_upload(
         view.is_stored = true;
         return Ok(Json(view));
     }
-    Ok(Json(artifacts.begin_upload(project, digest, query.size_bytes, reader(body)).await?))
+
+    let sha256 = query.sha256.map(|text| artifacts.parse_stated_sha256(&text, query.size_bytes)).transpose()?;
+    Ok(Json(artifacts.begin_upload(project, digest, query.size_bytes, sha256, reader(body)).await?))
 }
 
 /// Continues an upload with the chunks from `from` up to `to`. The body has the missing ones among them, and may be

@@ -115,6 +115,54 @@ async fn a_plain_copy_has_both_the_received_and_the_reused_chunks() {
     }
 }
 
+/// Like [`offer`], under a list name that states `sha256`.
+async fn offer_listed(store: &ArtifactStore, bytes: &[u8], sha256: ContentDigest) -> ContentDigest {
+    let table = store.read_table(&offer(store, TASK, bytes, &[]).await).unwrap();
+    let name = adapter_files::chunks::ChunkList::of(&table.chunks()).name(sha256);
+    store.add_layout(name, &crate::layout::Layout::listed(sha256, table.rows)).unwrap();
+    store.pin(PinOwner::Task(TASK), [name], [HERE]).unwrap();
+    name
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_name_travels_without_a_check_of_the_stated_sha256_and_survives_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let (there, here, mut bytes) = (store(&dir, "there"), store(&dir, "here"), large());
+    here.set_task_projects(|_| Some("vision".to_owned()));
+    let fetcher = Members::of(&[(THERE, &there)]).fetcher(&here);
+    let stated = ContentDigest::of(b"other bytes");
+
+    let mut name = stated;
+    for bytes_max in [SIZE as u64 + 1, 5 << 20] {
+        bytes.insert(5 << 20, 7);
+        name = offer_listed(&there, &bytes, stated).await;
+        let (transfer, plain) = stage(&fetcher, name).await;
+        assert!(plain == bytes && transfer.bytes <= bytes_max, "{transfer:?}");
+    }
+    drop((fetcher, here));
+
+    let here = store(&dir, "here");
+    assert_eq!(here.stated_sha256(&name), Some(stated));
+    assert_eq!(here.as_archive(&name).unwrap().digest, ContentDigest::of(&bytes));
+    assert!(!here.has(&stated));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_cannot_send_other_chunks_under_a_list_name_or_a_sha256() {
+    let dir = tempfile::tempdir().unwrap();
+    let (there, here, sha256) = (store(&dir, "there"), store(&dir, "here"), ContentDigest::of(&large()));
+    let name = offer_listed(&store(&dir, "honest"), &large(), sha256).await;
+    let junk = there.read_table(&offer(&there, TASK, &noise(1, SIZE), &[]).await).unwrap();
+    let fetcher = Members::of(&[(THERE, &there)]).fetcher(&here);
+
+    for digest in [name, sha256] {
+        there.add_layout(digest, &crate::layout::Layout::listed(sha256, junk.rows.clone())).unwrap();
+        there.pin(PinOwner::Task(TASK), [digest], [HERE]).unwrap();
+        let fetched = fetcher.fetch(THERE, TASK, digest, u64::MAX).await;
+        assert!(matches!(fetched, Err(FetchError::Corrupt { .. })) && !here.has(&digest), "{fetched:?}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn chunks_are_reused_only_within_a_project_and_from_the_same_member() {
     let dir = tempfile::tempdir().unwrap();

@@ -314,11 +314,12 @@ async fn get(
     let view = bring_home(client, context, &fetch).await?;
     let digest = view.digest.as_deref().and_then(|digest| digest.parse().ok());
     let digest = digest.ok_or_else(|| anyhow::anyhow!("the node returned no valid digest"))?;
+    let listed = view.listed_digest.as_deref().and_then(|digest| digest.parse().ok());
 
     let download = || async {
         let checkout = Checkout::begin(&folder, &format!("{}/{}", view.project, view.name), deletes_all)
             .map_err(|error| CliError::usage(format!("{}: {error}", folder.display())))?;
-        download_folder(client, output, (digest, view.size_bytes.unwrap_or(0)), checkout).await
+        download_folder(client, output, (digest, view.size_bytes.unwrap_or(0)), listed, checkout).await
     };
     repairing(output, || async { bring_home(client, context, &fetch).await.map(drop) }, download).await?;
     output.say(format!("saved {} in {}", view.reference, folder.display()));

@@ -8,6 +8,7 @@ mod dataset;
 mod download;
 mod environment;
 mod inputs;
+mod list_names;
 mod metrics;
 mod names;
 mod partial;

@@ -465,8 +465,9 @@ async fn ticket(context: &Context, id: &str) -> Result<(), CliError> {
 
 async fn plan(context: &Context, file: &str, work: &work::WorkArgs) -> Result<Exit, CliError> {
     let mut spec = read_task(file, work, context).await?;
-    let inputs = read_inputs(&mut spec, file, work.links, SavedState::Send, &context.output)?;
+    let mut inputs = read_inputs(&mut spec, file, work.links, SavedState::Send, &context.output)?;
     let client = context.client()?;
+    inputs.use_list_names(&client, &mut spec).await;
     inputs.report_missing(&client, &context.output).await;
     let plan = client.post_as::<PlanView>("/v1/plans", &spec).await?;
     show_plan(&context.output, &plan, file)?;

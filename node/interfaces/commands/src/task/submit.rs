@@ -112,6 +112,7 @@ pub(super) async fn submit(
     inputs.restore_times(&mut spec, arguments.plan.as_deref());
     let client = context.client()?;
     let origin = own_member(&client).await?;
+    inputs.use_list_names(&client, &mut spec).await;
     if let Some(warning) = origin.as_ref().and_then(|origin| residency_warning(&spec, origin)) {
         output.say(warning);
     }

@@ -59,8 +59,9 @@ impl<'a> Draft<'a> {
         let mut task = check_task(source, parse_fields(&whole)?, context).await?;
 
         let before = json!(task);
-        let inputs = read_inputs(&mut task, self.file, work.links, SavedState::Send, &context.output)?;
+        let mut inputs = read_inputs(&mut task, self.file, work.links, SavedState::Send, &context.output)?;
         if let Some(client) = upload_to {
+            inputs.use_list_names(client, &mut task).await;
             inputs.upload(client, &context.output).await?;
         }
         let after = json!(task);

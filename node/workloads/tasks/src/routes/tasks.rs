@@ -17,6 +17,7 @@ use node_api::tasks::purchase::PricedPlanView;
 use node_api::tasks::table::{DIRTY_SUFFIX, GIT_COMMIT_HEADER};
 use node_api::tasks::ticket::{TICKET_HEADER, TicketView};
 use node_api::tasks::{ArtifactView, ExplainView, Submitted, TaskView};
+use node_artifacts::names::{REQUEST_WAIT, prove_sha256};
 use node_artifacts::projects::may_read;
 use node_http::caller::{Caller, Creator};
 use node_http::extract::{Json, Path, Query, Service};
@@ -196,6 +197,7 @@ pub async fn check_inputs(state: &AppState, caller: &Caller, spec: &cpi::task::T
 
 async fn check_readable(state: &AppState, caller: &Caller, inputs: Vec<InputArtifact<'_>>) -> Result<(), ApiError> {
     for input in inputs {
+        prove_sha256(state, caller, input.digest, REQUEST_WAIT).await?;
         if !may_read(state, caller, &input.digest).await? {
             return Err(input.missing().into());
         }

@@ -7,8 +7,10 @@ use cpi::ids::{ContentDigest, TaskId};
 use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskSpec;
 use cpi::task::job::{FolderInput, TaskDocument};
+use node_artifacts::projects::ProjectArtifacts;
 use node_artifacts::{FolderError, PinOwner};
 use node_telemetry::internal::spawn_blocking;
+use std::collections::BTreeMap;
 
 /// One artifact of an input.
 pub(crate) struct InputArtifact<'a> {
@@ -33,6 +35,10 @@ fn files(spec: &TaskSpec) -> impl Iterator<Item = InputArtifact<'_>> {
 
 fn manifest(folder: &FolderInput) -> InputArtifact<'_> {
     InputArtifact { path: &folder.path, digest: folder.digest, size_bytes: None }
+}
+
+pub(super) fn unreadable_uploads(error: node_api::problem::ApiError) -> TaskError {
+    TaskError::Refused(Reason::new(ReasonCode::Internal, error.detail))
 }
 
 /// The artifacts that the document itself names.
@@ -108,9 +114,38 @@ impl TaskService {
             let pinned = spawn_blocking(move || store.pin(PinOwner::Task(task), pinned, []));
             pinned.await.map_err(std::io::Error::other)??;
         }
+        self.note_sha256_names(spec).await?;
         self.keep_checkpoint(task, spec).await?;
         self.expect_dataset_outputs(task, spec).await?;
         Ok(digests)
+    }
+
+    pub(super) fn uploads(&self) -> ProjectArtifacts {
+        ProjectArtifacts::new(self.parts.store.clone(), self.store_of_records().clone())
+    }
+
+    /// Lets an audit find the task by the SHA-256 of a file that has a list name, also after that file is deleted.
+    async fn note_sha256_names(&self, spec: &TaskDocument) -> Result<(), TaskError> {
+        for name in spec.inputs.iter().filter_map(|input| input.digest) {
+            if let Some(sha256) = self.parts.store.stated_sha256(&name) {
+                self.uploads().note_sha256_name(name, sha256).await.map_err(unreadable_uploads)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// What those of `digests` that involve list names would be called without them.
+    pub(crate) fn sha256_names(
+        &self,
+        digests: impl Iterator<Item = ContentDigest>,
+    ) -> Result<BTreeMap<String, String>, TaskError> {
+        let uploads = self.uploads();
+        let mut names = BTreeMap::new();
+        for digest in digests {
+            let sha256 = uploads.sha256_name(&digest).map_err(unreadable_uploads)?;
+            names.extend(sha256.map(|sha256| (digest.to_string(), sha256.to_string())));
+        }
+        Ok(names)
     }
 
     pub(super) async fn forget_inputs(&self, task: TaskId, spec: &TaskDocument) {

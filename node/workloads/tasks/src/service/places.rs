@@ -123,6 +123,9 @@ impl TaskService {
         written: &[StoredVersion],
     ) -> Result<TaskData, TaskError> {
         let mut data = data_of(task, document);
+        let sha256_names = self.sha256_names(data.inputs.iter().filter_map(|text| text.parse().ok()))?;
+        data.inputs.extend(sha256_names.into_values());
+
         let checkpoint = self.read_model().records().checkpoints(task.record.task)?.latest.map(|it| it.digest);
 
         let digests = written.iter().map(|version| version.digest).chain(checkpoint);

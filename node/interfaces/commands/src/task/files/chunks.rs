@@ -1,10 +1,11 @@
 //! Uploads a large artifact in chunks: only those that its project lacks, and from where an earlier upload stopped.
 
-use super::upload::{Unreadable, open_ranges};
+use super::upload::{Inputs, Unreadable, open_ranges};
 use crate::client::Client;
 use crate::exit::{CliError, Exit};
 use adapter_files::chunks::{ChunkList, Chunker};
 use adapter_files::folder::Part;
+use cpi::ids::ContentDigest;
 use futures::StreamExt as _;
 use indicatif::ProgressBar;
 use node_api::artifacts::UploadView;
@@ -35,21 +36,31 @@ impl Position {
     }
 }
 
+fn average_bytes() -> Option<usize> {
+    std::env::var(AVERAGE_VARIABLE).ok()?.parse().ok()
+}
+
+/// Whether the lists that were made while the parts were hashed are the ones to upload.
+pub(super) fn has_default_boundaries() -> bool {
+    average_bytes().is_none()
+}
+
 /// Returns the bytes that were sent, or `None` if the node's release takes no chunks.
 pub(super) async fn upload(
     client: &Client,
+    inputs: &Inputs,
     part: &Part,
     bar: &ProgressBar,
     unreadable: &Unreadable,
 ) -> Result<Option<u64>, CliError> {
     let content = part.content.clone();
+    let known = inputs.chunks_of(part).cloned();
     bar.set_message("comparing");
     let list = tokio::task::spawn_blocking(move || {
-        let average: Option<usize> = std::env::var(AVERAGE_VARIABLE).ok().and_then(|text| text.parse().ok());
-        if let Some(list) = content.chunks().filter(|_| average.is_none()) {
-            return Ok(list.clone());
+        if let Some(list) = known {
+            return Ok(list);
         }
-        let mut chunker = average.map_or_else(Chunker::default, Chunker::with_average);
+        let mut chunker = average_bytes().map_or_else(Chunker::default, Chunker::with_average);
         content.write_to(&mut chunker).map(|()| chunker.finish())
     });
     let list = list.await.map_err(anyhow::Error::new)?.map_err(|error| CliError::usage(error.to_string()))?;
@@ -59,7 +70,8 @@ pub(super) async fn upload(
     bar.set_message("uploading");
     bar.reset_eta();
     let position = Position { bar: bar.clone(), bytes: Arc::default() };
-    let upload = Upload { client, part, list, position, unreadable, sent: Arc::default() };
+    let sha256 = inputs.stated_sha256.get(&part.digest).copied();
+    let upload = Upload { client, part, sha256, list, position, unreadable, sent: Arc::default() };
     let (mut reached, mut since) = (0, Instant::now());
     loop {
         let error = match upload.attempt().await {
@@ -86,6 +98,8 @@ pub(super) async fn upload(
 struct Upload<'a> {
     client: &'a Client,
     part: &'a Part,
+    /// Set if the part's digest is its list name.
+    sha256: Option<ContentDigest>,
     list: ChunkList,
     position: Position,
     unreadable: &'a Unreadable,
@@ -95,7 +109,9 @@ struct Upload<'a> {
 impl Upload<'_> {
     async fn attempt(&self) -> Result<(), CliError> {
         let (path, size_bytes) = (format!("/v1/artifacts/{}/chunks", self.part.digest), self.part.size_bytes);
-        let (query, list) = (vec![("size_bytes", Some(size_bytes.to_string()))], self.list.as_bytes().to_vec());
+        let query =
+            vec![("size_bytes", Some(size_bytes.to_string())), ("sha256", self.sha256.map(|it| it.to_string()))];
+        let list = self.list.as_bytes().to_vec();
         let plan: UploadView =
             self.client.send_body(Method::POST, &path, query, list.len() as u64, list.into()).await?;
         self.position.bar.set_message("uploading");

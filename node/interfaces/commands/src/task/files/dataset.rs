@@ -1,7 +1,7 @@
 //! Uploads and downloads the folder of a dataset. Unlike a folder input, it has no file index.
 
 use super::checkout::{Checkout, Leftovers};
-use super::download::{receive_digest, report_reuse};
+use super::download::{receive_digest, receive_named, report_reuse};
 use super::partial::{Download, download};
 use super::reuse::LocalFiles;
 use super::upload::Inputs;
@@ -12,13 +12,14 @@ use crate::output::Output;
 use adapter_files::archive::{ArchiveError, Limits, UnpackOptions, move_file, place_file, unpack};
 use adapter_files::folder::{
     ArchivePart, Entry, EntryKind, FilePart, IGNORE_FILE, MANIFEST_BYTES_MAX, Manifest, Selection, SourceFile,
-    digest_of, list_dataset, split,
+    digest_of, list_dataset, split_for_upload,
 };
 use adapter_files::portable::{local_path, mode_of};
 use anyhow::anyhow;
 use cpi::ids::ContentDigest;
 use indicatif::ProgressBar;
 use node_api::datasets::NewDataset;
+use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -80,37 +81,57 @@ pub(crate) async fn upload_folder(
         return Err(CliError::usage(format!("{} has no files", source.display())));
     }
     let bar = progress(output, None, "reading");
-    let (manifest, parts) = split(&entries, &|count| bar.inc(count)).map_err(refused)?;
+    let mut inputs = Inputs::default();
+    let split = split_for_upload(&entries, &|count| bar.inc(count), &mut inputs.archive_chunks);
+    let (manifest, parts) = split.map_err(refused)?;
     bar.finish_and_clear();
     drop(entries);
     new.size_bytes = Some(parts.iter().map(|part| part.size_bytes).sum::<u64>() + manifest.size_bytes);
-    (new.digest, new.files) = (Some(manifest.digest.to_string()), Some(files as u64));
-    let mut inputs = Inputs::default();
+    new.files = Some(files as u64);
+
+    let digest = manifest.digest;
     inputs.parts = parts;
     inputs.parts.push(manifest);
+    new.digest = Some(inputs.rename(client).await.get(&digest).unwrap_or(&digest).to_string());
     inputs.upload(client, output).await
 }
 
-/// Downloads the folder with the manifest `digest`. What is there already is not fetched.
-pub(crate) async fn download_folder(
-    client: &Client,
-    output: &Output,
-    (digest, size_bytes): (ContentDigest, u64),
-    mut checkout: Checkout,
-) -> Result<(), CliError> {
-    let target = checkout.folder.clone();
-    let target = target.as_path();
+/// Downloads the manifest `digest`. An archive in its place is its own only part.
+async fn download_manifest(client: &Client, digest: ContentDigest, size_bytes: u64) -> Result<Manifest, CliError> {
     let head = receive_digest(client, digest, &ProgressBar::hidden(), |content| {
         let mut bytes = Vec::new();
         content.take(MANIFEST_BYTES_MAX + 1).read_to_end(&mut bytes)?;
         Ok(bytes)
     })
     .await?;
-    let manifest = if Manifest::is_manifest(&head[..head.len().min(512)]) {
-        Manifest::parse(&head).map_err(anyhow::Error::new)?
+
+    if Manifest::is_manifest(&head[..head.len().min(512)]) {
+        Ok(Manifest::parse(&head).map_err(anyhow::Error::new)?)
     } else {
-        Manifest::new(vec![ArchivePart { digest, size_bytes }], Vec::new())
-    };
+        Ok(Manifest::new(vec![ArchivePart { digest, size_bytes }], Vec::new()))
+    }
+}
+
+/// Downloads the folder with the manifest `digest`. What is there already is not fetched. The parts are requested by
+/// their names in the manifest `listed`, if there is one.
+pub(crate) async fn download_folder(
+    client: &Client,
+    output: &Output,
+    (digest, size_bytes): (ContentDigest, u64),
+    listed: Option<ContentDigest>,
+    mut checkout: Checkout,
+) -> Result<(), CliError> {
+    let target = checkout.folder.clone();
+    let target = target.as_path();
+    let manifest = download_manifest(client, digest, size_bytes).await?;
+
+    let mut names = BTreeMap::new();
+    if let Some(listed) = listed {
+        let listed = download_manifest(client, listed, size_bytes).await?;
+        names.extend(manifest.parts().zip(listed.parts()).map(|((sha256, _), (name, _))| (sha256, name)));
+    }
+    let source_of = |sha256: ContentDigest| names.get(&sha256).copied().unwrap_or(sha256);
+
     let (total, reading) = (manifest.parts_bytes(), progress(output, None, "comparing"));
     let folder = target.to_owned();
     let local = tokio::task::spawn_blocking(move || LocalFiles::of_dataset(&folder, total, &reading));
@@ -128,13 +149,20 @@ pub(crate) async fn download_folder(
             continue;
         }
         let (folder, mode) = (target.to_owned(), if is_executable { 0o777 } else { 0o666 });
-        let item = Download { name: &file.path, digest, size_bytes, is_executable, is_archive: false };
+        let item = Download {
+            name: &file.path,
+            source: source_of(digest),
+            digest,
+            size_bytes,
+            is_executable,
+            is_archive: false,
+        };
         if let Some(whole) = download(client, &item, target, &local, &bar).await? {
             reused_bytes += whole.reused_bytes;
             move_file(&whole.path, target, &file.path, mode, &options, None).map_err(failed)?;
             continue;
         }
-        receive_digest(client, digest, &bar, move |content| {
+        receive_named(client, source_of(digest), digest, &bar, move |content| {
             place_file(content, &folder, &file.path, mode, &options).map_err(failed)
         })
         .await?;
@@ -149,14 +177,21 @@ pub(crate) async fn download_folder(
             continue;
         }
         let (folder, options) = (target.to_owned(), UnpackOptions { limits: Limits::bytes(size_bytes), ..options });
-        let item = Download { name: "an archive", digest, size_bytes, is_executable: false, is_archive: true };
+        let item = Download {
+            name: "an archive",
+            source: source_of(digest),
+            digest,
+            size_bytes,
+            is_executable: false,
+            is_archive: true,
+        };
         if let Some(whole) = download(client, &item, target, &local, &bar).await? {
             reused_bytes += whole.reused_bytes;
             checkout.expect_archive(&whole.file)?;
             unpack(&whole.file, target, ".", &options).map_err(failed)?;
             continue;
         }
-        let archive = receive_digest(client, digest, &bar, move |content| {
+        let archive = receive_named(client, source_of(digest), digest, &bar, move |content| {
             // Nothing is unpacked before the whole archive is verified.
             let mut archive = tempfile::tempfile_in(&folder)?;
             io::copy(&mut io::BufReader::with_capacity(256 << 10, content), &mut archive)?;

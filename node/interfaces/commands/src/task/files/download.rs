@@ -334,7 +334,7 @@ async fn download_whole(
     let local = Arc::new(tokio::task::spawn_blocking(read).await.map_err(anyhow::Error::new)?.unwrap_or_default());
     bar.set_message("downloading");
     let (is_executable, is_archive) = (item.executable, item.unpack_into.is_some());
-    let download = Download { name: &item.path, digest, size_bytes, is_executable, is_archive };
+    let download = Download { name: &item.path, source: digest, digest, size_bytes, is_executable, is_archive };
     let whole = partial::download(client, &download, folder, &local, bar).await?;
     bar.suspend(|| report_reuse(output, whole.as_ref().map_or(0, |whole| whole.reused_bytes), size_bytes));
     Ok(whole)
@@ -461,9 +461,20 @@ pub(super) async fn receive_digest<T: Send + 'static>(
     bar: &ProgressBar,
     consume: impl FnOnce(&mut dyn Read) -> Result<T, CliError> + Send + 'static,
 ) -> Result<T, CliError> {
+    receive_named(client, expected, expected, bar, consume).await
+}
+
+/// Downloads the artifact `source`, whose SHA-256 is `expected`.
+pub(super) async fn receive_named<T: Send + 'static>(
+    client: &Client,
+    source: ContentDigest,
+    expected: ContentDigest,
+    bar: &ProgressBar,
+    consume: impl FnOnce(&mut dyn Read) -> Result<T, CliError> + Send + 'static,
+) -> Result<T, CliError> {
     let (sender, received) = mpsc::channel(PIECES_AHEAD);
     let mut content = Verified { received, piece: Bytes::new(), hash: Sha256::new(), expected };
-    let mut pieces = client.artifact_from(expected, 0).await?;
+    let mut pieces = client.artifact_from(source, 0).await?;
     let consumer = tokio::task::spawn_blocking(move || consume(&mut content));
     let forward = async move {
         let mut offset = 0;
@@ -472,14 +483,14 @@ pub(super) async fn receive_digest<T: Send + 'static>(
                 Ok(piece) => piece,
                 Err(error) if offset < CHUNKED_BYTES_MIN => {
                     // A node that is still there continues, or names the cause. One that is gone is not waited for.
-                    pieces = match tokio::time::timeout(REOPEN_TIMEOUT, reopen(client, expected, offset)).await {
+                    pieces = match tokio::time::timeout(REOPEN_TIMEOUT, reopen(client, source, offset)).await {
                         Ok(reopened) => reopened?,
                         Err(_) => return Err(error),
                     };
                     continue;
                 }
                 Err(_) => {
-                    pieces = resume(client, expected, offset).await?;
+                    pieces = resume(client, source, offset).await?;
                     continue;
                 }
             };

@@ -1,6 +1,7 @@
 //! Reads the local inputs of a task document (files, pipes, folders, patterns and `workdir`), and replaces them with
 //! digests.
 
+use super::list_names::{list_names, renamed_manifest};
 use super::saved::{EarlierFiles, SavedState};
 use super::upload::Inputs;
 use super::{progress, some_of, use_slashes};
@@ -211,7 +212,10 @@ impl Reader<'_> {
         let (file, is_executable) = self.open(&path).map_err(|error| wrong(&error))?;
         let part =
             Part::of(Content::File(file), &|count| self.bar.inc(count)).map_err(|error| refused(&label, &error))?;
-        if input.digest.is_some_and(|stated| stated != part.digest) {
+        let is_list_name = |stated| part.content.chunks().is_some_and(|list| list.name(part.digest) == stated);
+        if input.digest == Some(part.digest) {
+            self.inputs.demanded.insert(part.digest);
+        } else if input.digest.is_some_and(|stated| !is_list_name(stated)) {
             return Err(CliError::usage(format!(
                 "{label}: {} does not match the digest in the document",
                 path.display()
@@ -310,9 +314,14 @@ impl Reader<'_> {
         for (note, paths) in notes.into_iter().filter(|(_, paths)| !paths.is_empty()) {
             self.say(format!("{label}: {note}: {}", some_of(paths)));
         }
-        let split = listing.split(path, &mut self.index, &|count| self.bar.inc(count));
+        let chunks = &mut self.inputs.archive_chunks;
+        let split = listing.split_for_upload(path, &mut self.index, &|count| self.bar.inc(count), chunks);
         let (manifest, parts) = split.map_err(|error| refused(label, &error))?;
-        if stated.is_some_and(|stated| stated != manifest.digest) {
+
+        let listed = || renamed_manifest(&manifest, &list_names(&parts, chunks)).map(|manifest| manifest.digest);
+        if *stated == Some(manifest.digest) {
+            self.inputs.demanded.extend(parts.iter().map(|part| part.digest));
+        } else if stated.is_some() && *stated != listed() {
             let why = "does not match the digest in the document";
             return Err(CliError::usage(format!("{label}: {} {why}", source.display())));
         }

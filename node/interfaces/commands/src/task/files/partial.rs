@@ -55,6 +55,9 @@ fn open(path: &Path, is_executable: bool) -> Option<File> {
 /// An artifact to download.
 pub(super) struct Download<'a> {
     pub name: &'a str,
+    /// What it is requested as.
+    pub source: ContentDigest,
+    /// Its SHA-256.
     pub digest: ContentDigest,
     pub size_bytes: u64,
     pub is_executable: bool,
@@ -98,9 +101,9 @@ pub(super) async fn download(
         }
         Ok::<_, io::Error>((file, hash))
     });
-    let list = if local.has_chunks() { client.chunk_list(digest).await } else { None };
+    let list = if local.has_chunks() { client.chunk_list(item.source).await } else { None };
     let list = list.and_then(|bytes| ChunkList::parse(bytes, size_bytes).ok()).unwrap_or_default();
-    let forward = Forward { client, digest, size_bytes, offset, sender, bar }.all(list, local);
+    let forward = Forward { client, digest: item.source, size_bytes, offset, sender, bar }.all(list, local);
     let (forwarded, written) = tokio::join!(forward, writer);
     let (file, hash) = written.map_err(anyhow::Error::new)?.with_context(failed)?;
     let reused_bytes = forwarded?;

@@ -6,14 +6,14 @@ use crate::exit::CliError;
 use crate::output::{Output, bytes};
 use adapter_files::archive::ArchiveError;
 use adapter_files::chunks::CHUNKED_BYTES_MIN;
-use adapter_files::folder::{Content, Part};
+use adapter_files::folder::{ArchiveChunks, Content, Part};
 use bytes::Bytes;
 use cpi::ids::ContentDigest;
 use cpi::task::job::{FolderInput, TaskDocument};
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use indicatif::ProgressBar;
-use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingArtifacts};
+use node_api::artifacts::{DIGESTS_MAX, DigestList, MissingWithNaming};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -35,6 +35,11 @@ pub(crate) struct Inputs {
     pub(super) parts: Vec<Part>,
     /// The file index, which is the document's last folder.
     index: Option<Part>,
+    pub(super) archive_chunks: ArchiveChunks,
+    /// The parts whose SHA-256 the document states, and which keep it as their name.
+    pub(super) demanded: BTreeSet<ContentDigest>,
+    /// The SHA-256 of each part that has got its list name.
+    pub(super) stated_sha256: BTreeMap<ContentDigest, ContentDigest>,
 }
 
 impl Inputs {
@@ -71,7 +76,7 @@ impl Inputs {
         let missing = self.missing(client).await?;
         let total: u64 = missing.iter().map(|part| part.size_bytes).sum();
         let bar = progress(output, Some(total), "uploading");
-        let uploads: Vec<_> = missing.into_iter().map(|part| upload(client, part, &bar)).collect();
+        let uploads: Vec<_> = missing.into_iter().map(|part| upload(client, self, part, &bar)).collect();
         let sent: Vec<u64> = futures::stream::iter(uploads).buffer_unordered(UPLOADS_AT_ONCE).try_collect().await?;
         let sent: u64 = sent.into_iter().sum();
         bar.finish_and_clear();
@@ -101,7 +106,8 @@ impl Inputs {
         let distinct: Vec<&Part> = distinct.into_values().collect();
         let mut missing = Vec::new();
         for batch in distinct.chunks(DIGESTS_MAX) {
-            let known = ask_at_once(client, batch).await?;
+            let known = ask_at_once(client, batch.iter().map(|part| part.digest)).await?;
+            let known: Option<BTreeSet<String>> = known.map(|reply| reply.artifacts.missing.into_iter().collect());
             for part in batch {
                 let is_missing = match &known {
                     Some(known) => known.contains(&part.digest.to_string()),
@@ -114,11 +120,14 @@ impl Inputs {
     }
 }
 
-/// The digests in `batch` that the node lacks. `None` if they must be checked singly: release 0.1.0 has no such route.
-async fn ask_at_once(client: &Client, batch: &[&Part]) -> Result<Option<BTreeSet<String>>, CliError> {
-    let digests = batch.iter().map(|part| part.digest.to_string()).collect();
-    match client.post_as::<MissingArtifacts>("/v1/artifacts:missing", &DigestList { digests }).await {
-        Ok(reply) => Ok(Some(reply.missing.iter().cloned().collect())),
+/// Asks which of `digests` the node lacks. `None` if they must be checked singly: release 0.1.0 has no such route.
+pub(super) async fn ask_at_once(
+    client: &Client,
+    digests: impl Iterator<Item = ContentDigest>,
+) -> Result<Option<MissingWithNaming>, CliError> {
+    let digests = digests.map(|digest| digest.to_string()).collect();
+    match client.post_as::<MissingWithNaming>("/v1/artifacts:missing", &DigestList { digests }).await {
+        Ok(reply) => Ok(Some(MissingWithNaming::clone(&reply))),
         Err(CliError::Problem(problem)) if matches!(problem.status, 404 | 405) => Ok(None),
         Err(error) => Err(error),
     }
@@ -158,11 +167,11 @@ pub(super) fn open_ranges(
 }
 
 /// Returns the bytes that were sent.
-async fn upload(client: &Client, part: &Part, bar: &ProgressBar) -> Result<u64, CliError> {
+async fn upload(client: &Client, inputs: &Inputs, part: &Part, bar: &ProgressBar) -> Result<u64, CliError> {
     let unreadable = Unreadable::default();
     let send = async {
         if part.size_bytes >= CHUNKED_BYTES_MIN
-            && let Some(sent) = super::chunks::upload(client, part, bar, &unreadable).await?
+            && let Some(sent) = super::chunks::upload(client, inputs, part, bar, &unreadable).await?
         {
             return Ok(sent);
         }

@@ -8,16 +8,14 @@ use crate::service::data::{data_of, document};
 use crate::service::datasets::restrictions_of;
 use crate::service::deferred::driver::stored_document;
 use crate::service::deferred::inputs::paired_array;
-use crate::service::inputs::named_inputs;
+use crate::service::inputs::{named_inputs, unreadable_uploads};
 use crate::service::{TaskError, TaskService};
 use consensus_core::extension::tags;
 use consensus_store::Records;
 use cpi::ids::{ContentDigest, TaskId};
-use cpi::reason::{Reason, ReasonCode};
 use cpi::task::TaskDocument;
 use node_api::access::Owner;
 use node_api::places::Restrictions;
-use node_artifacts::projects::ProjectArtifacts;
 use std::collections::BTreeSet;
 
 /// The restrictions that a document shows: its own, and those of its datasets.
@@ -126,17 +124,53 @@ impl TaskService {
     /// What binds stored content that is named only by its digests: the results of tasks, and the files of datasets.
     #[doc(hidden)]
     pub fn content_restrictions(&self, digests: &[ContentDigest]) -> Result<Restrictions, TaskError> {
+        let own = self.restrictions_by_name(digests)?;
+
+        // Comparing reads from the store, and is needless unless an artifact of the same size is restricted.
         let store = &self.parts.store;
-        let uploads = ProjectArtifacts::new(store.clone(), self.store_of_records().clone());
-        let unreadable_owners =
-            |error: node_api::problem::ApiError| TaskError::Refused(Reason::new(ReasonCode::Internal, error.detail));
+        if self.restrictions_by_name(&store.possible_twins(digests)).is_ok_and(|found| found.is_empty()) {
+            return Ok(own);
+        }
+
+        let mut twins = Vec::new();
+        for (digest, twin) in store.twins(digests) {
+            if self.is_bound_by(&digest, &twin)? {
+                twins.push(twin);
+            }
+        }
+        own.and(&self.restrictions_by_name(&twins)?).map_err(no_place)
+    }
+
+    /// Whether the same bytes under the name `twin` pass on their restrictions. A dataset does. A result does only to an
+    /// upload of its own project, and not to one that its task was given, and has merely returned.
+    fn is_bound_by(&self, digest: &ContentDigest, twin: &ContentDigest) -> Result<bool, TaskError> {
+        let uploads = self.uploads();
+        if !uploads.uploaders(twin).map_err(unreadable_uploads)?.is_empty() {
+            return Ok(true);
+        }
+
+        let projects = uploads.uploaders(digest).map_err(unreadable_uploads)?;
+        let readers = self.parts.store.tasks_with(digest);
+        for id in self.parts.store.tasks_with(twin).difference(&readers) {
+            let Some(task) = self.read_model().task(*id)? else { continue };
+            if projects.iter().any(|project| project == Owner::parse(&task.record.principal).project) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Like [`Self::content_restrictions`], without the same bytes under other names.
+    fn restrictions_by_name(&self, digests: &[ContentDigest]) -> Result<Restrictions, TaskError> {
+        let store = &self.parts.store;
+        let uploads = self.uploads();
 
         let mut all = Restrictions::default();
         let mut projects = BTreeSet::new();
         let mut uploaded = BTreeSet::new();
         for digest in digests.iter().filter(|digest| store.size(digest).is_some_and(|bytes| bytes > 0)) {
             // A file that a user has uploaded stays free even if a restricted task returns it too.
-            let uploaders = uploads.uploaders(digest).map_err(unreadable_owners)?;
+            let uploaders = uploads.uploaders(digest).map_err(unreadable_uploads)?;
             if uploaders.is_empty() {
                 all = self.and_writers(all, digest)?;
             } else {
