@@ -1,9 +1,11 @@
 //! The time from `task run` to the start of the command in another region, for one large input and for many small ones.
 
 use super::idle::cpu_seconds;
-use crate::ring::{Ring, RingOptions, command, output, shell_task};
+use crate::ring::{Ring, RingOptions, WAIT_TIMEOUT, binary, command, output, shell_task, until};
 use anyhow::{Context as _, ensure};
 use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike as _;
+use node_lab::process::Shell;
 use rand::Rng as _;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -27,9 +29,35 @@ pub(super) fn write_random(path: &Path, bytes: u64) -> std::io::Result<File> {
     }
 }
 
+/// Raises the ring version to that of a federation which `causeway setup` founds. The programs of 0.4.0 keep theirs.
+pub(super) async fn raise_ring_version(cli: &Shell) -> anyhow::Result<()> {
+    if binary_version()?.starts_with("0.4.") {
+        return Ok(());
+    }
+    let raised = || async { cli.json(&["member", "policy", "--notice-period", "14d"]).await.is_ok() };
+    until(WAIT_TIMEOUT, raised).await
+}
+
+fn binary_version() -> anyhow::Result<String> {
+    let printed = String::from_utf8(Command::new(binary("causeway")?).arg("--version").output()?.stdout)?;
+    Ok(printed.split(' ').nth(1).context("no version")?.to_owned())
+}
+
+async fn two_regions() -> anyhow::Result<Ring> {
+    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::production() }).await?;
+    raise_ring_version(&Shell::new(&binary("causeway")?, &ring.nodes[0].data_dir)).await?;
+    Ok(ring)
+}
+
+/// The CPU time of the child processes that have ended.
+fn children_cpu_seconds() -> anyhow::Result<f64> {
+    let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
+    Ok((usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6)
+}
+
 /// Sends a file of `mib` MiB, and compares that with `curl` followed by `sha256sum`. Needs four times as much disk.
 pub async fn large(mib: u64) -> anyhow::Result<Value> {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::production() }).await?;
+    let ring = two_regions().await?;
     let source = ring.folder().join("input");
     write_random(&source, mib << 20)?.sync_all()?;
     let (curl_s, sha256sum_s) = curl_and_sha256sum(&source, &ring.folder().join("copy"))?;
@@ -44,7 +72,7 @@ pub async fn large(mib: u64) -> anyhow::Result<Value> {
 
 /// Sends a folder of `count` files of 1 KiB, and then again with one of them changed.
 pub async fn small(count: u64) -> anyhow::Result<Value> {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::production() }).await?;
+    let ring = two_regions().await?;
     let write = |number: u64| {
         let folder = ring.folder().join(format!("input/{}", number / 100));
         let mut content = [0; 1024];
@@ -61,7 +89,7 @@ pub async fn small(count: u64) -> anyhow::Result<Value> {
 /// Uploads a dataset of `count` files of `kib` KiB, and reads it six times. Needs three times as much disk, or once as
 /// much if only a few files are `distinct`.
 pub async fn dataset(count: u64, kib: u64, distinct: u64) -> anyhow::Result<Value> {
-    let ring = Ring::start(RingOptions { nodes: 2, ..RingOptions::production() }).await?;
+    let ring = two_regions().await?;
     let source = ring.folder().join("input");
     let path = |number: u64| source.join(format!("{}/{number}", number / 1000));
     for number in 0..count {
@@ -100,6 +128,7 @@ async fn stage_from(ring: &Ring, from: &str, mib: u64, check: &str, expected: u6
     std::fs::write(&file, document.to_string())?;
     let pids: Vec<u32> = ring.nodes.iter().filter_map(|node| node.pid()).collect();
     let cpu_before: Vec<f64> = pids.iter().map(|pid| cpu_seconds(*pid)).collect::<anyhow::Result<_>>()?;
+    let cli_cpu_before = children_cpu_seconds()?;
     let began = SystemTime::UNIX_EPOCH.elapsed()?.as_secs_f64();
     let done = command(&ring.nodes[0].data_dir, &["task", "run", "--wait", "-o", "json"])?.arg(file).output()?;
     ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
@@ -114,6 +143,7 @@ async fn stage_from(ring: &Ring, from: &str, mib: u64, check: &str, expected: u6
         "seconds": started.parse::<f64>()? - began,
         "origin": nodes[0],
         "provider": nodes[1],
+        "cli_cpu_s": children_cpu_seconds()? - cli_cpu_before,
         "cli_resident_peak_mib": getrusage(UsageWho::RUSAGE_CHILDREN)?.max_rss() / 1024,
     }))
 }

@@ -9,6 +9,10 @@ random() { head -c $(($2 << 20)) /dev/urandom > "$1"; }
 sha() { echo "sha256:$(sha256sum < "$1" | cut -c1-64)"; }
 away='placement: { regions: [r1] }'
 bound='must stay in CN-BJ'
+
+# A federation that a node of 0.4.0 may still join takes none.
+fails 1 '' api takes-list-names
+eventually causeway member policy --notice-period 14d
 eventually api takes-list-names
 
 # An input travels under its list name, and is still found by its SHA-256.
@@ -50,7 +54,7 @@ random junk 9
 api refused-upload junk "$(sha real)"
 forged=$(api upload junk "$(sha real)")
 api is-absent "$(sha real)"
-fails 2 "$(sha real)" task lied true "inputs: [{ path: in, digest: '$(sha real)' }]"
+fails 1 'is not here' task lied true "inputs: [{ path: in, digest: '$(sha real)' }]"
 task honest 'sha256sum in' 'inputs: [{ path: in, from: real }]'
 prints "$(sha real | cut -d: -f2)" causeway task logs honest
 api download "$(sha real)" | cmp - real
