@@ -12,7 +12,7 @@ mod writer;
 
 pub use crate::chunks::Chunk;
 pub use crate::folder::Hasher;
-pub use cipher::{ChunkKey, OBJECT_OVERHEAD_BYTES};
+pub use cipher::{ChunkKey, OBJECT_OVERHEAD_BYTES, chunk_buffer};
 pub use entry::{Content, Entry};
 pub use manifest::{FolderManifest, MANIFEST_BYTES_MAX};
 pub use read_error::{ReadError, ReadFault};

@@ -13,6 +13,11 @@ use std::io;
 pub const OBJECT_OVERHEAD_BYTES: u64 = 32;
 const MAGIC: &[u8; 4] = b"CWC1";
 
+/// An empty buffer with the capacity for a chunk of `length`, and for the rest of its object.
+pub fn chunk_buffer(length: usize) -> Vec<u8> {
+    Vec::with_capacity(length + OBJECT_OVERHEAD_BYTES as usize)
+}
+
 /// The key of one object.
 #[derive(Clone)]
 pub struct ChunkKey(pub [u8; 32]);
@@ -29,12 +34,18 @@ impl ChunkKey {
     }
 
     pub fn encrypt(&self, plain: &[u8]) -> io::Result<Vec<u8>> {
+        let mut copy = chunk_buffer(plain.len());
+        copy.extend_from_slice(plain);
+        self.encrypt_in_place(copy)
+    }
+
+    /// Like [`Self::encrypt`]. A chunk in a [`chunk_buffer`] is not copied.
+    pub fn encrypt_in_place(&self, mut object: Vec<u8>) -> io::Result<Vec<u8>> {
         let failed = |_| io::Error::other("failed to encrypt a chunk");
         let mut nonce = [0; NONCE_LEN];
         SystemRandom::new().fill(&mut nonce).map_err(failed)?;
 
-        let mut object = Vec::with_capacity(plain.len() + OBJECT_OVERHEAD_BYTES as usize);
-        object.extend_from_slice(plain);
+        object.reserve_exact(OBJECT_OVERHEAD_BYTES as usize);
         self.cipher()
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(MAGIC), &mut object)
             .map_err(failed)?;

@@ -13,12 +13,14 @@ use crate::plain::PlainCopy;
 use crate::room::Promise;
 use crate::store::ArtifactStore;
 use crate::verify::READ_FOR_REUSE_BYTES;
+use adapter_contract::sync::lock;
 use adapter_files::chunks::{Chunk, ChunkList};
 use adapter_files::store::{Naming, for_each};
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, TaskId};
+use std::borrow::Cow;
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// Whose artifact is assembled.
 pub(crate) struct Receiver<'a> {
@@ -46,7 +48,8 @@ impl<'a> Receiver<'a> {
 struct Step {
     chunk: Chunk,
     offset: u64,
-    bytes: OnceLock<Bytes>,
+    /// Given up when they are written, unless the whole is hashed.
+    bytes: Mutex<Option<Bytes>>,
     id: OnceLock<ObjectId>,
 }
 
@@ -118,7 +121,7 @@ impl Assembly {
     fn replay(&mut self) -> Result<(), PutError> {
         for records in self.journal.records().chunks(THREADS) {
             for (id, _) in records {
-                self.enqueue(OnceLock::new(), OnceLock::from(*id));
+                self.enqueue(None, OnceLock::from(*id));
             }
 
             let batch = std::mem::take(&mut self.batch);
@@ -171,7 +174,7 @@ impl Assembly {
 
     /// Adds the next chunk, which the caller has verified. Fails like [`Self::flush`].
     pub fn push(&mut self, bytes: Bytes) -> Result<(), PutError> {
-        self.enqueue(OnceLock::from(bytes), OnceLock::new());
+        self.enqueue(Some(bytes), OnceLock::new());
         self.flush_if_full()
     }
 
@@ -179,7 +182,7 @@ impl Assembly {
     pub fn copy(&mut self, chunk: &Chunk) -> Result<(), PutError> {
         match self.plan.place(chunk).expect("the chunk is not missing") {
             Place::Object(id) => {
-                self.enqueue(OnceLock::new(), OnceLock::from(id));
+                self.enqueue(None, OnceLock::from(id));
                 self.flush_if_full()
             }
             Place::Range { base, offset } => {
@@ -197,9 +200,9 @@ impl Assembly {
         }
     }
 
-    fn enqueue(&mut self, bytes: OnceLock<Bytes>, id: OnceLock<ObjectId>) {
+    fn enqueue(&mut self, bytes: Option<Bytes>, id: OnceLock<ObjectId>) {
         let Some(chunk) = self.chunk() else { return };
-        self.batch.push(Step { chunk, offset: self.offset, bytes, id });
+        self.batch.push(Step { chunk, offset: self.offset, bytes: Mutex::new(bytes), id });
         self.next += 1;
         self.offset += chunk.size_bytes;
     }
@@ -237,7 +240,7 @@ impl Assembly {
     fn needs_reading(&self, step: &Step) -> bool {
         let is_stored = || step.id.get().is_some_and(|id| self.store.objects().has(*id, &step.chunk));
         let needs_bytes = matches!(self.name, Name::Content) || self.plain.is_some() || self.checks_reused;
-        step.bytes.get().is_none() && (needs_bytes || !is_stored())
+        lock(&step.bytes).is_none() && (needs_bytes || !is_stored())
     }
 
     fn read(&self, step: &Step) -> io::Result<()> {
@@ -246,13 +249,20 @@ impl Assembly {
         if let Some(plain) = &self.plain {
             plain.write(&bytes, step.offset);
         }
-        step.bytes.get_or_init(|| bytes.into());
+        *lock(&step.bytes) = Some(bytes.into());
         Ok(())
     }
 
     fn write(&self, step: &Step) -> io::Result<()> {
-        let bytes = step.bytes.get().expect("a step without an object has bytes");
-        let id = self.store.objects().write(&step.chunk, bytes, &self.journal.hold, &self.space)?;
+        let (objects, hold) = (self.store.objects(), &self.journal.hold);
+        let mut held = lock(&step.bytes);
+        let bytes = held.take().expect("a step without an object has bytes");
+
+        let id = if matches!(self.name, Name::Content) {
+            objects.write(&step.chunk, held.insert(bytes), hold, &self.space)?
+        } else {
+            objects.write_consuming(&step.chunk, Cow::Owned(bytes.into()), hold, &self.space)?
+        };
         step.id.get_or_init(|| id);
         Ok(())
     }
@@ -260,7 +270,7 @@ impl Assembly {
     fn accept(&mut self, steps: &[Step]) {
         for step in steps {
             if matches!(self.name, Name::Content) {
-                self.hasher.update(step.bytes.get().expect("the chunk was read"));
+                self.hasher.update(lock(&step.bytes).as_ref().expect("the chunk was read"));
             }
             self.rows.push((step.chunk, *step.id.get().expect("the chunk was written")));
         }

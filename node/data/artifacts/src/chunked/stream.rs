@@ -7,6 +7,7 @@ use crate::plain::PlainCopy;
 use crate::progress::FileProgress;
 use crate::protocol::{Answer, Chunked};
 use adapter_files::chunks::Chunk;
+use adapter_files::store::OBJECT_OVERHEAD_BYTES;
 use cpi::ids::{ContentDigest, MemberId};
 use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, VecDeque};
@@ -183,7 +184,11 @@ impl Streams {
     }
 
     async fn read(&self, stream: &mut Box<dyn ByteStream>, length: usize) -> Result<Vec<u8>, Interruption> {
-        let (pacer, mut bytes, mut filled) = (&self.limits.receive, vec![0; length], 0);
+        // The spare capacity lets the store encrypt the chunk where it is.
+        let mut bytes = vec![0; length + OBJECT_OVERHEAD_BYTES as usize];
+        bytes.truncate(length);
+
+        let (pacer, mut filled) = (&self.limits.receive, 0);
         while filled < length {
             let end = length.min(filled + pacer.slice_bytes());
             let read = timeout(STALL, stream.read(&mut bytes[filled..end])).await;

@@ -21,6 +21,7 @@ use index::{Fault, Index, State};
 use names::ObjectKeys;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use node_storage::encrypted::keys::NodeKeys;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs::File;
@@ -201,18 +202,29 @@ impl Objects {
     /// Stores a chunk that the caller has verified, unless the stored one is read and found equal. It is durable after
     /// [`Self::sync`].
     pub fn write(&self, chunk: &Chunk, bytes: &[u8], hold: &Hold, space: &Promise) -> io::Result<ObjectId> {
+        self.write_consuming(chunk, Cow::Borrowed(bytes), hold, space)
+    }
+
+    /// Like [`Self::write`]. Owned bytes are encrypted where they are.
+    pub fn write_consuming(
+        &self,
+        chunk: &Chunk,
+        bytes: Cow<'_, [u8]>,
+        hold: &Hold,
+        space: &Promise,
+    ) -> io::Result<ObjectId> {
         let id = self.keys.shared_id(chunk);
         hold.add(id, chunk.size_bytes);
 
         let _turn = self.index.take_turn(id);
-        if self.can_read(id, chunk) && self.fetch(id).is_ok_and(|(stored, _)| stored == bytes) {
+        if self.can_read(id, chunk) && self.fetch(id).is_ok_and(|(stored, _)| stored == *bytes) {
             space.redeem(chunk.size_bytes);
             return Ok(id);
         }
 
         let key = self.keys.key_of(id)?;
         if let Some(engine) = self.active_engine() {
-            match engine.put(&id.name(), key.encrypt(bytes)?) {
+            match engine.put(&id.name(), key.encrypt(&bytes)?) {
                 Ok(()) => {
                     remove_file(&self.path(id))?;
                     self.index.set_state(id, State::Durable);
@@ -223,7 +235,11 @@ impl Objects {
         }
 
         space.cover(chunk.size_bytes)?;
-        self.write_file(id, &key.encrypt(bytes)?)?;
+        let object = match bytes {
+            Cow::Borrowed(bytes) => key.encrypt(bytes)?,
+            Cow::Owned(bytes) => key.encrypt_in_place(bytes)?,
+        };
+        self.write_file(id, &object)?;
         space.redeem(chunk.size_bytes);
         self.index.set_state(id, State::Unsynced);
         if self.active_engine().is_some() {
