@@ -3893,6 +3893,7 @@ export interface components {
 			created_by: string;
 			digest?: string | null;
 			files?: number | null;
+			listed_digest?: string | null;
 			lost_in?: string[];
 			name: string;
 			pools: string[];
@@ -4037,6 +4038,11 @@ export interface components {
 		DocumentView: {
 			document: components["schemas"]["TaskSpec"];
 			yaml: string;
+		};
+		DocumentWithDigests: components["schemas"]["DocumentView"] & {
+			stated_sha256?: {
+				[key: string]: string;
+			};
 		};
 		DrainRequest: {
 			deadline_s?: number | null;
@@ -4766,6 +4772,9 @@ export interface components {
 			detail: string;
 			path: string;
 		};
+		MissingWithNaming: components["schemas"]["MissingArtifacts"] & {
+			takes_list_names?: boolean;
+		};
 		MotionView: {
 			by: string[];
 			decided: boolean;
@@ -5471,6 +5480,7 @@ export interface components {
 				created_by: string;
 				digest?: string | null;
 				files?: number | null;
+				listed_digest?: string | null;
 				lost_in?: string[];
 				name: string;
 				pools: string[];
@@ -9845,6 +9855,7 @@ export interface operations {
 		parameters: {
 			query: {
 				size_bytes: number;
+				sha256?: string;
 			};
 			header?: never;
 			path: {
@@ -9929,7 +9940,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["MissingArtifacts"];
+					"application/json": components["schemas"]["MissingWithNaming"];
 				};
 			};
 			400: components["responses"]["E400"];
@@ -20856,7 +20867,7 @@ export interface operations {
 					[name: string]: unknown;
 				};
 				content: {
-					"application/json": components["schemas"]["DocumentView"];
+					"application/json": components["schemas"]["DocumentWithDigests"];
 				};
 			};
 			400: components["responses"]["E400"];
