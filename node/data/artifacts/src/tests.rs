@@ -3,6 +3,7 @@
 mod chunks;
 mod crashes;
 mod custody;
+mod distant_engine;
 mod encryption;
 mod folders;
 mod parts;

@@ -8,7 +8,7 @@ use super::plan::{Place, Plan};
 use crate::draft::DraftLock;
 use crate::error::PutError;
 use crate::layout::{Layout, Name};
-use crate::objects::{ObjectId, THREADS, is_chunk_lost};
+use crate::objects::{Loan, ObjectId, THREADS, is_chunk_lost};
 use crate::plain::PlainCopy;
 use crate::room::Promise;
 use crate::store::ArtifactStore;
@@ -64,6 +64,8 @@ pub(crate) struct Assembly {
     space: Promise,
     /// Chunks that are read or written together, in parallel.
     batch: Vec<Step>,
+    /// Lets the batch be longer than [`THREADS`].
+    loan: Option<Loan>,
     /// The chunks before the batch, and the hash of their bytes if the name covers those.
     rows: Vec<(Chunk, ObjectId)>,
     hasher: BackgroundHasher,
@@ -105,6 +107,7 @@ impl Assembly {
             journal: store.journal(path),
             space: store.promise_as_needed(),
             batch: Vec::new(),
+            loan: None,
             rows: Vec::new(),
             hasher: BackgroundHasher::default(),
             plan,
@@ -208,24 +211,31 @@ impl Assembly {
     }
 
     fn flush_if_full(&mut self) -> Result<(), PutError> {
-        if self.batch.len() >= THREADS { self.flush() } else { Ok(()) }
+        let loan = self.loan.get_or_insert_with(|| self.store.objects().window.borrow(1));
+        if self.batch.len() >= THREADS + loan.extra { self.flush() } else { Ok(()) }
     }
 
-    /// Writes the batch. Call this before waiting for a chunk.
+    /// Call this before waiting for a chunk. For a distant engine, a full batch saves more time than an early one.
+    pub fn flush_unless_distant(&mut self) -> Result<(), PutError> {
+        if self.loan.as_ref().is_some_and(|loan| loan.extra > 0) { Ok(()) } else { self.flush() }
+    }
+
+    /// Writes the batch.
     ///
     /// # Errors
     /// `PutError::Source` if a reused chunk is damaged. A new assembly does not use it.
     pub fn flush(&mut self) -> Result<(), PutError> {
+        let _loan = self.loan.take();
         let batch = std::mem::take(&mut self.batch);
         if batch.is_empty() {
             return Ok(());
         }
 
         let unread: Vec<&Step> = batch.iter().filter(|step| self.needs_reading(step)).collect();
-        for_each(&unread, THREADS, &|step| self.read(step)).map_err(PutError::Source)?;
+        for_each(&unread, batch.len(), &|step| self.read(step)).map_err(PutError::Source)?;
 
         let unwritten: Vec<&Step> = batch.iter().filter(|step| step.id.get().is_none()).collect();
-        let written = for_each(&unwritten, THREADS, &|step| self.write(step));
+        let written = for_each(&unwritten, batch.len(), &|step| self.write(step));
         let recorded = written.and_then(|()| {
             let first = self.rows.len();
             self.accept(&batch);

@@ -384,7 +384,7 @@ fn write(
             let bytes = match arrival.try_recv() {
                 Ok(bytes) => bytes,
                 Err(oneshot::error::TryRecvError::Empty) => {
-                    assembly.flush()?;
+                    assembly.flush_unless_distant()?;
                     arrival.blocking_recv().map_err(|_| abandoned())?
                 }
                 Err(oneshot::error::TryRecvError::Closed) => return Err(abandoned()),

@@ -6,12 +6,16 @@ use crate::serve::ArtifactServer;
 use crate::store::ArtifactStore;
 use adapter_contract::sync::lock;
 use adapter_files::chunks::{CHUNK_BYTES_MAX, CHUNKED_BYTES_MIN, ChunkList};
+use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
+use futures::StreamExt as _;
+use futures::stream::{BoxStream, FuturesOrdered};
 use node_storage::encrypted::cipher::PIECE_BYTES;
 use node_storage::encrypted::content::Source;
 use node_telemetry::internal::spawn_blocking;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -185,25 +189,26 @@ impl ArtifactServer {
     ) -> io::Result<()> {
         let (run, limits) = (self.run_with(task, digest).await?, self.store.limits());
         let mut open = OpenStream::new(self, (from, digest));
+        let (requests, mut stream) = tokio::io::split(stream);
+        let mut ranges = requested_ranges(requests);
+        let mut reads = FuturesOrdered::new();
+
         loop {
-            let mut request = [0_u8; 12];
-            if timeout(REQUEST_TIMEOUT, stream.read_exact(&mut request)).await?.is_err() {
-                open.is_closed_by_receiver = true;
-                return Ok(());
-            }
-            let [offset @ .., a, b, c, d] = request;
-            let (offset, length) = (u64::from_be_bytes(offset), u64::from(u32::from_be_bytes([a, b, c, d])));
-            if length > CHUNK_BYTES_MAX as u64 || offset.saturating_add(length) > source.size_bytes() {
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, "the range is not a chunk of the artifact"));
-            }
-            let source = Arc::clone(&source);
-            let read = spawn_blocking(move || source.read_range(offset, length)).await?;
-            let bytes = read.inspect_err(|error| {
-                self.store.note_failure(&digest, error);
-                lock(&self.sendings.failed_at).insert(digest, offset);
-            })?;
+            // With a distant engine, the reads of several requests overlap.
+            let loan = self.store.objects().window.borrow(limits.streams());
+            let bytes = tokio::select! {
+                biased;
+                Some(range) = ranges.next(), if reads.len() <= loan.extra => {
+                    reads.push_back(self.read_range(digest, Arc::clone(&source), range?));
+                    continue;
+                }
+                Some(bytes) = reads.next() => bytes?,
+                else => break,
+            };
+
+            let length = bytes.len() as u64;
             for piece in bytes.chunks(PIECE_BYTES as usize) {
-                limits.send.write(stream, piece).await?;
+                limits.send.write(&mut stream, piece).await?;
                 // Votes and lease renewals share this thread.
                 tokio::task::yield_now().await;
             }
@@ -214,7 +219,41 @@ impl ArtifactServer {
                 (self.note_egress)(run, length);
             }
         }
+        open.is_closed_by_receiver = true;
+        Ok(())
     }
+
+    async fn read_range(&self, digest: ContentDigest, source: Arc<Source>, range: Range<u64>) -> io::Result<Bytes> {
+        let (offset, length) = (range.start, range.end - range.start);
+        if length > CHUNK_BYTES_MAX as u64 || range.end > source.size_bytes() {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the range is not a chunk of the artifact"));
+        }
+
+        let read = spawn_blocking(move || source.read_range(offset, length)).await?;
+        read.inspect_err(|error| {
+            self.store.note_failure(&digest, error);
+            lock(&self.sendings.failed_at).insert(digest, offset);
+        })
+    }
+}
+
+fn requested_ranges<'a>(requests: impl AsyncRead + Unpin + Send + 'a) -> BoxStream<'a, io::Result<Range<u64>>> {
+    let ranges = futures::stream::try_unfold(requests, |mut requests| async move {
+        Ok(next_range(&mut requests).await?.map(|range| (range, requests)))
+    });
+    ranges.fuse().boxed()
+}
+
+/// `None` once the receiver has closed the stream.
+async fn next_range(requests: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Range<u64>>> {
+    let mut request = [0_u8; 12];
+    if timeout(REQUEST_TIMEOUT, requests.read_exact(&mut request)).await?.is_err() {
+        return Ok(None);
+    }
+
+    let [offset @ .., a, b, c, d] = request;
+    let offset = u64::from_be_bytes(offset);
+    Ok(Some(offset..offset.saturating_add(u32::from_be_bytes([a, b, c, d]).into())))
 }
 
 /// The code that announces a list, and the list. `None` if the receiver would refuse it. Blocking.

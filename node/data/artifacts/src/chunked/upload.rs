@@ -264,7 +264,7 @@ impl ProjectArtifacts {
                 continue;
             }
             if chunks.is_empty() {
-                session.assembly.flush().map_err(failed)?;
+                session.assembly.flush_unless_distant().map_err(failed)?;
             }
             let ended = || Err(ApiError::from(PutError::Source(io::ErrorKind::UnexpectedEof.into())));
             match chunks.blocking_recv().and_then(|result| result.blocking_recv().ok()).unwrap_or_else(ended) {

@@ -1,7 +1,7 @@
 //! Reads any range of an artifact that is stored in chunks. A folder's tar stream is generated from its manifest.
 
 use super::Layout;
-use crate::objects::{Hold, Objects, THREADS};
+use crate::objects::{Hold, Loan, Objects, THREADS};
 use adapter_contract::sync::lock;
 use adapter_files::store::{Chunk, Content, FolderManifest, for_each};
 use bytes::Bytes;
@@ -74,11 +74,20 @@ pub(crate) struct View {
     is_body: bool,
     /// By row, the latest used first.
     cache: Mutex<VecDeque<(usize, Bytes)>>,
+    /// The number of chunks that were last read ahead, and the loan that covers them.
+    ahead: Mutex<(usize, Option<Loan>)>,
 }
 
 impl View {
     pub fn new(objects: &Arc<Objects>, layout: Arc<Layout>, hold: Arc<Hold>) -> Self {
-        Self { layout, objects: Arc::clone(objects), _hold: hold, is_body: false, cache: Mutex::default() }
+        Self {
+            layout,
+            objects: Arc::clone(objects),
+            _hold: hold,
+            is_body: false,
+            cache: Mutex::default(),
+            ahead: Mutex::default(),
+        }
     }
 
     pub fn into_content(self) -> Source {
@@ -99,21 +108,23 @@ impl View {
         }
     }
 
-    fn bytes_of(&self, part: &Part, access: Access) -> io::Result<Bytes> {
+    /// `is_exact` tells that the reader wants this part, and nothing else.
+    fn bytes_of(&self, part: &Part, access: Access, is_exact: bool) -> io::Result<Bytes> {
         match *part {
             Part::Header { position } => {
                 let entry = self.layout.manifest.as_ref().and_then(|manifest| manifest.entry_at(position as usize));
                 Ok(entry.expect("the segment was made from this entry").tar_header().into())
             }
             Part::Data { row, offset, length } => {
-                Ok(self.chunk(row as usize, access)?.slice(offset as usize..(offset + length) as usize))
+                let is_whole = is_exact && self.layout.manifest.is_none();
+                Ok(self.chunk(row as usize, access, is_whole)?.slice(offset as usize..(offset + length) as usize))
             }
         }
     }
 
-    fn chunk(&self, row: usize, access: Access) -> io::Result<Bytes> {
-        // Another region requests each chunk of a folder once, and has a view for each of its streams.
-        if self.is_body && access == Access::Random {
+    fn chunk(&self, row: usize, access: Access, is_whole: bool) -> io::Result<Bytes> {
+        // Another region requests each chunk once, and several at a time.
+        if access == Access::Random && (self.is_body || is_whole) {
             let (chunk, id) = &self.layout.table.rows[row];
             return self.objects.read(*id, chunk).map(Bytes::from);
         }
@@ -127,7 +138,7 @@ impl View {
 
         // A request to the engine takes long, so a reader that has just had the previous chunk gets several at once.
         let is_advancing = access == Access::Sequential && cache.iter().any(|(cached, _)| cached + 1 == row);
-        let window = if self.objects.engine.get().is_some() { THREADS } else { 1 };
+        let window = if self.objects.engine.get().is_some() { self.window(is_advancing) } else { 1 };
         let count = if is_advancing { window } else { 1 };
         let rows: Vec<usize> = (row..self.layout.table.rows.len()).take(count).collect();
 
@@ -146,6 +157,17 @@ impl View {
         cache.truncate(if access == Access::Sequential { CACHED_MAX + window } else { CACHED_MAX });
         Ok(bytes)
     }
+
+    /// How many chunks to keep ahead of the reader. The number doubles as it advances, so a short read wastes little.
+    fn window(&self, is_advancing: bool) -> usize {
+        let (count, loan) = &mut *lock(&self.ahead);
+        if is_advancing {
+            *loan = None;
+            let extra = loan.insert(self.objects.window.borrow(1)).extra;
+            *count = (*count * 2).clamp(THREADS, THREADS + extra);
+        }
+        THREADS.max(*count)
+    }
 }
 
 impl Ranges for View {
@@ -156,7 +178,9 @@ impl Ranges for View {
 
         let mut joined = None;
         for segment in segments[first..].iter().take_while(|segment| segment.start < end) {
-            let bytes = self.bytes_of(&segment.part, access)?;
+            let is_exact = segment.start == at
+                && matches!(segment.part, Part::Data { length: all, .. } if u64::from(all) == length);
+            let bytes = self.bytes_of(&segment.part, access, is_exact)?;
             let within = |offset: u64| offset.saturating_sub(segment.start).min(bytes.len() as u64) as usize;
             let wanted = bytes.slice(within(at)..within(end));
             if wanted.len() as u64 == length {

@@ -9,10 +9,12 @@ mod index;
 mod names;
 mod upkeep;
 mod waiting;
+mod window;
 
 pub(crate) use damage::SavedDamage;
 pub(crate) use index::Hold;
 pub(crate) use names::{ID_BYTES, ObjectId, Salt};
+pub(crate) use window::Loan;
 
 use crate::room::Promise;
 use crate::upkeep::Proceed;
@@ -31,8 +33,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use waiting::Waiting;
+use window::Window;
 
-/// Concurrent requests of one operation to the engine, or to the disk's journal.
+/// Concurrent requests of one operation to the engine, or to the disk's journal. A transfer may borrow more (`window`).
 pub(crate) const THREADS: usize = 8;
 /// The objects that are deleted from the engine together, and repeated together after a failure.
 pub(crate) const DELETION_BATCH: usize = 256;
@@ -125,6 +128,7 @@ pub(crate) struct Objects {
     /// The [`ObjectStore::doubts`] that the index reflects.
     doubts: AtomicU64,
     pub waiting: Waiting,
+    pub window: Window,
 }
 
 impl Debug for Objects {
@@ -144,6 +148,7 @@ impl Objects {
             has_kept: false.into(),
             doubts: 0.into(),
             waiting: Waiting::load(artifacts_dir.join("waiting"))?,
+            window: Window::default(),
         })
     }
 
@@ -224,7 +229,8 @@ impl Objects {
 
         let key = self.keys.key_of(id)?;
         if let Some(engine) = self.active_engine() {
-            match engine.put(&id.name(), key.encrypt(&bytes)?) {
+            let object = key.encrypt(&bytes)?;
+            match self.window.time(|| engine.put(&id.name(), object)) {
                 Ok(()) => {
                     remove_file(&self.path(id))?;
                     self.index.set_state(id, State::Durable);
@@ -345,7 +351,7 @@ impl Objects {
 
         match (on_disk, self.engine.get()) {
             (Err(error), Some(engine)) if Fault::of(&error).is_some() => {
-                Ok((key.decrypt(engine.get(&id.name())?)?, State::Durable))
+                Ok((key.decrypt(self.window.time(|| engine.get(&id.name()))?)?, State::Durable))
             }
             (on_disk, _) => Ok((on_disk?, State::Unsynced)),
         }
