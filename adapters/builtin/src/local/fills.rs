@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 
 /// What a folder is called in messages.
 pub(super) const LABEL: &str = "a folder for this machine";
-/// A stream without a call for this long is ended. It can still be resumed after its last recorded part.
+/// A stream without a call for this long is ended. Its draft can still be resumed.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 
 struct Fill {

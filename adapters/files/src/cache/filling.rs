@@ -2,19 +2,18 @@
 //! is spooled, and each part is verified while it is written. All calls block.
 //!
 //! Until it is complete, the draft has one more file, whose length is the number of parts that are durable. A restarted
-//! process resumes after those. The file's name depends on all parts, so no other stream continues the draft.
+//! process resumes after those, and within the next one if that is a large file. The name of the extra file depends on all parts, so no other stream continues the draft.
 
 use crate::archive::{self, ArchiveError, Limits, UnpackOptions};
 use crate::folder::{Hasher, Hashing};
 use adapter_contract::contract::RunInput;
 use adapter_contract::job::FolderParts;
 use cpi::reason::{Reason, ReasonCode};
+use cpi::task::is_run_path;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-/// Progress is recorded after a part if this much has arrived since the last record, because each one needs a sync.
-const RECORDED_BYTES_MIN: u64 = 256 << 20;
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// The parts of a folder in the order of the stream.
@@ -67,6 +66,8 @@ pub struct Filling {
     progress: PathBuf,
     /// The number of parts that are durable.
     recorded: usize,
+    /// What the draft has of the next part, if that is a large file. A power cut may have damaged it.
+    kept_bytes: u64,
 }
 
 impl Filling {
@@ -80,22 +81,27 @@ impl Filling {
         }
 
         let recorded = progress.metadata()?.len() as usize;
-        Ok(Self { draft: draft.to_owned(), parts, progress, recorded })
+        let next = parts.0.get(recorded).filter(|part| !part.is_archive && is_run_path(&part.input.path));
+        let kept_bytes = next.map_or(0, |part| {
+            let length = draft.join(&part.input.path).symlink_metadata().map_or(0, |meta| meta.len());
+            if length <= part.size_bytes { length } else { 0 }
+        });
+        Ok(Self { draft: draft.to_owned(), parts, progress, recorded, kept_bytes })
     }
 
     /// Where the stream must begin.
     pub fn offset(&self) -> u64 {
-        self.parts.offset_of(self.recorded)
+        self.parts.offset_of(self.recorded).saturating_add(self.kept_bytes)
     }
 
     /// Reads the rest of the stream. If that ends early, the draft can be resumed.
     pub fn read_from(mut self, stream: &mut dyn Read) -> Result<(), Reason> {
         for index in self.recorded..self.parts.0.len() {
             self.add(&self.parts.0[index], stream)?;
+            self.kept_bytes = 0;
 
-            let done = index + 1;
-            if done < self.parts.0.len() && self.parts.offset_of(done) - self.offset() >= RECORDED_BYTES_MIN {
-                self.record(done).map_err(disk_failure)?;
+            if index + 1 < self.parts.0.len() {
+                self.record(index + 1).map_err(disk_failure)?;
             }
         }
 
@@ -112,7 +118,13 @@ impl Filling {
     }
 
     fn add(&self, part: &StreamedPart, stream: &mut dyn Read) -> Result<(), Reason> {
-        let mut content = Hashing::new(stream.take(part.size_bytes));
+        let path = &part.input.path;
+        let kept: Box<dyn Read> = match self.kept_bytes {
+            0 => Box::new(io::empty()),
+            length => Box::new(File::open(self.draft.join(path)).map_err(disk_failure)?.take(length)),
+        };
+        let mut content = Hashing::new(kept.chain(stream).take(part.size_bytes));
+
         let written = if part.is_archive {
             archive::unpack_read_only(&mut content, &self.draft, Limits::bytes(part.size_bytes)).map(drop)
         } else {
@@ -125,9 +137,13 @@ impl Filling {
         // A malformed archive may be incomplete or damaged, which only the rest of the part can show.
         io::copy(&mut content, &mut io::sink()).map_err(disk_failure)?;
         let (digest, size_bytes) = content.finish();
-        let path = &part.input.path;
         if size_bytes < part.size_bytes {
             return Err(Reason::new(ReasonCode::InputLost, format!("{path}: its transfer was interrupted")));
+        }
+        if digest != part.input.digest && self.kept_bytes > 0 {
+            // The node repeats the transfer after this code.
+            fs::remove_file(self.draft.join(path)).map_err(disk_failure)?;
+            return Err(Reason::new(ReasonCode::AdapterDown, format!("{path}: what was kept of it is damaged")));
         }
         if digest != part.input.digest {
             // The next attempt empties the draft.
@@ -142,13 +158,18 @@ impl Filling {
 
     /// Writes a large file under its own name, so that a crash leaves no temporary file in the folder.
     fn place(&self, input: &RunInput, content: &mut dyn Read) -> Result<(), ArchiveError> {
-        // This checks the path, and creates the folders above it. No link exists before the first archive.
-        let mode = if input.executable { 0o755 } else { 0o644 };
-        archive::place_file(io::empty(), &self.draft, &input.path, mode, &UnpackOptions::default())?;
+        if self.kept_bytes == 0 {
+            // This checks the path, and creates the folders above it. No link exists before the first archive.
+            let mode = if input.executable { 0o755 } else { 0o644 };
+            archive::place_file(io::empty(), &self.draft, &input.path, mode, &UnpackOptions::default())?;
+        }
 
         let failed = |error: io::Error| ArchiveError::io(Path::new(&input.path), error);
-        let mut file = File::options().write(true).open(self.draft.join(&input.path)).map_err(failed)?;
-        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, content), &mut file).map(drop).map_err(failed)
+        let mut content = BufReader::with_capacity(BUFFER_BYTES, content);
+        io::copy(&mut (&mut content).take(self.kept_bytes), &mut io::sink()).map_err(failed)?;
+
+        let mut file = File::options().append(true).open(self.draft.join(&input.path)).map_err(failed)?;
+        io::copy(&mut content, &mut file).map(drop).map_err(failed)
     }
 }
 

@@ -199,7 +199,7 @@ fn streamed_folder(dir: &Path) -> (internal::StreamedParts, Vec<u8>) {
     cache.hold(key(1), run(1)).unwrap();
     let (draft, _reservation) = cache.begin(&key(1), 0).unwrap();
     fs::create_dir(draft.join("deep")).unwrap();
-    File::create(draft.join("deep/large")).unwrap().set_len(256 << 20).unwrap();
+    File::create(draft.join("deep/large")).unwrap().set_len(64 << 20).unwrap();
     fs::write(draft.join("small"), vec![7; 100_000]).unwrap();
     cache.publish(&key(1), "test").unwrap();
 
@@ -210,16 +210,27 @@ fn streamed_folder(dir: &Path) -> (internal::StreamedParts, Vec<u8>) {
 }
 
 #[test]
-fn a_stream_resumes_after_its_last_recorded_part_and_starts_again_after_damage() {
+fn a_stream_resumes_within_a_file_or_at_an_archive_and_starts_again_after_damage() {
     let dir = tempfile::tempdir().unwrap();
     let (parts, mut stream) = streamed_folder(dir.path());
     let draft = dir.path().join("draft");
     fs::create_dir(&draft).unwrap();
     fs::write(draft.join("stale"), "").unwrap();
     let open = || internal::Filling::open(&draft, parts.clone()).unwrap();
-    let (resumed_at, in_small) = (256 << 20, stream.len() - 50_000);
+    let (resumed_at, in_small) = (64 << 20, stream.len() - 50_000);
 
-    let interrupted = open().read_from(&mut &stream[..in_small]).unwrap_err();
+    // A large file continues where it stopped, unless a power cut has damaged it.
+    for is_damaged in [true, false] {
+        open().read_from(&mut &stream[..1000]).unwrap_err();
+        assert_eq!(open().offset(), 1000);
+        if is_damaged {
+            fs::write(draft.join("deep/large"), [1; 1000]).unwrap();
+            let refused = open().read_from(&mut &stream[1000..]).unwrap_err();
+            assert_eq!((refused.code, open().offset()), (ReasonCode::AdapterDown, 0));
+        }
+    }
+
+    let interrupted = open().read_from(&mut &stream[1000..in_small]).unwrap_err();
     assert_eq!((interrupted.code, open().offset()), (ReasonCode::InputLost, resumed_at as u64));
 
     open().read_from(&mut &stream[resumed_at..]).unwrap();

@@ -1,11 +1,12 @@
-//! Finds the other names under which the same bytes are stored, so that their restrictions follow them.
+//! Finds where else the same bytes are stored, so that their restrictions follow them: under another name, as a *twin*,
+//! or within a larger artifact, such as a folder that a run has returned.
 //!
 //! A list name depends on where a file was cut, and its stated SHA-256 may be false, so only bytes are compared. Chunks
 //! that two files have at the same place are equal. Of the others, a sample is read. So files that were cut differently,
 //! and that differ only slightly, may count as twins.
 
 use crate::layout::{Form, Summary};
-use crate::objects::THREADS;
+use crate::objects::{ObjectId, THREADS};
 use crate::store::ArtifactStore;
 use adapter_files::chunks::{CHUNK_BYTES_MIN, Chunk};
 use adapter_files::store::for_each;
@@ -17,6 +18,9 @@ use std::sync::Arc;
 
 /// The most chunks that are read to compare two files whose first bytes are equal.
 const SAMPLES_MAX: usize = 16;
+
+/// Within a larger stream, this many chunks at a file's start may have other boundaries, and so does its last one.
+const UNALIGNED_CHUNKS: usize = 2;
 
 type Named = (ContentDigest, Arc<Summary>);
 
@@ -41,6 +45,32 @@ impl ArtifactStore {
         let pairs = given.iter().flat_map(|one| others.iter().map(move |other| (one, other)));
         let twins = pairs.filter(|(one, other)| may_be_twins(&one.1, &other.1) && self.has_same_bytes(one, other));
         twins.map(|(one, other)| (one.0, other.0)).collect()
+    }
+
+    /// Each large file of `digests` that a larger artifact contains, with that artifact. Reads only lists. Blocking.
+    #[doc(hidden)]
+    pub fn containers(&self, digests: &[ContentDigest]) -> Vec<(ContentDigest, ContentDigest)> {
+        let mut found = Vec::new();
+        for digest in digests {
+            let Some(file) = self.catalog().get(digest).filter(|summary| summary.form.is_file()) else { continue };
+            let inner = self.inner_objects(digest);
+
+            // One repeated chunk, as of zeros, says nothing about where a file is from.
+            if inner.len() < 2 || !inner.iter().all(|id| file.hold.shares(*id)) {
+                continue;
+            }
+            let contains =
+                |other: &Summary| other.size_bytes > file.size_bytes && inner.iter().all(|id| other.hold.has(*id));
+            found.extend(self.catalog().matching(contains).into_iter().map(|(container, _)| (*digest, container)));
+        }
+        found
+    }
+
+    /// The objects that a file has wherever it is embedded.
+    fn inner_objects(&self, digest: &ContentDigest) -> BTreeSet<ObjectId> {
+        let mut rows = self.read_table(digest).map(|table| table.rows).unwrap_or_default();
+        rows.pop();
+        rows.into_iter().skip(UNALIGNED_CHUNKS).map(|(_, id)| id).collect()
     }
 
     /// Those of `digests` that may have twins, and the other artifacts that may be those.

@@ -224,7 +224,8 @@ class Inputs:
             elif stat.S_ISDIR(entry.status.st_mode):
                 info.type = tarfile.DIRTYPE
             elif size >= target // 4 and info.name.isprintable() and len(info.name.encode()) <= PATH_BYTES_MAX:
-                files.append({"path": info.name, **self._part(entry.path)})
+                flags = {"executable": True} if info.mode & stat.S_IXUSR else {}
+                files.append({"path": info.name, **self._part(entry.path), **flags})
                 digests[info.name] = self._sha256_of(files[-1]["digest"])
                 # A hard link to itself carries the file's mode.
                 info.type, info.linkname = tarfile.LNKTYPE, info.name

@@ -89,7 +89,6 @@ def sdk_round_trip(dataset, source, target):
     client.put_dataset("by-sdk", source)
     assert large_names("by-sdk") == large_names(dataset)
     client.download_dataset("by-sdk", target)
-    client.delete_dataset("by-sdk")
 
 
 globals()[sys.argv[1].replace("-", "_")](*sys.argv[2:])

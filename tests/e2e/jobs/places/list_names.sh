@@ -35,6 +35,7 @@ causeway task artifacts tune --output .
 # A dataset has a large file, and small ones in an archive.
 mkdir corpus
 random corpus/shard 9
+chmod +x corpus/shard
 echo words > corpus/index
 causeway data put corpus corpus
 causeway data put corpus corpus 2>&1 | grep 'nothing has changed'
@@ -42,6 +43,9 @@ causeway data get corpus again
 diff -r corpus again
 api sdk-round-trip corpus corpus by_sdk
 diff -r corpus by_sdk
+causeway data get by-sdk by_both
+[ -x by_both/shard ]
+causeway data delete by-sdk -y
 
 # A client that knows only SHA-256 verifies all of it, also if the data must first come home.
 causeway data copy corpus --to r1
@@ -78,3 +82,17 @@ fails 2 "$bound" task disguised true "inputs: [{ path: r, digest: '$disguised' }
 cp export/records edited
 printf 'not the same' | dd of=edited bs=1 seek=7000000 conv=notrunc
 task edited true "inputs: [edited]\n$away"
+
+# A large file inherits from the folder that it came in, whether that is a result or a dataset.
+task pack 'mkdir out kept; head -c 24M /dev/urandom > out/part; head -c 24M /dev/urandom > kept/part' \
+  "inputs: [data:records]\noutputs: [out/, { path: kept/, to: 'data:kept' }]"
+causeway task artifacts pack --output packed
+eventually causeway data get kept kept
+fails 2 "$bound" task from_result true "inputs: [packed/out]\n$away"
+fails 2 "$bound" task from_dataset true "inputs: [kept/part]\n$away"
+
+# A file that was in use before stays free, although a restricted task returns it.
+random public 24
+task wrap 'mkdir out; cp public out/; cp public same' 'inputs: [data:records, public]\noutputs: [out/, same]'
+causeway task artifacts wrap --output wrapped
+task still_free true "inputs: [public]\n$away"

@@ -221,6 +221,15 @@ impl Hold {
         }
     }
 
+    pub fn has(&self, id: ObjectId) -> bool {
+        lock(&self.ids).contains(&id)
+    }
+
+    /// Whether anything else holds one of its objects too.
+    pub fn shares(&self, id: ObjectId) -> bool {
+        lock(&self.index.slots).get(&id).is_some_and(|slot| slot.holds > 1)
+    }
+
     pub fn ids(&self) -> Vec<ObjectId> {
         lock(&self.ids).iter().copied().collect()
     }

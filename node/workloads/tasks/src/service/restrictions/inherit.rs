@@ -124,35 +124,44 @@ impl TaskService {
     /// What binds stored content that is named only by its digests: the results of tasks, and the files of datasets.
     #[doc(hidden)]
     pub fn content_restrictions(&self, digests: &[ContentDigest]) -> Result<Restrictions, TaskError> {
-        let own = self.restrictions_by_name(digests)?;
+        let store = &self.parts.store;
+        let mut copies = store.containers(digests);
 
         // Comparing reads from the store, and is needless unless an artifact of the same size is restricted.
-        let store = &self.parts.store;
-        if self.restrictions_by_name(&store.possible_twins(digests)).is_ok_and(|found| found.is_empty()) {
-            return Ok(own);
+        if !self.restrictions_by_name(&store.possible_twins(digests)).is_ok_and(|found| found.is_empty()) {
+            copies.extend(store.twins(digests));
         }
 
-        let mut twins = Vec::new();
-        for (digest, twin) in store.twins(digests) {
-            if self.is_bound_by(&digest, &twin)? {
-                twins.push(twin);
+        let mut names = digests.to_vec();
+        for (digest, copy) in copies {
+            if self.is_bound_by(&digest, &copy)? {
+                names.push(copy);
             }
         }
-        own.and(&self.restrictions_by_name(&twins)?).map_err(no_place)
+        self.restrictions_by_name(&names)
     }
 
-    /// Whether the same bytes under the name `twin` pass on their restrictions. A dataset does. A result does only to an
-    /// upload of its own project, and not to one that its task was given, and has merely returned.
-    fn is_bound_by(&self, digest: &ContentDigest, twin: &ContentDigest) -> Result<bool, TaskError> {
+    /// Whether the artifact `copy`, which has the bytes of `digest`, passes on its restrictions. A dataset does. A result
+    /// does only to an upload of its own project, and not to one that was in use before: its task may have merely
+    /// returned that.
+    fn is_bound_by(&self, digest: &ContentDigest, copy: &ContentDigest) -> Result<bool, TaskError> {
         let uploads = self.uploads();
-        if !uploads.uploaders(twin).map_err(unreadable_uploads)?.is_empty() {
+        if !uploads.uploaders(copy).map_err(unreadable_uploads)?.is_empty() {
             return Ok(true);
         }
 
-        let projects = uploads.uploaders(digest).map_err(unreadable_uploads)?;
+        // Ids rise with time. A pin without a task is a dataset's, and that has restrictions of its own.
         let readers = self.parts.store.tasks_with(digest);
-        for id in self.parts.store.tasks_with(twin).difference(&readers) {
-            let Some(task) = self.read_model().task(*id)? else { continue };
+        for id in &readers {
+            if self.read_model().task(*id)?.is_none() && !self.deferred().contains(*id) {
+                return Ok(false);
+            }
+        }
+
+        let projects = uploads.uploaders(digest).map_err(unreadable_uploads)?;
+        let writers = self.parts.store.tasks_with(copy);
+        for id in writers.into_iter().filter(|writer| readers.first().is_none_or(|reader| writer < reader)) {
+            let Some(task) = self.read_model().task(id)? else { continue };
             if projects.iter().any(|project| project == Owner::parse(&task.record.principal).project) {
                 return Ok(true);
             }
@@ -160,7 +169,7 @@ impl TaskService {
         Ok(false)
     }
 
-    /// Like [`Self::content_restrictions`], without the same bytes under other names.
+    /// Like [`Self::content_restrictions`], without the same bytes in other artifacts.
     fn restrictions_by_name(&self, digests: &[ContentDigest]) -> Result<Restrictions, TaskError> {
         let store = &self.parts.store;
         let uploads = self.uploads();
