@@ -34,6 +34,7 @@ pub(crate) const DOWNLOAD_WAIT: Duration = Duration::from_secs(24 * 3600);
 const SHA256_NAMES: Table<ContentDigest, ContentDigest> =
     Table::plain(tables::PLACE_NOTES).under(b"n").skipping_damaged();
 
+#[doc(hidden)]
 impl ArtifactStore {
     /// The SHA-256 that was stated for an artifact, if `digest` is its list name.
     pub fn stated_sha256(&self, digest: &ContentDigest) -> Option<ContentDigest> {
@@ -49,6 +50,7 @@ impl ArtifactStore {
     }
 }
 
+#[doc(hidden)]
 impl ProjectArtifacts {
     /// Takes uploads under list names once `ring_version` allows them.
     #[must_use]

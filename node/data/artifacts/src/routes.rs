@@ -125,12 +125,12 @@ pub async fn post(
 
 /// Returns those of the given artifacts that the caller must upload before a task can use them.
 #[utoipa::path(post, path = "/v1/artifacts:missing", tag = "artifacts", request_body = DigestList,
-    responses((status = 200, description = "The artifacts to upload", body = MissingWithNaming)))]
+    responses((status = 200, description = "The artifacts to upload", body = MissingArtifacts)))]
 pub async fn missing(
     State(state): State<AppState>,
     caller: Caller,
     Json(DigestList { digests }): Json<DigestList>,
-) -> Result<Json<MissingWithNaming>, ApiError> {
+) -> Result<Json<MissingArtifacts>, ApiError> {
     if digests.len() > DIGESTS_MAX {
         return Err(ApiError::parameter("digests", format!("expected at most {DIGESTS_MAX}")));
     }
@@ -142,9 +142,20 @@ pub async fn missing(
             missing.push(digest);
         }
     }
+    Ok(Json(MissingArtifacts { missing }))
+}
 
+/// Returns those of the given artifacts that the caller must upload before a task can use them.
+#[utoipa::path(post, path = "/v1/artifacts:missing", tag = "artifacts", operation_id = "missing", request_body = DigestList,
+    responses((status = 200, description = "The artifacts to upload", body = MissingWithNaming)))]
+async fn missing_with_naming(
+    State(state): State<AppState>,
+    caller: Caller,
+    digests: Json<DigestList>,
+) -> Result<Json<MissingWithNaming>, ApiError> {
     let takes_list_names = state.extension::<ProjectArtifacts>().is_some_and(|it| it.takes_list_names());
-    Ok(Json(MissingWithNaming { artifacts: MissingArtifacts { missing }, takes_list_names }))
+    let Json(artifacts) = missing(State(state), caller, digests).await?;
+    Ok(Json(MissingWithNaming { artifacts, takes_list_names }))
 }
 
 /// Checks whether an artifact is stored and returns its size.
@@ -281,7 +292,7 @@ pub fn router() -> OpenApiRouter<AppState> {
     .layer(axum::middleware::from_fn(announce_close))
     .layer(axum::extract::DefaultBodyLimit::disable())
     .merge(node_http::routes![
-        missing => AnyProject(Submit),
+        missing_with_naming => AnyProject(Submit),
         crate::engine::routes::claim => Region(Adapters),
         crate::engine::routes::empty => Region(Adapters),
     ])
