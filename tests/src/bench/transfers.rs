@@ -108,7 +108,8 @@ pub async fn rsync(mib: u64, rtt_ms: u64, loss_per_million: u64) -> anyhow::Resu
     write_input(network.folder(), mib)?;
     let ours = stage(&network.cli(0), &network.nodes, network.folder(), mib).await?;
     let server = format!(
-        "cd '{folder}' && ssh-keygen -q -t ed25519 -N '' -f key && \"$(command -v sshd)\" -f /dev/null -h \"$PWD/key\" \
+        "cd '{folder}' && mkdir -p /run/sshd && ssh-keygen -q -t ed25519 -N '' -f key && \
+         \"$(command -v sshd)\" -f /dev/null -h \"$PWD/key\" \
          -o ListenAddress={address}:22 -o AuthorizedKeysFile=\"$PWD/key.pub\" -o StrictModes=no -o PidFile=\"$PWD/sshd.pid\""
     );
     network.run(1, &server)?;
