@@ -40,7 +40,9 @@ pub(super) fn streamed<'a>(order: &proto::Order, options: &'a RunOptions) -> Vec
 
 /// Starts to unpack `input` into the folder `into` of `work`.
 pub(super) fn begin_unpacking(work: &Path, input: &proto::Input, into: &str) -> io::Result<Unpacking> {
-    let (work, input, into) = (work.to_owned(), input.clone(), into.to_owned());
+    let work = work.to_owned();
+    let input = input.clone();
+    let into = into.to_owned();
     Inflow::start(0, move |stream| unpack(stream, &work, &input, &into))
 }
 

@@ -168,7 +168,7 @@ pub async fn head(
     Path(digest): Path<String>,
 ) -> Result<Response, ApiError> {
     let digest = digest_of(&digest)?;
-    // A client that is told 404 meanwhile uploads no more than the list.
+    // A client that receives 404 meanwhile uploads no more than the list.
     let _ = prove_sha256(&state, &caller, digest, REQUEST_WAIT).await;
     let size = reusable_size(&state, &caller, digest, &mut ReadBudget::default()).await?;
     let size = size.ok_or_else(|| ApiError::not_found(format!("artifact {digest}")))?;

@@ -113,7 +113,8 @@ impl ArtifactStore {
         let mut differing = self.placed_chunks(one);
         differing.retain(|placed| !shared.contains(placed));
 
-        let (one, other) = (self.opened(one)?, self.opened(other)?);
+        let one = self.opened(one)?;
+        let other = self.opened(other)?;
         for (offset, chunk) in differing.iter().step_by(differing.len().div_ceil(SAMPLES_MAX).max(1)) {
             if one.read_range(*offset, chunk.size_bytes)? != other.read_range(*offset, chunk.size_bytes)? {
                 return Ok(false);

@@ -157,7 +157,8 @@ pub(super) async fn check_stated_digests(
         return Ok(());
     }
 
-    let (key, store) = (run.lease.key, store.clone());
+    let key = run.lease.key;
+    let store = store.clone();
     let check = move || {
         for (name, sha256) in stated {
             let hashed = std::fs::File::open(store.input_path(key, &name)).and_then(digest_of);

@@ -264,7 +264,8 @@ impl Assembly {
     }
 
     fn write(&self, step: &Step) -> io::Result<()> {
-        let (objects, hold) = (self.store.objects(), &self.journal.hold);
+        let objects = self.store.objects();
+        let hold = &self.journal.hold;
         let mut held = lock(&step.bytes);
         let bytes = held.take().expect("a step without an object has bytes");
 

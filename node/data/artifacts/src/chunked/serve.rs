@@ -224,7 +224,8 @@ impl ArtifactServer {
     }
 
     async fn read_range(&self, digest: ContentDigest, source: Arc<Source>, range: Range<u64>) -> io::Result<Bytes> {
-        let (offset, length) = (range.start, range.end - range.start);
+        let offset = range.start;
+        let length = range.end - range.start;
         if length > CHUNK_BYTES_MAX as u64 || range.end > source.size_bytes() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the range is not a chunk of the artifact"));
         }

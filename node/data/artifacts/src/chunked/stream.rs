@@ -188,7 +188,8 @@ impl Streams {
         let mut bytes = vec![0; length + OBJECT_OVERHEAD_BYTES as usize];
         bytes.truncate(length);
 
-        let (pacer, mut filled) = (&self.limits.receive, 0);
+        let pacer = &self.limits.receive;
+        let mut filled = 0;
         while filled < length {
             let end = length.min(filled + pacer.slice_bytes());
             let read = timeout(STALL, stream.read(&mut bytes[filled..end])).await;
