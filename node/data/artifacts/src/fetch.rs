@@ -6,21 +6,20 @@ use crate::error::PutError;
 use crate::limits::Pacer;
 use crate::plain::PlainCopies;
 use crate::progress::{FileProgress, Progress};
-use crate::proof::is_proved;
 use crate::protocol::{Answer, Ask, Check, DeletionNotice, TIMED_BYTES_MIN, Transfer, TransferAck};
 use crate::store::ArtifactStore;
-use adapter_files::chunks::CHUNKED_BYTES_MIN;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
 /// Maximum concurrent fetches across all members. Each has its own flow-control window, and a member serves only a few
 /// at once. This leaves a bulk stream of each link for acknowledgements. Chunks do not count.
@@ -67,6 +66,12 @@ pub trait StreamOpener: Send + Sync {
         self.open_stream(to, header).await
     }
 
+    /// Opens a stream only if it gets a connection of its own, so that it takes nothing from other transfers.
+    #[doc(hidden)]
+    async fn open_direct(&self, _to: MemberId, _header: Bytes, _direct: bool) -> Option<Box<dyn ByteStream>> {
+        None
+    }
+
     /// Whether a stream that `_member` closes without a response means that its release lacks `_capability`. A node
     /// that is starting or stopping closes streams too.
     #[doc(hidden)]
@@ -95,6 +100,11 @@ impl StreamOpener for node_mesh::MeshHandle {
 
     async fn open_transfer(&self, to: MemberId, header: Bytes, direct: bool) -> io::Result<Box<dyn ByteStream>> {
         Ok(Box::new(node_mesh::MeshHandle::open_transfer(self, to, header, direct).await.map_err(io::Error::other)?))
+    }
+
+    async fn open_direct(&self, to: MemberId, header: Bytes, direct: bool) -> Option<Box<dyn ByteStream>> {
+        let stream = node_mesh::MeshHandle::open_direct(self, to, header, direct).await.ok()??;
+        Some(Box::new(stream))
     }
 
     fn may_lack(&self, member: MemberId, capability: &str) -> bool {
@@ -341,7 +351,7 @@ impl ArtifactFetcher {
     ) -> Result<bool, FetchError> {
         let unreachable = |source| FetchError::Unreachable { member, digest, source };
         let header = Check::Vouch { task, digest, member: origin }.to_header();
-        let _slot = self.slots.acquire().await.expect("the semaphore is never closed");
+        let _slot = self.slot().await;
         let mut stream = self.opener.open_stream(member, header).await.map_err(unreachable)?;
         match tokio::time::timeout(STALL, Answer::read(&mut stream)).await {
             Ok(Ok(Answer::Here { .. })) => Ok(true),
@@ -402,7 +412,7 @@ impl ArtifactFetcher {
 
     /// Restarts the grace period of a stored copy that can stand in for a transfer from `member`, and returns whether
     /// there is one. A copy that is corrupt or whose key is gone must be fetched again.
-    async fn reuse(&self, member: MemberId, task: TaskId, digest: ContentDigest) -> bool {
+    pub(super) async fn reuse(&self, member: MemberId, task: TaskId, digest: ContentDigest) -> bool {
         let (store, is_own) = (self.store.clone(), member == self.me);
         if !is_own && !store.has_for(member, &digest) {
             return false;
@@ -424,21 +434,23 @@ impl ArtifactFetcher {
         progress: &FileProgress,
     ) -> Result<Transfer, FetchError> {
         let (task, digest, size_bytes_max) = (wanted.task, wanted.digest, wanted.size_bytes_max);
-        let slot = self.slots.acquire().await.expect("the semaphore is never closed");
-        if is_proved(&self.store, &*self.opener, member, (task, digest), size_bytes_max).await {
-            let store = self.store.clone();
-            let noted = spawn_blocking(move || store.add_holder(member, &digest));
-            noted.await.map_err(broken_task)?;
-            if self.reuse(member, task, digest).await {
-                return Ok(Transfer::default());
+
+        // The proof and the list each take several round trips, and most proofs fail at the first challenge.
+        let listed = {
+            let mut proving = pin!(self.reuse_if_proved(member, wanted));
+            let mut listing = pin!(self.request_list(member, wanted));
+            tokio::select! {
+                biased;
+                is_reused = &mut proving => if is_reused? { None } else { Some(listing.await) },
+                listed = &mut listing => if proving.await? { None } else { Some(listed) },
             }
-        }
-        if size_bytes_max >= CHUNKED_BYTES_MIN
-            && let Some(listed) = self.request_list(member, wanted).await?
-        {
-            drop(slot);
+        };
+        let Some(listed) = listed else { return Ok(Transfer::default()) };
+        if let Some(listed) = listed? {
             return self.fetch_chunks((origin, member), wanted, listed, turn, progress).await;
         }
+
+        let _slot = self.slot().await;
         let (mut tries, mut wait, mut corrupt) = (0, BACK_OFF, false);
         let mut draft = None;
         loop {
@@ -464,6 +476,11 @@ impl ArtifactFetcher {
                 }
             }
         }
+    }
+
+    /// Waits until one more stream may be opened.
+    pub(super) async fn slot(&self) -> SemaphorePermit<'_> {
+        self.slots.acquire().await.expect("the semaphore is never closed")
     }
 
     /// Reserves store capacity for an artifact of `bytes`.

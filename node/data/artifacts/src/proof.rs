@@ -3,10 +3,11 @@
 //! There are two challenges. The first covers one random piece and is sent whether or not the artifact is stored here,
 //! so it reveals nothing to a member that knows only the digest. The second covers the whole content and is the proof.
 
-use crate::fetch::{STALL, StreamOpener};
+use crate::fetch::{ArtifactFetcher, FetchError, STALL, StreamOpener, Wanted, broken_task};
 use crate::protocol::{Answer, Challenge, Check, Extent};
 use crate::store::ArtifactStore;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
+use node_telemetry::internal::spawn_blocking;
 use sha2::{Digest as _, Sha256};
 use std::io;
 use std::time::Duration;
@@ -47,18 +48,35 @@ impl ArtifactStore {
     }
 }
 
+impl ArtifactFetcher {
+    /// Whether a stored copy stands in for the transfer, because `member` proves that it has the artifact.
+    pub(super) async fn reuse_if_proved(&self, member: MemberId, wanted: &Wanted) -> Result<bool, FetchError> {
+        if wanted.size_bytes_max < PROVED_BYTES_MIN {
+            return Ok(false);
+        }
+
+        let task = wanted.task;
+        let digest = wanted.digest;
+        let _slot = self.slot().await;
+        if !is_proved(&self.store, &*self.opener, member, (task, digest), wanted.size_bytes_max).await {
+            return Ok(false);
+        }
+
+        let store = self.store.clone();
+        spawn_blocking(move || store.add_holder(member, &digest)).await.map_err(broken_task)?;
+        Ok(self.reuse(member, task, digest).await)
+    }
+}
+
 /// Whether the artifact is stored here and `member` proves that it has it too. False after any failure, and for an older
 /// release, which closes the stream; the caller then transfers the content.
-pub(super) async fn is_proved(
+async fn is_proved(
     store: &ArtifactStore,
     opener: &dyn StreamOpener,
     member: MemberId,
     (task, digest): (TaskId, ContentDigest),
     size_bytes_max: u64,
 ) -> bool {
-    if size_bytes_max < PROVED_BYTES_MIN {
-        return false;
-    }
     let mut timeout = STALL;
     for extent in [Extent::Piece, Extent::Whole] {
         let challenge = Challenge { nonce: rand::random(), extent };

@@ -67,14 +67,27 @@ impl MeshHandle {
     /// Like [`Self::open_parallel`], for the only stream of a transfer. It does not queue.
     #[doc(hidden)]
     pub async fn open_transfer(&self, to: MemberId, header: Bytes, direct: bool) -> Result<BulkStream, MeshError> {
-        if to != self.core.me {
-            let link = self.core.reach(to, OPEN_TIMEOUT).await?;
-            let options = Options { allows_tcp: direct, is_tunnel: false };
-            if let Some(stream) = direct::open(&self.core, &link, &header, options).await {
-                return Ok(stream);
-            }
+        match self.open_direct(to, header.clone(), direct).await? {
+            Some(stream) => Ok(stream),
+            None => open(&self.core, to, header).await,
         }
-        open(&self.core, to, header).await
+    }
+
+    /// Like [`Self::open_transfer`], but returns `None` instead of a stream of the mesh's connection.
+    #[doc(hidden)]
+    pub async fn open_direct(
+        &self,
+        to: MemberId,
+        header: Bytes,
+        direct: bool,
+    ) -> Result<Option<BulkStream>, MeshError> {
+        if to == self.core.me {
+            return Ok(None);
+        }
+
+        let link = self.core.reach(to, OPEN_TIMEOUT).await?;
+        let options = Options { allows_tcp: direct, is_tunnel: false };
+        Ok(direct::open(&self.core, &link, &header, options).await)
     }
 
     /// Names the TCP congestion control with which this node sends. Only the first call counts.

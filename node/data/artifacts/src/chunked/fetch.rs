@@ -1,6 +1,7 @@
 //! The receiver of a chunked transfer: gets the list, keeps the window full, and writes what arrives.
 
 use super::assembly::{Assembly, Receiver};
+use super::early::EarlyStream;
 use super::lists::Scope;
 use super::plan::Plan;
 use super::queue::Queue;
@@ -45,6 +46,7 @@ pub(crate) struct Listed {
     /// The sender's name for the task's project.
     label: Option<ContentDigest>,
     streams_max: usize,
+    early: Option<EarlyStream>,
 }
 
 /// What a member sends as the list.
@@ -70,6 +72,11 @@ impl ArtifactFetcher {
     /// Requests the chunk list, after checking the store's limit. `None` if the artifact travels whole: it is
     /// small, or the member's release has no chunks.
     pub(crate) async fn request_list(&self, member: MemberId, wanted: &Wanted) -> Result<Option<Listed>, FetchError> {
+        if wanted.size_bytes_max < CHUNKED_BYTES_MIN {
+            return Ok(None);
+        }
+
+        let _slot = self.slot().await;
         let (mut tries, mut unanswered) = (0, 0);
         let mut is_folder = false;
         loop {
@@ -108,8 +115,11 @@ impl ArtifactFetcher {
         let request = if is_folder { Chunked::Manifest { task, digest } } else { Chunked::List { task, digest } };
         let capability = if is_folder { FOLDER_MANIFESTS } else { CHUNKS_AND_CHECKS };
 
+        let allows_tcp = self.store.limits().section.direct;
+        let early = EarlyStream::open(Arc::clone(&self.opener), member, ranges_request(wanted, is_folder), allows_tcp);
+
         // The list of a terabyte has tens of megabytes.
-        let opening = self.opener.open_transfer(member, request.to_header(), self.store.limits().section.direct);
+        let opening = self.opener.open_transfer(member, request.to_header(), allows_tcp);
         let mut stream = in_time(opening).await.map_err(ListFailure::Unopened)?;
         let size_bytes = match in_time(Answer::read(&mut stream)).await {
             Ok(Answer::Here { size_bytes }) if size_bytes <= wanted.size_bytes_max => size_bytes,
@@ -126,7 +136,7 @@ impl ArtifactFetcher {
                 LIST_PENDING => {}
                 LIST_FOLLOWS if is_folder => break ListKind::Manifest,
                 LIST_FOLLOWS => break ListKind::Plain,
-                NAMING_LIST_FOLLOWS => break ListKind::Naming,
+                NAMING_LIST_FOLLOWS if !is_folder => break ListKind::Naming,
                 LIST_ABSENT if size_bytes < CHUNKED_BYTES_MIN => return Ok(None),
                 LIST_ABSENT => return Err(ListFailure::Absent),
                 _ => return Err(corrupt()),
@@ -151,7 +161,7 @@ impl ArtifactFetcher {
         let parse = move || {
             let (list, name) = parse_list(bytes, digest, size_bytes, kind)?;
             let size_bytes = list.iter().map(|chunk| chunk.size_bytes).sum();
-            Some(Listed { list, name, size_bytes, label, streams_max })
+            Some(Listed { list, name, size_bytes, label, streams_max, early: Some(early) })
         };
         spawn_blocking(parse).await.ok().flatten().ok_or_else(corrupt).map(Some)
     }
@@ -161,7 +171,7 @@ impl ArtifactFetcher {
         &self,
         (origin, member): (MemberId, MemberId),
         wanted: &Wanted,
-        listed: Listed,
+        mut listed: Listed,
         turn: DraftLock,
         progress: &FileProgress,
     ) -> Result<Transfer, FetchError> {
@@ -200,7 +210,7 @@ impl ArtifactFetcher {
                 Ok(if is_input { assembly.with_plain_copy() } else { assembly })
             };
             let assembly = spawn_blocking(open).await.map_err(broken_task)??;
-            match self.assemble((origin, member), wanted, &listed, assembly, progress).await {
+            match self.assemble((origin, member), wanted, &mut listed, assembly, progress).await {
                 Err(FetchError::Store(PutError::Source(_))) if assemblies < ASSEMBLIES_MAX => {}
                 Err(FetchError::Store(PutError::Mismatch { .. })) => {
                     return Err(FetchError::Corrupt { member, digest });
@@ -214,22 +224,19 @@ impl ArtifactFetcher {
         &self,
         (origin, member): (MemberId, MemberId),
         wanted: &Wanted,
-        listed: &Listed,
+        listed: &mut Listed,
         assembly: Assembly,
         progress: &FileProgress,
     ) -> Result<Transfer, FetchError> {
         let (task, digest, begun) = (wanted.task, wanted.digest, Instant::now());
         let (plan, start) = (Arc::clone(&assembly.plan), (assembly.next, assembly.offset));
         progress.begin(listed.size_bytes, start.1);
-        let request = match listed.name {
-            Name::Manifest(_) => Chunked::FolderRanges { task, digest },
-            Name::Content | Name::List(_) => Chunked::Ranges { task, digest },
-        };
         let streams = Arc::new(Streams {
-            request,
+            request: ranges_request(wanted, matches!(listed.name, Name::Manifest(_))),
             digest,
             size_bytes: listed.size_bytes,
             first: member,
+            early: Mutex::new(listed.early.take()),
             opener: Arc::clone(&self.opener),
             limits: self.store.limits(),
             progress: progress.clone(),
@@ -300,6 +307,11 @@ impl ArtifactFetcher {
         tracing::info!(%member, %digest, size_bytes, resumed_bytes = start.1, received_bytes, helped_bytes, took_ms, "artifact fetched");
         Ok(transfer)
     }
+}
+
+fn ranges_request(wanted: &Wanted, is_folder: bool) -> Chunked {
+    let Wanted { task, digest, .. } = *wanted;
+    if is_folder { Chunked::FolderRanges { task, digest } } else { Chunked::Ranges { task, digest } }
 }
 
 async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {

@@ -8,6 +8,7 @@
 //! ```
 
 pub(crate) mod assembly;
+mod early;
 mod fetch;
 mod hashing;
 pub(crate) mod lists;

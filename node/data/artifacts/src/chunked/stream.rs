@@ -1,11 +1,13 @@
 //! One of the parallel streams of a transfer: requests chunks ahead, verifies them, and reconnects.
 
+use super::early::{EarlyStream, OpenedStream};
 use super::queue::Queue;
 use crate::fetch::{BACK_OFF, ByteStream, FetchError, STALL, StreamOpener, TRIES};
 use crate::limits::Limits;
 use crate::plain::PlainCopy;
 use crate::progress::FileProgress;
 use crate::protocol::{Answer, Chunked};
+use adapter_contract::sync::lock;
 use adapter_files::chunks::Chunk;
 use adapter_files::store::OBJECT_OVERHEAD_BYTES;
 use cpi::ids::{ContentDigest, MemberId};
@@ -42,6 +44,8 @@ pub(super) struct Streams {
     pub size_bytes: u64,
     /// The member that sent the list.
     pub first: MemberId,
+    /// A stream to `first`, until one of the streams takes it.
+    pub early: Mutex<Option<EarlyStream>>,
     pub opener: Arc<dyn StreamOpener>,
     pub limits: Arc<Limits>,
     pub progress: FileProgress,
@@ -122,6 +126,21 @@ impl Streams {
         }
     }
 
+    async fn open(&self, member: MemberId) -> Result<OpenedStream, Interruption> {
+        let early = lock(&self.early).take_if(|_| member == self.first);
+        if let Some(early) = early
+            && let Some(opened) = early.take().await
+        {
+            return Ok(opened);
+        }
+
+        let begun = Instant::now();
+        let header = self.request.to_header();
+        let (mut stream, is_direct) = self.opener.open_parallel(member, header, self.limits.section.direct).await?;
+        let answer = timeout(STALL, Answer::read(&mut stream)).await??;
+        Ok(OpenedStream { stream, is_direct, answer, took: begun.elapsed() })
+    }
+
     async fn exchange(
         &self,
         member: MemberId,
@@ -129,16 +148,14 @@ impl Streams {
         failures: &mut u32,
     ) -> Result<(), Interruption> {
         let digest = self.digest;
-        let header = self.request.to_header();
-        let opened_at = Instant::now();
-        let (mut stream, is_direct) = self.opener.open_parallel(member, header, self.limits.section.direct).await?;
-        match timeout(STALL, Answer::read(&mut stream)).await?? {
+        let OpenedStream { mut stream, is_direct, answer, took } = self.open(member).await?;
+        match answer {
             Answer::Here { size_bytes } if size_bytes == self.size_bytes => {}
             Answer::Here { .. } => return Err(Interruption::Refused(FetchError::Corrupt { member, digest })),
             Answer::Missing => return Err(Interruption::Refused(FetchError::Missing { member, digest })),
             Answer::Denied => return Err(Interruption::Refused(FetchError::Denied { member, digest })),
         }
-        self.record_opening(member, opened_at.elapsed());
+        self.record_opening(member, took);
         let close_at = Instant::now() + if is_direct { DIRECT_LIFETIME } else { SHARED_LIFETIME };
         let mut depth = DEPTH_MIN;
         loop {

@@ -102,6 +102,44 @@ async fn stage(fetcher: &ArtifactFetcher, digest: ContentDigest) -> (Transfer, V
     (transfer, std::fs::read(store.input_path(key, &digest)).unwrap())
 }
 
+/// Opens direct streams too, and completes no opening until three have begun.
+struct Rendezvous {
+    members: Members,
+    begun: tokio::sync::watch::Sender<usize>,
+}
+
+#[async_trait]
+impl StreamOpener for Rendezvous {
+    async fn open_stream(&self, to: MemberId, header: Bytes) -> io::Result<Box<dyn ByteStream>> {
+        self.begun.send_modify(|begun| *begun += 1);
+        self.begun.subscribe().wait_for(|begun| *begun >= 3).await.unwrap();
+        self.members.open_stream(to, header).await
+    }
+
+    async fn open_parallel(&self, _: MemberId, _: Bytes, _: bool) -> io::Result<(Box<dyn ByteStream>, bool)> {
+        std::future::pending().await
+    }
+
+    async fn open_direct(&self, to: MemberId, header: Bytes, _: bool) -> Option<Box<dyn ByteStream>> {
+        self.open_stream(to, header).await.ok()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_challenge_the_list_and_the_first_stream_are_requested_together() {
+    let dir = tempfile::tempdir().unwrap();
+    let there = store(&dir, "there");
+    let here = store(&dir, "here");
+    let digest = offer(&there, TASK, &large(), &[HERE]).await;
+    let opener = Arc::new(Rendezvous { members: Members::of(&[(THERE, &there)]), begun: Default::default() });
+    let fetcher = ArtifactFetcher::new(HERE, here, opener.clone());
+
+    let (_, plain) = stage(&fetcher, digest).await;
+
+    assert!(plain == large());
+    assert_eq!(*opener.begun.borrow(), 3);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plain_copy_has_both_the_received_and_the_reused_chunks() {
     let dir = tempfile::tempdir().unwrap();
