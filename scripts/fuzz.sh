@@ -27,7 +27,7 @@ run() {
   local target=$1 confine=()
   shift
   # These targets call chroot.
-  [[ $target != archives && $target != sftp ]] || [ "$EUID" = 0 ] || confine=(unshare --map-current-user --keep-caps)
+  [[ $target != archives && $target != fills && $target != sftp ]] || [ "$EUID" = 0 ] || confine=(unshare --map-current-user --keep-caps)
   CAUSEWAY_FUZZ_TARGET=$target "${confine[@]}" "$fuzzer" -timeout=20 -rss_limit_mb=1024 "$@"
 }
 

@@ -5,6 +5,7 @@
 
 mod archives;
 mod chunks;
+mod differences;
 mod documents;
 mod experiments;
 mod gateway;
@@ -19,6 +20,8 @@ mod receipts;
 mod resources;
 mod settings;
 mod sftp;
+mod sites;
+mod sweeps;
 mod texts;
 mod tokens;
 mod wire;
@@ -59,6 +62,12 @@ pub const TARGETS: &[Target] = &[
     archives::TARGET,
     sftp::TARGET,
     experiments::TARGET,
+    differences::TARGET,
+    sweeps::TARGET,
+    sites::PROXIES,
+    sites::KEYS,
+    sites::SLURM,
+    archives::fills::TARGET,
 ];
 
 /// Separates the parts of an input. Unlike a length prefix, it survives insertions and deletions.

@@ -54,4 +54,6 @@ mod volumes;
 
 pub use adapter::SlurmAdapter;
 pub use backend::SlurmBackend;
+#[doc(hidden)] // for the fuzz targets
+pub use commands::fuzzing;
 pub use config::SlurmConfig;

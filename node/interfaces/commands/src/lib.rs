@@ -103,6 +103,8 @@ pub mod workspace;
 pub use client::{Client, Extra, StreamEvent, encode};
 pub use exit::{CliError, Exit};
 pub use find::{Target, Wanted, find};
+#[doc(hidden)] // for the fuzz targets
+pub use machines::keys::parse_ssh_keys;
 pub use output::{Column, Format, Kind, Output};
 pub use reply::Reply;
 

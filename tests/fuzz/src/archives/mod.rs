@@ -11,6 +11,7 @@
 //!
 //! The first four take a `listing`, or in upper case a tar archive.
 
+pub(crate) mod fills;
 mod listing;
 
 use crate::jail::{self, ROOT, confined, tree};

@@ -6,6 +6,7 @@
 //!     `------- Relay (leads runners through the login node) ---'
 //! ```
 
+pub mod fuzzing;
 mod output;
 mod relay;
 mod sbatch;

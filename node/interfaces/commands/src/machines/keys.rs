@@ -139,6 +139,11 @@ fn parse(text: &str) -> Result<Vec<String>, KeyError> {
     if keys.is_empty() { Err(KeyError::Empty) } else { Ok(keys) }
 }
 
+/// The keys in a file's text, or why it is refused.
+pub fn parse_ssh_keys(text: &str) -> Result<Vec<String>, String> {
+    parse(text).map_err(|error| error.to_string())
+}
+
 /// Whether `encoded` is a sequence of length-prefixed fields that begins with `kind` (RFC 4253, section 6.6).
 fn is_whole(kind: &str, encoded: &str) -> bool {
     let Ok(blob) = data_encoding::BASE64.decode(encoded.as_bytes()) else { return false };
