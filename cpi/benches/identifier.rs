@@ -1,4 +1,4 @@
-//! Benchmarks of the identifier codec. Run with `scripts/bench.sh cpi`; results are in BENCHMARKS.md.
+//! Benchmarks of the identifier codec. Run with `scripts/bench.sh cpi`.
 
 use cpi::dictionary::Dictionary;
 use cpi::filter::{Filter, IdentifierSource};

@@ -1,5 +1,5 @@
 //! Goodput: the share of held chip time that ends up in a result or a kept checkpoint, while nodes restart, crash and
-//! are partitioned. `BENCHMARKS.md` has the method. `server_faults` measures gangs whose servers fail.
+//! are partitioned. `server_faults` measures gangs whose servers fail.
 
 mod server_faults;
 

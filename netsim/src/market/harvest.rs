@@ -1,5 +1,5 @@
-//! `netsim spot`: endless spot tasks fill the chips that a trace's guaranteed jobs leave idle. `BENCHMARKS.md` has the
-//! method.
+//! `netsim spot`: endless spot tasks fill the chips that a trace's guaranteed jobs leave idle.
+//! `docs/internals/benchmarks.md` has the method.
 
 use super::{HOUR_MS, Market, Stint, long_world, submission_of};
 use crate::input::Table;

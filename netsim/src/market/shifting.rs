@@ -1,4 +1,5 @@
-//! `netsim shift`: tasks with `start: best` against the best schedule with hindsight. `BENCHMARKS.md` has the method.
+//! `netsim shift`: tasks with `start: best` against the best schedule with hindsight.
+//! `docs/internals/benchmarks.md` has the method.
 
 use super::{HOUR_MS, Market, long_world, submission_of};
 use crate::node::Node;
