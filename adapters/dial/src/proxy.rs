@@ -56,10 +56,20 @@ impl Proxy {
         };
 
         let authority: Authority = address.parse().map_err(|_| invalid())?;
-        let port = if address == authority.host() { Some(PORT_DEFAULT) } else { authority.port_u16() };
-        let port = port.filter(|_| !authority.host().is_empty()).ok_or_else(invalid)?;
+        let host = authority.host();
+        let port = match address.strip_prefix(host) {
+            _ if host.is_empty() => None,
+            Some("") => Some(PORT_DEFAULT),
+            Some(rest) => rest.strip_prefix(':').and_then(|port| port.parse().ok()),
+            None => None,
+        };
+        let port: u16 = port.ok_or_else(invalid)?;
 
-        Ok(Self { address: format!("{}:{port}", authority.host()), credentials, variable })
+        // `Authority` also accepts brackets inside a name.
+        if host.contains(['[', ']']) && !host.starts_with('[') {
+            return Err(invalid());
+        }
+        Ok(Self { address: format!("{host}:{port}"), credentials, variable })
     }
 
     /// Its `HOST:PORT`.

@@ -18,6 +18,9 @@ fn proxy_urls_are_parsed_and_errors_do_not_quote_them() {
     for url in ["u:secret@p:1", "socks5://u:secret@p:1", "http://u:secret@", "http://u:secret", "http://p:99999"] {
         assert!(!Proxy::parse("PROXY", url).err().unwrap().to_string().contains("secret"), "{url}");
     }
+    for url in ["http://p[fd00::2]:44", "http://p[a]:44", "http://[::1]x:44"] {
+        assert!(Proxy::parse("PROXY", url).is_err(), "{url}");
+    }
 }
 
 #[test]
