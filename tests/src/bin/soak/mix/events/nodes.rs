@@ -159,7 +159,7 @@ pub fn restore(world: &mut World, at: usize, findings: &mut Findings) -> anyhow:
     region.node.wipe(&world.shell)?;
     world.shell.run(&format!("causeway restore backup.tar {config}; rm backup.tar"))?;
     if is_only_voter {
-        world.shell.run(&format!("causeway registry recover {config} --yes"))?;
+        world.shell.run(&region.at_site(&format!("causeway registry recover {config} --yes")))?;
     }
     region.node.start(&world.shell)?;
 
