@@ -33,6 +33,8 @@ pub struct GangProgress {
     mismatch: Option<Mismatch>,
     /// The latest archives belong together only if their paths say so.
     needs_names: bool,
+    /// The number of ranks that had ended when the archives were last compared.
+    ended_when_compared: usize,
 }
 
 /// The counts of saves have put different steps together. They may stay out of phase for good, so until the next
@@ -128,7 +130,7 @@ impl GangProgress {
     ) -> Result<Option<u64>, AdapterError> {
         let (is_together, is_due) = (self.observe(ranks), self.is_due(after, every_ms));
         let sequence = self.sequence();
-        self.needs_names = !is_together && has_failed.is_none() && self.may_have_caught_up();
+        self.needs_names = !is_together && self.may_have_caught_up(has_failed.is_some());
 
         // A rank's first part may have only what was restored.
         let is_new = sequence > after && (after > 0 || ranks.iter().any(|rank| rank.sequence > 1 || rank.saves > 0));
@@ -139,12 +141,16 @@ impl GangProgress {
             // Ranks that succeeded have completed their saves. Otherwise `combine_saves` may find in their paths what
             // their counts leave open.
             let has_succeeded = has_failed == Some(false) && ranks.iter().all(|rank| !rank.is_stale);
-            let may_be_whole = has_succeeded || (self.file.is_some() && self.alignment.is_in_doubt);
+            let may_be_whole = has_succeeded || self.needs_names || (self.file.is_some() && self.alignment.is_in_doubt);
             let is_packed = ranks.iter().all(|rank| !rank.is_behind);
             return if may_be_whole && is_packed { Ok(Some(sequence)) } else { Err(incomplete()) };
         }
-        let is_last = ranks.iter().all(|rank| rank.has_ended);
-        let is_wanted = has_failed.is_some() || if is_last { is_abandoned } else { is_due };
+
+        // A rank that has ended may have skipped a save for its last one. Only the paths show that, and only until the
+        // others have packed their last.
+        let has_new_end = self.ended() > self.ended_when_compared;
+        let is_last = self.ended() == ranks.len();
+        let is_wanted = has_failed.is_some() || if is_last { is_abandoned } else { is_due || has_new_end };
         Ok((is_new && (is_together || self.needs_names) && is_wanted).then_some(sequence))
     }
 
@@ -155,10 +161,11 @@ impl GangProgress {
         !self.ranks.iter().any(writes) && self.alignment.writers().iter().any(lacks_part)
     }
 
-    fn may_have_caught_up(&self) -> bool {
+    fn may_have_caught_up(&self, has_result: bool) -> bool {
         let Some(mismatch) = self.mismatch else { return false };
-        let is_ready =
-            |rank: &RankCheckpoint| !rank.is_stale && !rank.has_ended && (mismatch.is_restless || !rank.is_behind);
+        let is_ready = |rank: &RankCheckpoint| {
+            !rank.is_stale && (has_result || !rank.has_ended) && (mismatch.is_restless || !rank.is_behind)
+        };
         self.sequence() > mismatch.sequence && self.ranks.iter().all(is_ready)
     }
 
@@ -169,6 +176,7 @@ impl GangProgress {
             let was_restless = self.mismatch.is_some_and(|mismatch| mismatch.is_restless);
             let is_restless = was_restless || self.ranks.iter().any(|rank| rank.is_behind);
             self.mismatch = Some(Mismatch { sequence: self.sequence(), is_restless });
+            self.ended_when_compared = self.ended();
         }
     }
 
@@ -177,6 +185,7 @@ impl GangProgress {
         if self.mismatch.take().is_some() {
             self.alignment.settle(&self.ranks);
         }
+        self.ended_when_compared = self.ended();
 
         let saves = self.saves();
         let made_at = Instant::now();
@@ -187,6 +196,10 @@ impl GangProgress {
 
     fn sequence(&self) -> u64 {
         self.ranks.iter().map(|rank| rank.sequence).fold(0, u64::saturating_add)
+    }
+
+    fn ended(&self) -> usize {
+        self.ranks.iter().filter(|rank| rank.has_ended).count()
     }
 
     fn saves(&self) -> u64 {

@@ -25,17 +25,23 @@ fn a_restored_step_that_a_rank_has_changed_does_not_make_its_next_ones_look_unfi
     assert_eq!(contents(checkpoints.save(Attempt::Paused, &own))[1..], ["step-2/rng:state", "step-2/shard-1:state"]);
 }
 
-/// Whether a checkpoint is made of two ranks that have packed `saves` times, and last packed `steps`.
-fn is_made(gang: &mut GangProgress, saves: [u64; 2], steps: [u32; 2], is_behind: bool) -> bool {
-    let reports = saves.map(|saves| {
+fn reports(saves: [u64; 2], is_behind: bool) -> [RankCheckpoint; 2] {
+    saves.map(|saves| {
         let mut report = RankCheckpoint::default();
         report.sequence = saves;
         report.saves = saves;
         report.is_behind = is_behind;
         report
-    });
-    let Some(sequence) = gang.due(&reports, (0, 0), None, false).unwrap() else { return false };
+    })
+}
 
+/// Whether a checkpoint is made of two ranks that have packed `saves` times, and last packed `steps`.
+fn is_made(gang: &mut GangProgress, saves: [u64; 2], steps: [u32; 2], is_behind: bool) -> bool {
+    let due = gang.due(&reports(saves, is_behind), (0, 0), None, false).unwrap();
+    due.is_some_and(|sequence| is_combined(gang, sequence, steps))
+}
+
+fn is_combined(gang: &mut GangProgress, sequence: u64, steps: [u32; 2]) -> bool {
     let [(store, first), (_other, second)] = [0, 1].map(|rank| {
         let (store, folder, checkpoints) = setup();
         write(&folder, &format!("step-{}/shard-{rank}", steps[rank]));
@@ -82,4 +88,34 @@ fn ranks_that_never_rest_are_combined_as_soon_as_their_steps_agree() {
     assert!(!is_made(gang, [3, 3], [5, 4], true));
     assert!(!is_made(gang, [3, 4], [5, 6], true));
     assert!(is_made(gang, [4, 4], [6, 6], true));
+}
+
+/// Both ranks save step 2, and then step 3 as they stop. Rank 1 packs only the latter, before rank 0 has noticed it.
+/// Returns whether a checkpoint is made at the end, when rank 0 has packed `last_step`.
+fn is_last_save_kept(every_ms: u64, last_step: u32, is_rank_lost: bool) -> bool {
+    let gang = &mut GangProgress::default();
+    assert!(is_made(gang, [1, 1], [1, 1], false));
+
+    let mut stopping = reports([2, 2], false);
+    stopping[1].has_ended = true;
+    let due = gang.due(&stopping, (2, every_ms), None, false).unwrap();
+    assert!(!due.is_some_and(|sequence| is_combined(gang, sequence, [2, 3])));
+
+    let mut ended = reports([3, 2], false);
+    ended[0].has_ended = true;
+    ended[1].has_ended = true;
+    ended[1].is_stale = is_rank_lost;
+    assert_eq!(gang.due(&ended, (2, every_ms), None, false), Ok(None));
+
+    let due = gang.due(&ended, (2, every_ms), Some(true), false);
+    matches!(due, Ok(Some(sequence)) if is_combined(gang, sequence, [last_step, 3]))
+}
+
+#[test]
+fn a_last_save_is_kept_if_its_steps_agree_although_a_rank_skipped_the_one_before() {
+    for every_ms in [0, 1_800_000] {
+        assert!(is_last_save_kept(every_ms, 3, false), "{every_ms}");
+        assert!(!is_last_save_kept(every_ms, 4, false), "{every_ms}");
+        assert!(!is_last_save_kept(every_ms, 3, true), "{every_ms}");
+    }
 }
