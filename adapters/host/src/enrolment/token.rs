@@ -31,10 +31,11 @@ impl WorkerToken {
         format!("{PREFIX}{}", BASE64URL_NOPAD.encode(&bytes))
     }
 
-    /// Reverses [`Self::encode`]. White space is ignored, because terminals and mail wrap long lines.
+    /// Reverses [`Self::encode`]. White space is ignored, because terminals and mail wrap long lines. So is what
+    /// precedes the token, such as the rest of the command that `worker invite` prints.
     pub fn decode(text: &str) -> Result<Self, InvalidToken> {
-        let text: String = text.trim_start_matches('\u{feff}').split_whitespace().collect();
-        let encoded = text.strip_prefix(PREFIX).ok_or(InvalidToken)?;
+        let text: String = text.split_whitespace().collect();
+        let (_, encoded) = text.split_once(PREFIX).ok_or(InvalidToken)?;
         let bytes = BASE64URL_NOPAD.decode(encoded.as_bytes()).map_err(|_| InvalidToken)?;
         let (content, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(InvalidToken)?;
         if !ContentDigest::of(content).0.starts_with(checksum) {
@@ -56,7 +57,8 @@ mod tests {
         let token = WorkerToken { address: "[::1]:7491".to_owned(), ca: ContentDigest::of(b"ca"), secret: [7; 32] };
         let text = token.encode();
         let wrapped = format!("\u{feff}{}\r\n {}\r\n", &text[..70], &text[70..]);
-        assert!(WorkerToken::decode(&wrapped) == Ok(token));
+        assert!(WorkerToken::decode(&wrapped) == Ok(token.clone()));
+        assert!(WorkerToken::decode(&format!("causeway worker join {text}\n")) == Ok(token));
         assert!((0..text.len()).all(|length| WorkerToken::decode(&text[..length]).is_err()));
     }
 }
