@@ -1,15 +1,17 @@
 //! The client side of transfers: fetches an artifact from another member, resumes after interruptions, and verifies its
-//! digest. A large one travels in chunks (`chunked`); a small one, or one from an older release, on one stream.
+//! digest. A large one travels in chunks (`chunked`); a small one, or one from an older release, on one stream (`whole`).
 
-use crate::draft::{Draft, DraftLock};
+mod opener;
+mod whole;
+
+pub use opener::{ByteStream, StreamOpener};
+
+use crate::draft::DraftLock;
 use crate::error::PutError;
-use crate::limits::Pacer;
 use crate::plain::PlainCopies;
 use crate::progress::{FileProgress, Progress};
-use crate::protocol::{Answer, Ask, Check, DeletionNotice, TIMED_BYTES_MIN, Transfer, TransferAck};
+use crate::protocol::{Answer, Check, DeletionNotice, Transfer, TransferAck};
 use crate::store::ArtifactStore;
-use async_trait::async_trait;
-use bytes::Bytes;
 use cpi::ids::{ContentDigest, MemberId, TaskId};
 use node_telemetry::internal::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,9 +19,9 @@ use std::io;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Maximum concurrent fetches across all members. Each has its own flow-control window, and a member serves only a few
 /// at once. This leaves a bulk stream of each link for acknowledgements. Chunks do not count.
@@ -28,89 +30,10 @@ const FETCHES_MAX: usize = 7;
 pub(super) const STALL: Duration = Duration::from_secs(20);
 /// Maximum consecutive attempts without progress.
 pub(super) const TRIES: u32 = 6;
-/// The bytes that are passed to the disk writer at once.
-const CHUNK_BYTES: usize = 128 << 10;
-/// Chunks queued for the disk writer. The bound applies backpressure to the sender.
-const CHUNKS_WAITING: usize = 8;
-/// A smaller file takes so few round trips that a connection of its own would only delay it.
-const OWN_CONNECTION_BYTES_MIN: u64 = 64 << 10;
 /// Initial retry delay; doubles up to 5 s.
 pub(super) const BACK_OFF: Duration = Duration::from_millis(100);
 /// A capability of every release that serves chunks and checks.
 pub(super) const CHUNKS_AND_CHECKS: &str = consensus_core::capability::EXTENSIONS;
-
-/// A bidirectional byte stream.
-pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
-
-/// Opens streams to members. Implemented by the mesh and by test doubles.
-#[async_trait]
-pub trait StreamOpener: Send + Sync {
-    /// Opens a bulk stream to `to`; `header` identifies the request.
-    async fn open_stream(&self, to: MemberId, header: Bytes) -> io::Result<Box<dyn ByteStream>>;
-
-    /// Opens one of the parallel streams of a large transfer. Also returns whether it has a connection of its own, which
-    /// is tried if `_direct` is set.
-    async fn open_parallel(
-        &self,
-        to: MemberId,
-        header: Bytes,
-        _direct: bool,
-    ) -> io::Result<(Box<dyn ByteStream>, bool)> {
-        Ok((self.open_stream(to, header).await?, false))
-    }
-
-    /// Opens the only stream of a transfer, with a connection of its own if `_direct` is set and there is a way.
-    #[doc(hidden)]
-    async fn open_transfer(&self, to: MemberId, header: Bytes, _direct: bool) -> io::Result<Box<dyn ByteStream>> {
-        self.open_stream(to, header).await
-    }
-
-    /// Opens a stream only if it gets a connection of its own, so that it takes nothing from other transfers.
-    #[doc(hidden)]
-    async fn open_direct(&self, _to: MemberId, _header: Bytes, _direct: bool) -> Option<Box<dyn ByteStream>> {
-        None
-    }
-
-    /// Whether a stream that `_member` closes without a response means that its release lacks `_capability`. A node
-    /// that is starting or stopping closes streams too.
-    #[doc(hidden)]
-    fn may_lack(&self, _member: MemberId, _capability: &str) -> bool {
-        true
-    }
-}
-
-#[async_trait]
-impl StreamOpener for node_mesh::MeshHandle {
-    async fn open_stream(&self, to: MemberId, header: Bytes) -> io::Result<Box<dyn ByteStream>> {
-        Ok(Box::new(self.open_bulk(to, header).await.map_err(io::Error::other)?))
-    }
-
-    async fn open_parallel(
-        &self,
-        to: MemberId,
-        header: Bytes,
-        direct: bool,
-    ) -> io::Result<(Box<dyn ByteStream>, bool)> {
-        let stream = node_mesh::MeshHandle::open_parallel(self, to, header, direct).await.map_err(io::Error::other)?;
-        let is_direct = stream.is_direct();
-        let stream: Box<dyn ByteStream> = Box::new(stream);
-        Ok((stream, is_direct))
-    }
-
-    async fn open_transfer(&self, to: MemberId, header: Bytes, direct: bool) -> io::Result<Box<dyn ByteStream>> {
-        Ok(Box::new(node_mesh::MeshHandle::open_transfer(self, to, header, direct).await.map_err(io::Error::other)?))
-    }
-
-    async fn open_direct(&self, to: MemberId, header: Bytes, direct: bool) -> Option<Box<dyn ByteStream>> {
-        let stream = node_mesh::MeshHandle::open_direct(self, to, header, direct).await.ok()??;
-        Some(Box::new(stream))
-    }
-
-    fn may_lack(&self, member: MemberId, capability: &str) -> bool {
-        self.capabilities(member).is_some_and(|known| !known.has(capability))
-    }
-}
 
 /// An artifact to fetch.
 #[derive(Debug, Clone)]
@@ -232,12 +155,6 @@ impl Drop for SpaceReservation {
     fn drop(&mut self) {
         self.coming.fetch_sub(self.bytes, Ordering::Relaxed);
     }
-}
-
-enum Step {
-    Done(Transfer),
-    Broke { came_bytes: u64, error: io::Error },
-    Corrupt,
 }
 
 impl ArtifactFetcher {
@@ -433,8 +350,6 @@ impl ArtifactFetcher {
         turn: DraftLock,
         progress: &FileProgress,
     ) -> Result<Transfer, FetchError> {
-        let (task, digest, size_bytes_max) = (wanted.task, wanted.digest, wanted.size_bytes_max);
-
         // The proof and the list each take several round trips, and most proofs fail at the first challenge.
         let listed = {
             let mut proving = pin!(self.reuse_if_proved(member, wanted));
@@ -450,32 +365,7 @@ impl ArtifactFetcher {
             return self.fetch_chunks((origin, member), wanted, listed, turn, progress).await;
         }
 
-        let _slot = self.slot().await;
-        let (mut tries, mut wait, mut corrupt) = (0, BACK_OFF, false);
-        let mut draft = None;
-        loop {
-            if draft.is_none() {
-                draft = Some(self.resume(member, digest, &turn).await?);
-            }
-            match self.step(member, task, digest, size_bytes_max, &mut draft, progress).await? {
-                Step::Done(transfer) => return Ok(transfer),
-                Step::Corrupt if corrupt => return Err(FetchError::Corrupt { member, digest }),
-                // A stale partial file may be the cause, so retry once from the start.
-                Step::Corrupt => corrupt = true,
-                Step::Broke { came_bytes, error } => {
-                    if came_bytes > 0 {
-                        (tries, wait) = (0, BACK_OFF);
-                    }
-                    tries += 1;
-                    if tries >= TRIES || crate::reads::outage(&error).is_some() {
-                        return Err(FetchError::Unreachable { member, digest, source: error });
-                    }
-                    tracing::debug!(%member, %digest, came_bytes, %error, "artifact transfer interrupted; will resume");
-                    tokio::time::sleep(wait).await;
-                    wait = (wait * 2).min(Duration::from_secs(5));
-                }
-            }
-        }
+        self.fetch_whole(member, wanted, &turn, progress).await
     }
 
     /// Waits until one more stream may be opened.
@@ -495,127 +385,6 @@ impl ArtifactFetcher {
             Err(_) => Err(PutError::StoreFull { bytes, bytes_max: self.bytes_max }),
         }
     }
-
-    /// Opens the artifact's partial file, or starts a new one.
-    async fn resume(&self, member: MemberId, digest: ContentDigest, turn: &DraftLock) -> Result<Draft, FetchError> {
-        self.store.check_space()?;
-        let (store, turn) = (self.store.clone(), Arc::clone(turn));
-        let resumed = spawn_blocking(move || Draft::resume(&store, member, &digest, turn)).await;
-        Ok(resumed.map_err(broken_task)??)
-    }
-
-    /// Opens one stream and continues from the end of `draft`. If the stream fails, the draft is put back for the next
-    /// attempt.
-    async fn step(
-        &self,
-        member: MemberId,
-        task: TaskId,
-        digest: ContentDigest,
-        size_bytes_max: u64,
-        draft: &mut Option<Draft>,
-        progress: &FileProgress,
-    ) -> Result<Step, FetchError> {
-        let offset = draft.as_ref().map_or(0, Draft::size_bytes);
-        let header = Ask { task, digest, offset }.to_header();
-        let begun = Instant::now();
-        let opening = tokio::time::timeout(STALL, async {
-            let mut stream = if size_bytes_max.saturating_sub(offset) >= OWN_CONNECTION_BYTES_MIN {
-                self.opener.open_transfer(member, header, self.store.limits().section.direct).await?
-            } else {
-                self.opener.open_stream(member, header).await?
-            };
-            let response = Answer::read(&mut stream).await?;
-            Ok::<_, io::Error>((stream, response))
-        });
-        let (mut stream, response) = match opening.await {
-            Ok(Ok(opened)) => opened,
-            Ok(Err(error)) => return Ok(Step::Broke { came_bytes: 0, error }),
-            Err(_) => return Ok(Step::Broke { came_bytes: 0, error: io::ErrorKind::TimedOut.into() }),
-        };
-        let size_bytes = match response {
-            Answer::Here { size_bytes } => size_bytes,
-            Answer::Missing => return Err(FetchError::Missing { member, digest }),
-            Answer::Denied => return Err(FetchError::Denied { member, digest }),
-        };
-        let is_long = size_bytes > size_bytes_max;
-        if is_long || (offset > 0 && offset >= size_bytes) {
-            // A valid partial file is always shorter than the artifact. If it is not, an earlier sender sent wrong
-            // data.
-            if let Some(draft) = draft.take() {
-                draft.discard();
-            }
-            if !is_long {
-                return Ok(Step::Corrupt);
-            }
-            tracing::warn!(%member, %digest, size_bytes, size_bytes_max, "artifact is larger than its task declares");
-            return Err(FetchError::Corrupt { member, digest });
-        }
-        self.store.check_limit(size_bytes)?;
-        self.store.check_space_for(size_bytes - offset)?;
-        let _room = self.room(size_bytes)?;
-        let mut writing = draft.take().expect("the draft is created before the stream opens");
-        let (chunks, mut received) = mpsc::channel::<Bytes>(CHUNKS_WAITING);
-        let writer = spawn_blocking(move || {
-            while let Some(chunk) = received.blocking_recv() {
-                writing.write(&chunk, u64::MAX)?;
-            }
-            Ok::<_, PutError>(writing)
-        });
-        progress.begin(size_bytes, offset);
-        let (mut came_bytes, limits) = (0, self.store.limits());
-        let mut broken: Option<io::Error> = None;
-        while offset + came_bytes < size_bytes {
-            let (chunk, failure) = read_chunk(&mut stream, size_bytes - offset - came_bytes, &limits.receive).await;
-            progress.add(chunk.len() as u64);
-            came_bytes += chunk.len() as u64;
-            broken = failure;
-            // A send fails if the writer has failed; its error is returned below.
-            if chunks.send(chunk).await.is_err() || broken.is_some() {
-                break;
-            }
-        }
-        drop(chunks);
-        let transfer = Transfer { bytes: came_bytes, took: begun.elapsed() };
-        if came_bytes >= TIMED_BYTES_MIN && offset + came_bytes == size_bytes {
-            let arrived = async {
-                stream.write_u8(1).await?;
-                stream.shutdown().await
-            };
-            // Ignore failures: earlier releases do not read this byte.
-            let _ = tokio::time::timeout(STALL, arrived).await;
-        }
-        let written = writer.await.map_err(broken_task)??;
-        if let Some(error) = broken {
-            *draft = Some(written);
-            return Ok(Step::Broke { came_bytes, error });
-        }
-        let store = self.store.clone();
-        let finish = move || written.finish(&store, Some(digest)).inspect(|_| store.add_holder(member, &digest));
-        let finished = spawn_blocking(finish).await;
-        match finished.map_err(broken_task)? {
-            Ok(_) => Ok(Step::Done(transfer)),
-            Err(PutError::Mismatch { .. }) => Ok(Step::Corrupt),
-            Err(error) => Err(error.into()),
-        }
-    }
-}
-
-/// Reads a whole chunk, or the `left` bytes that remain. A single read often returns only a few packets, which are not
-/// worth waking the writer for. After a failure, returns what had arrived.
-async fn read_chunk(stream: &mut Box<dyn ByteStream>, left: u64, pacer: &Pacer) -> (Bytes, Option<io::Error>) {
-    let mut chunk = vec![0; left.min(CHUNK_BYTES.min(pacer.slice_bytes()) as u64) as usize];
-    let (mut filled, mut failure) = (0, None);
-    while filled < chunk.len() && failure.is_none() {
-        match tokio::time::timeout(STALL, stream.read(&mut chunk[filled..])).await {
-            Ok(Ok(0)) => failure = Some(io::ErrorKind::UnexpectedEof.into()),
-            Ok(Ok(count)) => filled += count,
-            Ok(Err(error)) => failure = Some(error),
-            Err(_) => failure = Some(io::ErrorKind::TimedOut.into()),
-        }
-    }
-    pacer.take(filled).await;
-    chunk.truncate(filled);
-    (chunk.into(), failure)
 }
 
 pub(super) fn broken_task(error: tokio::task::JoinError) -> PutError {
