@@ -1,12 +1,6 @@
 # shellcheck shell=bash source-path=SCRIPTDIR
-. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/uploads.sh"
 
-python=$(cd "$REPOSITORY" && scripts/python.sh)/python
-API_KEY=$(cat "$NODE0/api.key")
-export API_KEY
-api() { PYTHONPATH=$REPOSITORY/sdk/python/src "$python" -B "$REPOSITORY/tests/e2e/jobs/places/list_names.py" "$@"; }
-random() { head -c $(($2 << 20)) /dev/urandom > "$1"; }
-sha() { echo "sha256:$(sha256sum < "$1" | cut -c1-64)"; }
 away='placement: { regions: [r1] }'
 bound='must stay in CN-BJ'
 
@@ -90,6 +84,7 @@ causeway task artifacts pack --output packed
 eventually causeway data get kept kept
 fails 2 "$bound" task from_result true "inputs: [packed/out]\n$away"
 fails 2 "$bound" task from_dataset true "inputs: [kept/part]\n$away"
+fails 2 'input "packed/out" has restricted' task which true "inputs: [edited, packed/out]\n$away"
 
 # A file that was in use before stays free, although a restricted task returns it.
 random public 24

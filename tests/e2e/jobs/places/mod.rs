@@ -1,7 +1,9 @@
 //! Restrictions and policies. r0 to r2 are in Beijing, Liaoning and Zhejiang.
 
 use super::entering::{patient_ring, scenario_in};
-use e2e::ring::Ring;
+use e2e::ring::{Ring, RingOptions};
+
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restrictions_follow_the_data_and_a_policy_binds_its_project() {
@@ -20,6 +22,11 @@ async fn a_cascade_removes_ended_tasks_and_caches_from_excluded_regions() {
 async fn list_names_keep_digests_downloads_and_restrictions() {
     let ring = Ring::start(patient_ring(2)).await.unwrap();
     let client = e2e::ring::binary("causeway-client").unwrap();
-    let repository = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-    scenario_in("places", &ring, "list_names", &[("CLIENT", client.to_str().unwrap()), ("REPOSITORY", repository)]);
+    scenario_in("places", &ring, "list_names", &[("CLIENT", client.to_str().unwrap()), ("REPOSITORY", REPOSITORY)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_false_sha256_never_reaches_a_backend_that_might_trust_it() {
+    let ring = Ring::start(RingOptions { backend: "fake", ..patient_ring(1) }).await.unwrap();
+    scenario_in("places", &ring, "stated_digests", &[("REPOSITORY", REPOSITORY)]);
 }

@@ -42,6 +42,16 @@ pub(crate) enum Purpose<'a> {
     Estimate { hidden: &'a [ContentDigest] },
 }
 
+impl<'a> Purpose<'a> {
+    /// The inputs that the caller may not read.
+    pub fn hidden(self) -> &'a [ContentDigest] {
+        match self {
+            Self::Preview { hidden } | Self::Estimate { hidden } => hidden,
+            Self::Run | Self::Release { .. } | Self::Keep => &[],
+        }
+    }
+}
+
 /// A document that asks to be admitted.
 #[derive(Debug, Clone)]
 pub(crate) struct Candidate<'a> {

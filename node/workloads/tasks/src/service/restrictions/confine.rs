@@ -87,7 +87,9 @@ impl TaskService {
             confinement.restrictions.classifications.clone_from(&inherited.classifications);
 
             if let Some(regions) = self.excluded_choice(spec, &need.residency) {
-                let why = format!("what the task reads {inherited}, so it cannot run in {regions}");
+                let input = self.restricted_input(spec, candidate.purpose.hidden());
+                let cause = input.map(|path| format!("; its input {path:?} has restricted data")).unwrap_or_default();
+                let why = format!("what the task reads {inherited}, so it cannot run in {regions}{cause}");
                 return Err(invalid("placement.regions", why));
             }
         }

@@ -8,7 +8,7 @@ use crate::service::data::{data_of, document};
 use crate::service::datasets::restrictions_of;
 use crate::service::deferred::driver::stored_document;
 use crate::service::deferred::inputs::paired_array;
-use crate::service::inputs::{named_inputs, unreadable_uploads};
+use crate::service::inputs::{InputArtifact, named_inputs, unreadable_uploads};
 use crate::service::{TaskError, TaskService};
 use consensus_core::extension::tags;
 use consensus_store::Records;
@@ -16,7 +16,7 @@ use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
 use node_api::access::Owner;
 use node_api::places::Restrictions;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The restrictions that a document shows: its own, and those of its datasets.
 pub(super) fn stated(spec: &TaskDocument) -> Result<Restrictions, TaskError> {
@@ -105,14 +105,30 @@ impl TaskService {
         spec: &TaskDocument,
         hidden: &[ContentDigest],
     ) -> Result<Restrictions, TaskError> {
+        let digests: Vec<_> = self.visible_inputs(spec, hidden).iter().map(|input| input.digest).collect();
+        self.and_sources(self.content_restrictions(&digests)?, project, spec).await
+    }
+
+    fn visible_inputs<'a>(&self, spec: &'a TaskDocument, hidden: &[ContentDigest]) -> Vec<InputArtifact<'a>> {
         let mut inputs = named_inputs(spec);
         if hidden.is_empty() {
             // The folders of a plan may not be here yet. A submission has been checked before.
             inputs.extend(self.folder_parts(spec).unwrap_or_default());
         }
-        let digests: Vec<_> = inputs.iter().map(|input| input.digest).filter(|it| !hidden.contains(it)).collect();
+        inputs.retain(|input| !hidden.contains(&input.digest));
+        inputs
+    }
 
-        self.and_sources(self.content_restrictions(&digests)?, project, spec).await
+    /// The path of the first uploaded input whose bytes are restricted, apart from the `hidden` ones.
+    pub(super) fn restricted_input<'a>(&self, spec: &'a TaskDocument, hidden: &[ContentDigest]) -> Option<&'a str> {
+        let mut by_path = BTreeMap::<&str, Vec<ContentDigest>>::new();
+        for input in self.visible_inputs(spec, hidden) {
+            by_path.entry(input.path).or_default().push(input.digest);
+        }
+
+        let is_restricted =
+            |digests: &[ContentDigest]| self.content_restrictions(digests).is_ok_and(|it| !it.is_empty());
+        by_path.into_iter().find(|(_, digests)| is_restricted(digests)).map(|(path, _)| path)
     }
 
     /// All that binds the tasks of a checked template, whose inputs from tasks have become datasets.
