@@ -2,6 +2,7 @@
 
 pub use crate::drain::Draining;
 pub use crate::member::reachability::warn_if_unreachable;
+pub use crate::region_address::{Address, Host};
 pub use crate::removal::{Removal, WithRemovals};
 
 use serde::Serialize;

@@ -66,6 +66,7 @@ pub mod proposal;
 pub mod quota;
 mod rate_limit;
 pub mod region;
+mod region_address;
 pub mod registry;
 mod removal;
 mod reply;

@@ -9,11 +9,11 @@ use cpi::resource::{GIB, Quantity};
 use node_cli::machine::{self, Machine};
 use node_cli::output::bytes;
 use node_cli::{CliError, Context, installed};
+use node_commands::internal::{Address, Host};
 use node_config::internal::Config;
 use node_membership::join::Membership;
 use std::io::{IsTerminal as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::num::NonZeroU16;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 const MIB: u64 = 1 << 20;
@@ -36,68 +36,6 @@ pub(super) struct Answers {
     chips: Option<(String, u64)>,
     /// The pool's network, or why `outbound` cannot be provided.
     pub(super) network: Result<Network, String>,
-}
-
-/// Where other regions reach this machine.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Host {
-    Ip(IpAddr),
-    Name(String),
-}
-
-/// The value of `--address`: `HOST` or `HOST:PORT`.
-struct Address {
-    host: Host,
-    port: Option<u16>,
-}
-
-impl Address {
-    fn parse(text: &str) -> Result<Self, CliError> {
-        // An IPv6 address has colons of its own, so it needs brackets before a port.
-        let (host, port) = match text.rsplit_once(':') {
-            Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
-            _ => (text, None),
-        };
-        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-
-        let invalid = |_| usage(format!("{text:?}: expected HOST, or HOST:PORT with a port from 1 to 65535"));
-        let port = port.map(str::parse::<NonZeroU16>).transpose().map_err(invalid)?;
-        Ok(Self { host: Host::parse(host)?, port: port.map(NonZeroU16::get) })
-    }
-}
-
-impl Host {
-    fn parse(text: &str) -> Result<Self, CliError> {
-        let is_name = text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'.' || b == b'-')
-            && text.bytes().any(|b| b.is_ascii_alphabetic());
-        match text.parse::<IpAddr>() {
-            Ok(address) if !address.is_unspecified() => Ok(Self::Ip(address)),
-            Err(_) if text == "localhost" => Ok(Self::Ip(Ipv4Addr::LOCALHOST.into())),
-            Err(_) if is_name => Ok(Self::Name(text.to_owned())),
-            _ => {
-                Err(CliError::usage(format!("{text:?} is not an IP address or host name that other regions can dial")))
-            }
-        }
-    }
-
-    /// The address to listen on: loopback for a federation on one machine, and otherwise all interfaces.
-    pub(super) fn listen_address(&self) -> IpAddr {
-        match self {
-            Self::Ip(address) if address.is_loopback() => *address,
-            Self::Ip(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
-            _ => Ipv4Addr::UNSPECIFIED.into(),
-        }
-    }
-
-    /// The QUIC and TCP multiaddresses of `port`.
-    pub(super) fn multiaddresses(&self, port: u16) -> Vec<String> {
-        let host = match self {
-            Self::Ip(IpAddr::V4(address)) => format!("/ip4/{address}"),
-            Self::Ip(IpAddr::V6(address)) => format!("/ip6/{address}"),
-            Self::Name(name) => format!("/dns4/{name}"),
-        };
-        vec![format!("{host}/udp/{port}/quic-v1"), format!("{host}/tcp/{port}")]
-    }
 }
 
 impl Answers {
@@ -411,34 +349,5 @@ mod tests {
         let ambiguous = find_city("Suzhou").expect_err("two cities").to_string();
         assert!(ambiguous.contains("G320500") && ambiguous.contains("G341300"), "{ambiguous}");
         assert!(find_city("Atlantis").is_err() && find_city("").is_err() && find_city("Urbana").is_err());
-    }
-
-    #[test]
-    fn only_an_address_that_can_be_dialled_is_accepted() {
-        let first = |text| Host::parse(text).map(|host| host.multiaddresses(7).remove(0)).ok();
-        assert_eq!(first("203.0.113.7").as_deref(), Some("/ip4/203.0.113.7/udp/7/quic-v1"));
-        assert_eq!(first("2001:db8::1").as_deref(), Some("/ip6/2001:db8::1/udp/7/quic-v1"));
-        assert_eq!(first("node.example.org").as_deref(), Some("/dns4/node.example.org/udp/7/quic-v1"));
-        for text in ["", "0.0.0.0", "203.0.113.777", "host:7481", "a\"b"] {
-            assert_eq!(first(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn an_address_may_have_a_port() {
-        let first = |text| Address::parse(text).map(|it| it.host.multiaddresses(it.port.unwrap_or(7)).remove(1)).ok();
-        for (text, expected) in [
-            ("203.0.113.7:443", "/ip4/203.0.113.7/tcp/443"),
-            ("node.example.org:443", "/dns4/node.example.org/tcp/443"),
-            ("[2001:db8::1]:443", "/ip6/2001:db8::1/tcp/443"),
-            ("[2001:db8::1]", "/ip6/2001:db8::1/tcp/7"),
-            ("2001:db8::1:443", "/ip6/2001:db8::1:443/tcp/7"),
-            ("::1", "/ip6/::1/tcp/7"),
-        ] {
-            assert_eq!(first(text).as_deref(), Some(expected));
-        }
-        for text in ["host:", "host:0", "host:65536", ":443", "0.0.0.0:443", "https://host", "https://host:443"] {
-            assert_eq!(first(text), None, "{text}");
-        }
     }
 }

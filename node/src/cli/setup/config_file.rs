@@ -1,10 +1,11 @@
 //! Writes a new node's configuration without ever replacing an existing one.
 
-use super::answers::{Answers, Host};
+use super::answers::Answers;
 use super::conflict;
 use anyhow::Context as _;
 use cpi::dictionary::Dictionary;
 use node_cli::CliError;
+use node_commands::internal::Host;
 use node_config::ConfigInput;
 use node_config::internal::Config;
 use node_membership::join::Membership;
