@@ -4,7 +4,7 @@
 case ${CARGO_CRATE_NAME:-} in
 '' | build_script_*) exec "$@" ;;
 # These are large, and no target calls them.
-consensus_raft | node_mesh | node_registry | node_artifacts | node_runs | adapter_host | adapter_runner | adapter_protocol)
+consensus_raft | node_registry | node_artifacts | node_runs | adapter_host | adapter_runner | adapter_protocol)
   exec "$@" -Copt-level=0 -Cdebug-assertions=off
   ;;
 cpi | consensus_core | consensus_billing | node_import | adapter_files | fuzz) level=1 ;;

@@ -14,6 +14,7 @@ mod imports;
 mod jail;
 mod messages;
 pub mod numbers;
+mod paths;
 mod peers;
 mod ranks;
 mod receipts;
@@ -68,6 +69,8 @@ pub const TARGETS: &[Target] = &[
     sites::KEYS,
     sites::SLURM,
     archives::fills::TARGET,
+    paths::TARGET,
+    paths::ADDRESSES,
 ];
 
 /// Separates the parts of an input. Unlike a length prefix, it survives insertions and deletions.

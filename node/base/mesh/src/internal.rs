@@ -4,6 +4,11 @@
 
 pub use crate::paths::reachability::{addresses_to_announce, public_host};
 
+/// For the fuzz targets.
+pub mod fuzzing {
+    pub use crate::paths::fuzzing::{announced_after, is_dialable, probe_number, serve_stream};
+}
+
 use crate::class::Channel;
 use crate::{MeshError, MeshHandle, StreamClass};
 use bytes::Bytes;

@@ -17,6 +17,7 @@
 //! A stream of the control connection fails when that is lost or replaced. Direct connections outlast both, unless the
 //! *route* changes: to or from a relay, after a loss to another address or through a relay, or by an outage of 20 s.
 
+pub(crate) mod fuzzing;
 pub(crate) mod monitor;
 pub(crate) mod pacing;
 pub(crate) mod reachability;

@@ -32,13 +32,25 @@ const GAP_UNANSWERED: Duration = Duration::from_secs(15);
 const DIAL_BACK: Endpoint<Request, Response> = Endpoint::new("mesh.dial_back").timeout(Duration::from_secs(8));
 
 #[derive(Serialize, Deserialize)]
-struct Request {
+pub(super) struct Request {
     udp_ports: BTreeSet<u16>,
     tcp_ports: BTreeSet<u16>,
 }
 
+impl Request {
+    /// The addresses that a member dials for a node which it sees at `observed`.
+    fn candidates(&self, announced: &[Multiaddr], observed: Option<IpAddr>) -> BTreeSet<Multiaddr> {
+        let mut candidates: BTreeSet<Multiaddr> = announced.iter().cloned().collect();
+        if let Some(ip) = observed {
+            candidates.extend(self.udp_ports.iter().take(PORTS_MAX).map(|port| addresses::quic(ip, *port)));
+            candidates.extend(self.tcp_ports.iter().take(PORTS_MAX).map(|port| addresses::tcp(ip, *port)));
+        }
+        candidates
+    }
+}
+
 #[derive(Serialize, Deserialize)]
-struct Response {
+pub(super) struct Response {
     observed: Option<IpAddr>,
     /// Multiaddresses.
     reached: Vec<String>,
@@ -72,11 +84,7 @@ async fn dial_back(core: &Core, link: &Link, request: &Request) -> Response {
     let observed = control.and_then(|control| addresses::socket_address(&control.address));
     let observed = observed.map(|address| address.ip().to_canonical());
 
-    let mut candidates: BTreeSet<Multiaddr> = core.announced_by(link.member).into_iter().collect();
-    if let Some(ip) = observed {
-        candidates.extend(request.udp_ports.iter().take(PORTS_MAX).map(|port| addresses::quic(ip, *port)));
-        candidates.extend(request.tcp_ports.iter().take(PORTS_MAX).map(|port| addresses::tcp(ip, *port)));
-    }
+    let candidates = request.candidates(&core.announced_by(link.member), observed);
 
     let probe = |address: Multiaddr| async move {
         let probed = tokio::time::timeout(PROBE_TIMEOUT, transport::probe(&core.sockets, link.peer, address.clone()));
@@ -124,7 +132,7 @@ pub(super) async fn check(core: &Arc<Core>) -> bool {
         for (link, response) in group.iter().zip(responses) {
             let Ok(response) = response else { continue };
             view.checked_by.push(core.region_name(link.member));
-            record(&mut view, &request, &response, core);
+            record(&mut view, &request, &response, &core.announced_by(core.me));
         }
         if !view.checked_by.is_empty() {
             core.reachability.view.send_if_modified(|known| std::mem::replace(known, view.clone()) != view);
@@ -151,7 +159,7 @@ fn checkers(core: &Core) -> Vec<Arc<Link>> {
 }
 
 /// Adds one member's response, without the addresses that it was not asked to dial.
-fn record(view: &mut ReachabilityView, request: &Request, response: &Response, core: &Core) {
+pub(super) fn record(view: &mut ReachabilityView, request: &Request, response: &Response, announced: &[Multiaddr]) {
     let add = |list: &mut Vec<String>, text: String| {
         if let Err(position) = list.binary_search(&text) {
             list.insert(position, text);
@@ -161,18 +169,12 @@ fn record(view: &mut ReachabilityView, request: &Request, response: &Response, c
         add(&mut view.observed_addresses, ip.to_string());
     }
 
-    let announced = core.announced_by(core.me);
-    for address in addresses::parse_known(&response.reached) {
+    let candidates = request.candidates(announced, response.observed);
+    for address in addresses::parse_known(&response.reached).into_iter().filter(|it| candidates.contains(it)) {
         let is_quic = addresses::is_quic(&address);
-        let ports = if is_quic { &request.udp_ports } else { &request.tcp_ports };
-        let is_observed = addresses::socket_address(&address)
-            .is_some_and(|it| Some(it.ip()) == response.observed && ports.contains(&it.port()));
-
-        if is_observed || announced.contains(&address) {
-            view.udp |= is_quic;
-            view.tcp |= !is_quic;
-            add(&mut view.reachable_addresses, address.to_string());
-        }
+        view.udp |= is_quic;
+        view.tcp |= !is_quic;
+        add(&mut view.reachable_addresses, address.to_string());
     }
 }
 
@@ -254,6 +256,22 @@ mod tests {
 
         let moved = "/ip4/10.0.0.2/tcp/443";
         assert_eq!(announce(&[moved], &[MAPPED, PRIVATE], "203.0.113.5", &[]), [moved]);
+    }
+
+    #[test]
+    fn a_member_cannot_add_addresses_that_it_was_not_asked_to_dial() {
+        let request = Request { udp_ports: BTreeSet::new(), tcp_ports: [7481].into() };
+        let reached = [
+            MAPPED.to_owned(),
+            format!("{MAPPED}/p2p/{}", libp2p::PeerId::random()),
+            "/dns4/203.0.113.5/tcp/7481".to_owned(),
+            "/ip4/203.0.113.5/tcp/22".to_owned(),
+        ];
+        let response = Response { observed: Some([203, 0, 113, 5].into()), reached: reached.into() };
+
+        let mut view = ReachabilityView::default();
+        record(&mut view, &request, &response, &[]);
+        assert_eq!(view.reachable_addresses, [MAPPED]);
     }
 
     #[test]

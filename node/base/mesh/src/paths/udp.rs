@@ -100,7 +100,7 @@ fn request(nonce: [u8; 7], number: u8) -> Vec<u8> {
 }
 
 /// The number of the request that `packet` responds to.
-fn response(nonce: [u8; 7], packet: &[u8]) -> Option<usize> {
+pub(super) fn response(nonce: [u8; 7], packet: &[u8]) -> Option<usize> {
     let id = packet.get(1..)?.strip_prefix(&[0, 0, 0, 0, 8])?;
     id.strip_prefix(&nonce)?.first().copied().map(usize::from)
 }
