@@ -44,7 +44,9 @@ impl From<TaskError> for ApiError {
             TaskError::Ambiguous(_) => Self::parameter("id", detail),
             TaskError::NoRetry(_) => Self::new(Code::Conflict, detail),
             TaskError::Run { .. } => Self::parameter("run", detail),
-            TaskError::Invalid(errors) => errors.into(),
+            TaskError::Invalid(errors) => {
+                Self::from(errors).hint("Change what the error names, and submit the task again.")
+            }
             TaskError::TooLong { .. } => Self::new(Code::TooLarge, detail).reason(ReasonCode::InvalidTask),
             TaskError::Filter(error) => error.into(),
             TaskError::InputMissing { path, .. } => {

@@ -84,7 +84,7 @@ causeway task artifacts pack --output packed
 eventually causeway data get kept kept
 fails 2 "$bound" task from_result true "inputs: [packed/out]\n$away"
 fails 2 "$bound" task from_dataset true "inputs: [kept/part]\n$away"
-fails 2 'input "packed/out" has restricted' task which true "inputs: [edited, packed/out]\n$away"
+fails 2 'inputs: "kept/part", "packed/out/part"' task which true "inputs: [kept/part, edited, packed/out]\n$away"
 
 # A file that was in use before stays free, although a restricted task returns it.
 random public 24

@@ -87,9 +87,13 @@ impl TaskService {
             confinement.restrictions.classifications.clone_from(&inherited.classifications);
 
             if let Some(regions) = self.excluded_choice(spec, &need.residency) {
-                let input = self.restricted_input(spec, candidate.purpose.hidden());
-                let cause = input.map(|path| format!("; its input {path:?} has restricted data")).unwrap_or_default();
-                let why = format!("what the task reads {inherited}, so it cannot run in {regions}{cause}");
+                let paths = self.restricted_paths(spec, candidate.purpose.hidden());
+                let quoted: Vec<_> = paths.iter().map(|path| format!("{path:?}")).collect();
+
+                let mut why = format!("what the task reads {inherited}, so it cannot run in {regions}");
+                if !quoted.is_empty() {
+                    why = format!("{why}; restricted inputs: {}", quoted.join(", "));
+                }
                 return Err(invalid("placement.regions", why));
             }
         }

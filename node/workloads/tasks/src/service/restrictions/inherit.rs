@@ -16,7 +16,10 @@ use cpi::ids::{ContentDigest, TaskId};
 use cpi::task::TaskDocument;
 use node_api::access::Owner;
 use node_api::places::Restrictions;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+/// The most inputs that a refusal names.
+const NAMED_INPUTS_MAX: usize = 5;
 
 /// The restrictions that a document shows: its own, and those of its datasets.
 pub(super) fn stated(spec: &TaskDocument) -> Result<Restrictions, TaskError> {
@@ -119,16 +122,44 @@ impl TaskService {
         inputs
     }
 
-    /// The path of the first uploaded input whose bytes are restricted, apart from the `hidden` ones.
-    pub(super) fn restricted_input<'a>(&self, spec: &'a TaskDocument, hidden: &[ContentDigest]) -> Option<&'a str> {
-        let mut by_path = BTreeMap::<&str, Vec<ContentDigest>>::new();
-        for input in self.visible_inputs(spec, hidden) {
-            by_path.entry(input.path).or_default().push(input.digest);
-        }
+    /// The paths of some uploaded inputs whose bytes are restricted, apart from the `hidden` ones.
+    pub(super) fn restricted_paths(&self, spec: &TaskDocument, hidden: &[ContentDigest]) -> BTreeSet<String> {
+        let inputs = self.visible_inputs(spec, hidden);
+        let mut paths = BTreeSet::new();
+        let mut found = 0;
 
-        let is_restricted =
-            |digests: &[ContentDigest]| self.content_restrictions(digests).is_ok_and(|it| !it.is_empty());
-        by_path.into_iter().find(|(_, digests)| is_restricted(digests)).map(|(path, _)| path)
+        // Each check scans the store, and a folder may have thousands of parts, so this bisects.
+        let mut pending = vec![inputs.as_slice()];
+        while found < NAMED_INPUTS_MAX
+            && let Some(group) = pending.pop()
+        {
+            let digests: Vec<_> = group.iter().map(|input| input.digest).collect();
+            if !self.content_restrictions(&digests).is_ok_and(|it| !it.is_empty()) {
+                continue;
+            }
+
+            if let [input] = group {
+                paths.insert(self.path_of_part(spec, input));
+                found += 1;
+            } else {
+                let (first, second) = group.split_at(group.len() / 2);
+                pending.extend([second, first]);
+            }
+        }
+        paths
+    }
+
+    /// The path of a large file inside its folder, or else that of the whole input.
+    fn path_of_part(&self, spec: &TaskDocument, part: &InputArtifact<'_>) -> String {
+        let folder = spec.job.folders.iter().find(|folder| folder.path == part.path);
+        let manifest = folder.and_then(|folder| self.parts.store.folder_parts(folder).ok());
+        let file = manifest.and_then(|manifest| manifest.files.into_iter().find(|file| file.digest == part.digest));
+
+        match file {
+            Some(file) if part.path == "." => file.path,
+            Some(file) => format!("{}/{}", part.path.trim_end_matches('/'), file.path),
+            None => part.path.to_owned(),
+        }
     }
 
     /// All that binds the tasks of a checked template, whose inputs from tasks have become datasets.
