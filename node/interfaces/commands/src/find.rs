@@ -90,8 +90,24 @@ pub(crate) fn locate(wanted: &Wanted, running: Vec<NodeFile>) -> Result<Target, 
         (Some(addr), None) => format!("https://{addr}"),
         (None, None) => return Err(no_node("no node runs on this machine")),
     };
-    let ca_file = wanted.ca_file.clone().or(node.as_ref().and_then(|node| node.ca_file.clone()));
+    let ca_file = trusted_file(wanted, wanted.ca_file.as_deref(), &url, node.as_ref());
     Ok(Target { url, key: None, ca_file, node })
+}
+
+/// The certificates to trust at `url`. A local node's own comes before the `given` ones unless the user wrote that URL,
+/// because the node's listening address need not be a name in its certificate.
+pub(crate) fn trusted_file(
+    wanted: &Wanted,
+    given: Option<&Path>,
+    url: &str,
+    node: Option<&NodeFile>,
+) -> Option<PathBuf> {
+    let own = node.and_then(|node| node.ca_file.as_deref());
+    let is_written = wanted.addr.as_deref() == Some(url);
+    let is_own_url = node.is_some_and(|node| node.url == url) && !is_written;
+
+    let file = if is_own_url { own.or(given) } else { given.or(own) };
+    file.map(Path::to_owned)
 }
 
 /// The key that a flag or variable gives, or else the one in the key file of `node`.
@@ -218,6 +234,20 @@ pub(crate) mod tests {
         let wanted =
             Wanted { addr: Some("localhost:1".to_owned()), ca_file: Some("ca.pem".into()), ..Wanted::default() };
         assert_eq!(find(&wanted, Vec::new()).expect("found").url, "https://localhost:1");
+    }
+
+    #[test]
+    fn a_ca_file_does_not_replace_the_certificate_of_a_local_node() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let url = "https://0.0.0.0:1".to_owned();
+        let local = NodeFile { url: url.clone(), ca_file: Some("own.pem".into()), ..node("beijing", 1, folder.path()) };
+        let trusted = |addr: Option<String>| {
+            let wanted = Wanted { addr, ca_file: Some("ca.pem".into()), ..Wanted::default() };
+            find(&wanted, vec![local.clone()]).expect("found").ca_file
+        };
+
+        assert_eq!(trusted(None), Some("own.pem".into()));
+        assert_eq!(trusted(Some(url)), Some("ca.pem".into()));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use super::store::{Contexts, Saved};
 use crate::exit::{CliError, Exit};
-use crate::find::{Target, Wanted, key_for, locate, same_url};
+use crate::find::{Target, Wanted, key_for, locate, same_url, trusted_file};
 use node_api::node_file::NodeFile;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -123,7 +123,8 @@ impl Selector {
 fn through(name: &str, saved: &Saved, wanted: &Wanted, node: Option<NodeFile>) -> Selection {
     let in_folder = || NodeFile::read(&saved.data_dir.as_ref()?.join("node.json")).ok();
     let node = node.or_else(|| in_folder().filter(|node| node.is_alive() && is_at(saved, &node.url)));
-    let ca_file = (wanted.ca_file.clone()).or(saved.ca_file.clone()).or_else(|| node.as_ref()?.ca_file.clone());
+    let given = wanted.ca_file.as_deref().or(saved.ca_file.as_deref());
+    let ca_file = trusted_file(wanted, given, &saved.address, node.as_ref());
     let target = Target { url: saved.address.clone(), key: None, ca_file, node };
     Selection { target, context: Some((name.to_owned(), saved.clone())) }
 }
