@@ -181,7 +181,9 @@ impl CliError {
                 Some("this machine's node belongs to another user: run `causeway login`, or use sudo".to_owned())
             }
             Self::NoNode(_) => Some(
-                "start one with `causeway node --config FILE`, or use --addr for a node on another machine".to_owned(),
+                "start one with `causeway node --config FILE`, or use --addr for a node on another machine. A node that \
+                 is still starting logs what it waits for"
+                    .to_owned(),
             ),
             Self::TimedOut { .. } => {
                 Some("any work already started continues; use --timeout to wait longer".to_owned())

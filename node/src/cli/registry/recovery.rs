@@ -102,10 +102,7 @@ pub async fn recover(arguments: &RecoverArgs, context: &Context) -> Result<(), C
     }
     let config = arguments.node.load()?;
     let _held = DataFolder::open(&config.data.dir).map_err(folder)?;
-    confirm(
-        "Most voters are permanently lost, and the registry will continue from this node's replica",
-        arguments.yes,
-    )?;
+    confirm("give up the lost voters for good and continue the registry from this node's replica", arguments.yes)?;
     let found = Box::pin(recover_with_members(&config)).await.map_err(|error| match error {
         CanvassError::Recovery(error) => failed(error),
         CanvassError::NeedsVotes { .. } => CliError::failed(Exit::Denied, &error),

@@ -120,7 +120,7 @@ pub async fn run(command: BalanceCommand, context: &Context) -> Result<Exit, Cli
             (request.amount_micro, request.reference) = (amount, reference);
             if let Some(partner) = request.partner.as_ref().filter(|_| amount > 0) {
                 let (amount, currency) = (decimal(amount.into()), &request.currency);
-                confirm(&format!("Sign {amount} {currency} as received from {partner}?"), yes)?;
+                confirm(&format!("sign {amount} {currency} as received from {partner}"), yes)?;
             }
             client.post_as("/v1/prepaid:top-up", &request).await?
         }

@@ -158,7 +158,7 @@ pub async fn run(command: VoucherCommand, context: &Context) -> Result<Exit, Cli
             print_page(output, client.list("/v1/vouchers", query, list.all).await?, COLUMNS, "id")?;
         }
         VoucherCommand::Revoke { id, yes } => {
-            crate::confirm(&format!("Revoke voucher {id:?}? Runs that depend on it are stopped."), yes)?;
+            crate::confirm(&format!("revoke voucher {id:?} and stop the runs that depend on it"), yes)?;
             let voucher = client.post(&format!("/v1/vouchers/{}/revoke", encode(&id)), json!({})).await?;
             output.one(&with_decimals(output, voucher), COLUMNS, "id")?;
         }
