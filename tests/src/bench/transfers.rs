@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 /// How long rsync may take. Its rate is that of the part that has arrived by then.
 const RSYNC_S: u64 = 40;
+const SSHD: &str = "/usr/sbin/sshd";
 
 fn write_input(folder: &Path, mib: u64) -> anyhow::Result<()> {
     Ok(write_random(&folder.join("input"), mib << 20)?.sync_all()?)
@@ -103,13 +104,15 @@ async fn pair<T>(link: impl FnOnce(&Network) -> anyhow::Result<T>) -> anyhow::Re
 
 /// The rate on a link that delays and loses IP packets, compared with that of rsync over ssh. Needs root, `sshd` and `rsync`.
 pub async fn rsync(mib: u64, rtt_ms: u64, loss_per_million: u64) -> anyhow::Result<Value> {
+    anyhow::ensure!(Path::new(SSHD).exists(), "{SSHD} is missing: install the package openssh-server");
+
     let (network, _wire) = pair(|network| network.long_link(0, 1, rtt_ms, loss_per_million)).await?;
     let (folder, address) = (network.folder().display().to_string(), Network::address(1));
     write_input(network.folder(), mib)?;
     let ours = stage(&network.cli(0), &network.nodes, network.folder(), mib).await?;
     let server = format!(
         "cd '{folder}' && mkdir -p /run/sshd && ssh-keygen -q -t ed25519 -N '' -f key && \
-         \"$(command -v sshd)\" -f /dev/null -h \"$PWD/key\" \
+         {SSHD} -f /dev/null -h \"$PWD/key\" \
          -o ListenAddress={address}:22 -o AuthorizedKeysFile=\"$PWD/key.pub\" -o StrictModes=no -o PidFile=\"$PWD/sshd.pid\""
     );
     network.run(1, &server)?;
