@@ -66,7 +66,7 @@ run_is_isolated_and_limited() {
     [ $(ulimit -l) = unlimited ]; cd /sys/fs/cgroup; read -r quota period < cpu.max; [ $((quota * 4)) = $period ]
     [ $(< pids.max) = 4096 ]' --gpus 1 --memory 256M --storage 1G
 }
-memory_limit_ends_with_oom() { fails_with ' oom ' run 'dd if=/dev/zero of=/dev/null bs=200M count=1' --memory 32M; }
+memory_limit_ends_with_oom() { fails_with 'reasons.md#oom' run 'dd if=/dev/zero of=/dev/null bs=200M count=1' --memory 32M; }
 outbound_reaches_a_neighbour_but_not_the_host() {
   ip netns add neighbour
   ip link add own type veth peer name other netns neighbour
