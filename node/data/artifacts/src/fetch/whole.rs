@@ -54,7 +54,8 @@ impl ArtifactFetcher {
                 Step::Corrupt => corrupt = true,
                 Step::Broke { came_bytes, error } => {
                     if came_bytes > 0 {
-                        (tries, wait) = (0, BACK_OFF);
+                        tries = 0;
+                        wait = BACK_OFF;
                     }
                     tries += 1;
                     if tries >= TRIES || crate::reads::outage(&error).is_some() {
@@ -71,7 +72,8 @@ impl ArtifactFetcher {
     /// Opens the artifact's partial file, or starts a new one.
     async fn resume(&self, member: MemberId, digest: ContentDigest, turn: &DraftLock) -> Result<Draft, FetchError> {
         self.store.check_space()?;
-        let (store, turn) = (self.store.clone(), Arc::clone(turn));
+        let store = self.store.clone();
+        let turn = Arc::clone(turn);
         let resumed = spawn_blocking(move || Draft::resume(&store, member, &digest, turn)).await;
         Ok(resumed.map_err(broken_task)??)
     }
@@ -134,7 +136,8 @@ impl ArtifactFetcher {
             Ok::<_, PutError>(writing)
         });
         progress.begin(size_bytes, offset);
-        let (mut came_bytes, limits) = (0, self.store.limits());
+        let limits = self.store.limits();
+        let mut came_bytes = 0;
         let mut broken: Option<io::Error> = None;
         while offset + came_bytes < size_bytes {
             let (chunk, failure) = read_chunk(&mut stream, size_bytes - offset - came_bytes, &limits.receive).await;
@@ -176,7 +179,8 @@ impl ArtifactFetcher {
 /// worth waking the writer for. After a failure, returns what had arrived.
 async fn read_chunk(stream: &mut Box<dyn ByteStream>, left: u64, pacer: &Pacer) -> (Bytes, Option<io::Error>) {
     let mut chunk = vec![0; left.min(CHUNK_BYTES.min(pacer.slice_bytes()) as u64) as usize];
-    let (mut filled, mut failure) = (0, None);
+    let mut filled = 0;
+    let mut failure = None;
     while filled < chunk.len() && failure.is_none() {
         match tokio::time::timeout(STALL, stream.read(&mut chunk[filled..])).await {
             Ok(Ok(0)) => failure = Some(io::ErrorKind::UnexpectedEof.into()),
