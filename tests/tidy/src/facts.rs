@@ -23,9 +23,9 @@ const MARKS: &[&str] = &[
 const COMPAT: &[&str] = &["consensus/core/src/admission/compat.rs", "adapters/contract/src/role/compat.rs"];
 /// The files that write them into documents.
 const WRITERS: &[&str] = &[
-    "node/workloads/services/src/task.rs",
-    "node/workloads/workspaces/src/task.rs",
-    "node/data/volumes/src/snapshots/documents.rs",
+    "node/products/services/src/task.rs",
+    "node/products/workspaces/src/task.rs",
+    "node/products/volumes/src/snapshots/documents.rs",
 ];
 /// The folders whose code handles admitted tasks. Clients also read documents of other programs.
 const HANDLERS: &[&str] =

@@ -111,16 +111,16 @@ const READS_SYSTEM_CLOCK: &[&str] = &[
 /// Files below `node/` with unsupervised spawns, and how many. Each lasts for one request, run or connection, except
 /// the HTTP listener, whose failure `/readyz` could not report.
 const SHORT_LIVED_SPAWNS: &str = "
-    data/artifacts/src/usage.rs:1 money/billing/src/rows.rs:1 money/credit/src/routes.rs:1 base/http/src/server.rs:2 base/http/src/stream.rs:1
+    shared/artifacts/src/usage.rs:1 money/billing/src/rows.rs:1 money/credit/src/routes.rs:1 base/http/src/server.rs:2 base/http/src/stream.rs:1
     capacity/intake/src/disputes/mod.rs:1 capacity/intake/src/service.rs:1 base/mesh/src/bulk/mod.rs:1 base/mesh/src/inbound.rs:2 base/mesh/src/join.rs:1
     base/mesh/src/link.rs:2 base/mesh/src/ping.rs:1 base/mesh/src/core.rs:1 base/mesh/src/tunnel.rs:1 capacity/orders/src/service.rs:1 workloads/runs/src/activity.rs:1 workloads/runs/src/custodians.rs:2
     workloads/runs/src/events.rs:1 workloads/runs/src/ending.rs:2 workloads/runs/src/housekeeping.rs:6 workloads/runs/src/resupply.rs:1
-    workloads/streams/src/apps/links.rs:1 workloads/streams/src/routes/app_proxy.rs:2 data/datasets/src/settings.rs:1
-    workloads/scheduling/src/service.rs:1 capacity/supply/src/adapters/conformance.rs:1 capacity/supply/src/adapters/mod.rs:1
+    products/streams/src/apps/links.rs:1 products/streams/src/routes/app_proxy.rs:2 products/datasets/src/settings.rs:1
+    operations/scheduling/src/service.rs:1 capacity/supply/src/adapters/conformance.rs:1 capacity/supply/src/adapters/mod.rs:1
     capacity/supply/src/hosts/driver.rs:1 base/telemetry/src/internal.rs:1 capacity/supply/src/workers/gang/driver.rs:1
     workloads/runs/src/images.rs:1 workloads/runs/src/renewal.rs:2 workloads/runs/src/starting.rs:3 workloads/runs/src/stall/mod.rs:1
-    workloads/gateway/src/service/models.rs:1 workloads/gateway/src/service/review.rs:2 workloads/services/src/polling.rs:1
-    workloads/gateway/src/link.rs:1 workloads/gateway/src/routes/listener.rs:1 capacity/supply/src/workers/gang/mod.rs:1
+    products/gateway/src/service/models.rs:1 products/gateway/src/service/review.rs:2 products/services/src/polling.rs:1
+    products/gateway/src/link.rs:1 products/gateway/src/routes/listener.rs:1 capacity/supply/src/workers/gang/mod.rs:1
     capacity/guests/src/bans.rs:1
     capacity/supply/src/additions/mod.rs:1 capacity/supply/src/operations/driver.rs:2 capacity/supply/src/operations/webhook.rs:1
     capacity/supply/src/workers/backend.rs:2 capacity/supply/src/workers/monitor.rs:1 workloads/tasks/src/checkpoints/custodian.rs:2
